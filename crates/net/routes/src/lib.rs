@@ -1,5 +1,6 @@
-//! The routes of a load balancer at the front door: what its settings and the tags of services
-//! say, and which route a request takes. It carries no request; `tribune-edge` does.
+//! The routes of a front door, which is a load balancer that faces the public. This crate reads
+//! routes from the balancer's settings and from the tags of services, and finds the route for a
+//! request. Handling the request is the job of `tribune-edge`.
 //!
 //! Invariant: the same settings and the same catalog give the same routes on every balancer.
 

@@ -1,4 +1,5 @@
-//! What the HTTP API and the metrics say about front doors. Consul has no such routes.
+//! What the HTTP API and the metrics report about front doors (load balancers with routes).
+//! Consul has no such endpoints.
 //! Invariant: a report contains no secret.
 
 use serde::{Deserialize, Serialize};
@@ -10,14 +11,14 @@ use crate::explain::{Explanation, RouteRow, WarningRow};
 pub const ROUTES_PATH: &str = "/v1/agent/load-balancers/routes";
 pub const URL_PATH: &str = "/v1/agent/why/url";
 
-/// Which rows a [`RoutesReport`] has.
+/// Selects the rows that a `RoutesReport` contains.
 #[derive(Clone, Debug, Default)]
 pub struct RoutesQuery {
-    /// Only the rows that contain this, in any case.
+    /// Only rows that contain this string are reported. Case is ignored.
     pub search: String,
-    /// How many routes are skipped.
+    /// The number of routes to skip at the start of the list, for paging.
     pub offset: usize,
-    /// Of routes, of warnings and of certificates.
+    /// The maximum length of each list in the report: routes, warnings and certificates.
     pub limit: Option<usize>,
 }
 
@@ -27,9 +28,9 @@ pub struct RoutesReport {
     pub listeners: Vec<ListenerRow>,
     /// Why the routes may be outdated or incomplete.
     pub problems: Vec<String>,
-    /// Of those that match a request, the first wins.
+    /// The routes in order of priority: the first one that matches a request gets it.
     pub routes: Vec<RouteRow>,
-    /// All that the search finds.
+    /// The number of routes that match the search, before the offset and the limit are applied.
     pub route_count: usize,
     pub warnings: Vec<WarningRow>,
     pub warning_count: usize,
@@ -47,23 +48,24 @@ pub struct ListenerRow {
 #[serde(default, rename_all = "PascalCase")]
 pub struct CertificateRow {
     pub names: Vec<String>,
-    /// Empty if it comes from ACME.
+    /// The path of the certificate's file. Empty if the certificate comes from ACME.
     pub file: String,
-    /// None if there is none that can be used.
+    /// When the certificate expires. `None` if there is no usable certificate.
     pub expires: Option<GoTime>,
-    /// Empty if all is well.
+    /// What is wrong with the certificate. Empty if there is no problem.
     pub problem: String,
 }
 
-/// The state of a front door in numbers.
+/// A summary of a front door's health, for its metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Health {
-    /// Requests fail, because it cannot read the catalog or has no certificate for the mesh.
+    /// True if requests fail because the front door cannot read the catalog, or has no certificate
+    /// for the mesh.
     pub is_failing: bool,
-    /// The front door cannot update what it has read.
+    /// True if the front door cannot refresh the data that it has read earlier.
     pub is_outdated: bool,
     pub closed_routes: usize,
-    /// The warnings about tags that close a route or leave it out.
+    /// The number of warnings about tags that close a route or leave it out.
     pub refused_tags: usize,
 }
 
@@ -73,16 +75,18 @@ pub struct Health {
 pub struct UrlReport {
     /// The address of the listener.
     pub listen: String,
-    /// Why the table may be outdated or incomplete, or a handshake may fail.
+    /// Why the routing table may be outdated or incomplete, or why a TLS handshake may fail.
     pub problems: Vec<String>,
     pub explanation: Explanation,
-    /// Why the request would fail although the table says otherwise. Empty if nothing is known.
+    /// Why the request would fail even though the routing table allows it. Empty if no such reason
+    /// is known.
     pub obstacle: String,
-    /// The one for its host, with TLS.
+    /// The certificate for the request's host, if the request uses TLS.
     pub certificate: Option<CertificateRow>,
     /// The route's instances, if the request gets that far.
     pub backends: Vec<BalancedService>,
-    /// True while the instances of the service that the host names are being read. Ask again.
+    /// True while the front door is still loading the instances of the service that is derived
+    /// from the request's host name. The caller should ask again.
     pub is_pending: bool,
 }
 
@@ -92,14 +96,18 @@ impl UrlReport {
         !self.backends.is_empty() && !self.instances().any(|instance| self.is_used(instance))
     }
 
-    /// True if no instance works, so that requests go to the ejected ones.
+    /// True if no instance works, so that requests go to instances that were ejected after failing.
     pub fn uses_last_resort(&self) -> bool {
         self.instances().all(|instance| !instance.out.is_empty())
             && self.instances().any(is_ejected)
     }
 
+    /// True if the instance gets requests, either normally or as a last resort.
     pub fn is_used(&self, instance: &BalancedInstance) -> bool {
-        instance.out.is_empty() || is_ejected(instance) && self.uses_last_resort()
+        if instance.out.is_empty() {
+            return true;
+        }
+        is_ejected(instance) && self.uses_last_resort()
     }
 
     pub fn instances(&self) -> impl Iterator<Item = &BalancedInstance> {

@@ -1,5 +1,5 @@
-//! Adds the names of instances to the warnings that leave them out. A table knows only sets of
-//! tags, so whoever has the instances supplies their names.
+//! Adds instance names to the warnings about instances that are left out of the routes. The routing
+//! table knows only sets of tags, so the caller that tracks the instances supplies their names.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use tribune_sorted::SortedMap;
 
 use crate::model::Warning;
 
-/// The instances that are left out, by the warning that says why.
+/// The instances that are left out of the routes, grouped by the warning that gives the reason.
 #[derive(Default)]
 pub struct LeftOutInstances {
     by_warning: SortedMap<Warning, InstanceNames>,
@@ -30,7 +30,8 @@ impl LeftOutInstances {
         }
     }
 
-    /// What to append to the text of a warning. It is empty if the warning leaves nobody out.
+    /// Returns the instance names to append to the text of a warning, or an empty string if the
+    /// warning leaves out no instance.
     pub fn suffix(&self, warning: &Warning) -> String {
         self.names(warning)
             .map(|names| format!(": {names}"))
@@ -57,7 +58,8 @@ fn shortened(name: &str) -> String {
     name.chars().take(NAME_CHARS_MAX).collect()
 }
 
-/// A warning stays one line, however many instances a deployment has.
+/// A warning lists at most this many instances, so that it fits on one line however large the
+/// deployment is.
 const NAMED_INSTANCES_MAX: usize = 3;
-/// Enough for the ids that Nomad generates.
+/// Longer instance ids and node names are truncated. The ids that Nomad generates fit this limit.
 const NAME_CHARS_MAX: usize = 100;

@@ -1,4 +1,5 @@
-//! All routes and warnings of a table, as text that other programs and versions can show.
+//! Lists all routes and warnings of a routing table. The rows consist of plain strings, so that
+//! other programs and other versions of Tribune can display them.
 
 use serde::{Deserialize, Serialize};
 use tribune_ordering::Order as _;
@@ -10,7 +11,7 @@ use crate::table::Table;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Listing {
-    /// Of those that match a request, the first wins.
+    /// The routes in order of priority: the first one that matches a request gets it.
     pub routes: Vec<RouteRow>,
     pub warnings: Vec<WarningRow>,
 }
@@ -18,14 +19,14 @@ pub struct Listing {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct RouteRow {
-    /// `settings`, `fabio` or `traefik`.
+    /// Where the route comes from: `settings`, `fabio` or `traefik`.
     pub source: String,
-    /// The service whose tags declare it; empty for the settings.
+    /// The service whose tags declare the route. Empty for a route from the settings.
     pub service: String,
-    /// The setting, the tag or the router.
+    /// The setting, Fabio tag or Traefik router that declares the route.
     pub origin: String,
     pub protocol: String,
-    /// Empty for all.
+    /// The listeners that the route is restricted to. Empty if it applies to all listeners.
     pub listeners: Vec<String>,
     pub hosts: Vec<String>,
     pub condition: String,
@@ -40,7 +41,8 @@ pub struct RouteRow {
 #[serde(default, rename_all = "PascalCase")]
 pub struct BackendRow {
     pub service: String,
-    /// With its instances, its share, and how they are called.
+    /// Describes the backend: which instances it selects, how they are called, and its share of
+    /// the requests.
     pub description: String,
 }
 
@@ -48,20 +50,21 @@ pub struct BackendRow {
 #[serde(default, rename_all = "PascalCase")]
 pub struct WarningRow {
     pub service: String,
-    /// A tag or a Traefik name; empty for the whole service.
+    /// The Fabio tag or the Traefik name that the warning is about. Empty if the warning is about
+    /// the whole service.
     pub subject: String,
     pub problem: String,
     /// What has become of the route: `served`, `closed` or `dropped`.
     pub effect: String,
-    /// The first few instances that it leaves out, and the number of the others.
+    /// The first few instances that are left out because of this problem, and a count of the rest.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub instances: String,
-    /// All of the above in one line.
+    /// The complete warning as a single line.
     pub text: String,
 }
 
 pub fn listing(table: &Table, left_out: &LeftOutInstances) -> Listing {
-    let mut entries = Vec::from_iter(table.entries());
+    let mut entries: Vec<_> = table.entries().collect();
     entries.order_by(|one, other| one.rank().cmp(&other.rank()));
     Listing {
         routes: entries

@@ -1,5 +1,7 @@
-//! The table for people: a listing of all routes, and what would happen to one request.
-//! Invariant: both contain no secret, and use the same lookup, rewrites and redirects as the proxy.
+//! Describes the routing table to people: lists all routes, and explains what would happen to one
+//! request.
+//! Invariant: the output contains no secret, and comes from the same lookup, rewrites and redirects
+//! that the proxy uses.
 
 mod left_out;
 mod listing;
@@ -27,25 +29,27 @@ pub struct Explanation {
     pub outcome: Outcome,
     /// The outcome as a sentence without a full stop.
     pub summary: String,
-    /// If the balancer answers by itself.
+    /// The HTTP status, if the balancer responds by itself instead of forwarding the request.
     pub status: Option<u16>,
     /// The target of a redirect.
     pub location: Option<String>,
-    /// The path that an instance gets, unless the backends of the route differ in it.
+    /// The path that is sent to an instance. `None` if the request is not forwarded, or if the
+    /// route's backends get different paths.
     pub path: Option<String>,
     pub route: Option<RouteRow>,
-    /// Up to the one that ends the request.
+    /// The steps that the request passes, up to the one that answers or refuses it.
     pub steps: Vec<StepRow>,
-    /// The first few other routes for this host.
+    /// The first few other routes for the request's host, which do not get the request.
     pub rivals: Vec<Rival>,
-    /// The first few that concern this route or this host.
+    /// The first few warnings that concern the chosen route or the request's host.
     pub warnings: Vec<WarningRow>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// If it passes the steps that depend on credentials or on load.
+    /// The request is forwarded, provided that it passes the steps that depend on credentials or
+    /// on load.
     Forward,
     Redirect,
     Respond,
@@ -59,20 +63,20 @@ pub enum Outcome {
 #[serde(default, rename_all = "PascalCase")]
 pub struct StepRow {
     pub step: String,
-    /// What it does to this request. Empty if the step says it all.
+    /// What the step does to this request. Empty if `step` needs no further explanation.
     pub effect: String,
 }
 
-/// A request on its way through a route.
+/// The state of a simulated request while it passes through the steps of a route.
 struct Walk<'a> {
     request: Request<'a>,
     knows_client: bool,
-    /// As the steps so far have left it.
+    /// The request's path after the rewrites that have been applied so far.
     path: String,
     steps: Vec<StepRow>,
 }
 
-/// How a request ends.
+/// The final result of a simulated request: whether it is forwarded, answered or refused.
 struct End {
     outcome: Outcome,
     summary: String,
@@ -80,8 +84,10 @@ struct End {
     location: Option<String>,
 }
 
+/// Simulates the request that `question` describes, and reports what would happen to it.
+///
 /// # Errors
-/// If the question has no valid URL, or the balancer has no listener for it.
+/// Fails if the question has no valid URL, or the balancer has no listener for that URL.
 pub fn explain(
     table: &Table,
     left_out: &LeftOutInstances,
@@ -101,41 +107,46 @@ pub fn explain(
         client: request.client,
     };
     let https_redirect = table.https_redirect(&request);
-    let needs_certificate = table.settings().tls.requires_client_certificate;
+    let all_need_certificate = table.settings().tls.requires_client_certificate;
+
     let (entry, end) = if let Some(entry) = table.lookup_tcp(connection) {
         (Some(entry), walk.through(&entry.route))
     } else if listener.is_tcp {
-        (
-            None,
-            End::new(Outcome::NoRoute, None, "no route matches the connection"),
-        )
+        let end = End::new(Outcome::NoRoute, None, "no route matches the connection");
+        (None, end)
     } else if let Some(end) = https_redirect.and_then(|redirect| walk.redirect(&redirect)) {
         (None, end)
     } else {
         match table.lookup(&request) {
-            Ok(Found { entry, .. })
-                if !request.is_tls
-                    && (needs_certificate || entry.route.tls.needs_client_certificate) =>
-            {
-                (Some(entry), walk.without_certificate(&entry.route))
+            Ok(Found { entry, path, .. }) => {
+                let needs_certificate =
+                    all_need_certificate || entry.route.tls.needs_client_certificate;
+                if needs_certificate && !request.is_tls {
+                    (Some(entry), walk.without_certificate(&entry.route))
+                } else {
+                    if let Some(path) = path {
+                        walk.normalize(path);
+                    }
+                    (Some(entry), walk.through(&entry.route))
+                }
             }
-            Ok(found) => {
-                found.path.into_iter().for_each(|path| walk.normalize(path));
-                (Some(found.entry), walk.through(&found.entry.route))
+            Err(error @ LookupError::NoRoute) => {
+                (None, End::new(Outcome::NoRoute, Some(404), error))
             }
-            Err(why @ LookupError::NoRoute) => (None, End::new(Outcome::NoRoute, Some(404), why)),
-            Err(why @ LookupError::Ambiguous) => (None, End::new(Outcome::Refused, Some(400), why)),
+            Err(error @ LookupError::Ambiguous) => {
+                (None, End::new(Outcome::Refused, Some(400), error))
+            }
         }
     };
+
     let entry = entry.map(|entry| &**entry);
     let has_path = entry.is_some_and(|entry| has_one_path(&entry.route));
+    let is_tcp_route = entry.is_some_and(|entry| entry.route.transport.is_tcp());
     Ok(Explanation {
         listener: listener.name.clone(),
         outcome: end.outcome,
         summary: end.summary,
-        status: end
-            .status
-            .filter(|_| !entry.is_some_and(|entry| entry.route.transport.is_tcp())),
+        status: if is_tcp_route { None } else { end.status },
         location: end.location,
         path: (end.outcome == Outcome::Forward && has_path).then_some(walk.path),
         route: entry.map(|entry| RouteRow::of(&entry.route)),
@@ -153,16 +164,25 @@ impl Walk<'_> {
                 "a client without a valid one gets 403",
             );
         }
-        if let Some(end) = route.steps.iter().find_map(|step| self.step(route, step)) {
-            return end;
+        for step in &route.steps {
+            if let Some(end) = self.step(route, step) {
+                return end;
+            }
         }
+
         let action = &route.action;
         match action {
             Action::Forward(forward) => {
-                let shared = forward.splits.first().filter(|_| has_one_path(route));
-                let mut rewrites = shared.into_iter().flat_map(|split| &split.rewrites);
-                let end = rewrites.find_map(|rewrite| self.rewrite(rewrite));
-                end.unwrap_or_else(|| End::new(Outcome::Forward, None, action))
+                if has_one_path(route)
+                    && let Some(split) = forward.splits.first()
+                {
+                    for rewrite in &split.rewrites {
+                        if let Some(end) = self.rewrite(rewrite) {
+                            return end;
+                        }
+                    }
+                }
+                End::new(Outcome::Forward, None, action)
             }
             Action::ForwardByHost(_) => match host::named_service(self.request.host) {
                 Some(service) => End::new(Outcome::Forward, None, format!("forward to {service}")),
@@ -184,19 +204,24 @@ impl Walk<'_> {
         }
     }
 
+    /// Handles a request that needs a client certificate but has arrived without TLS. The request
+    /// is refused unless the route redirects it to HTTPS.
     fn without_certificate(&mut self, route: &Route) -> End {
-        let is_plain = !self.request.is_secure();
-        let mut redirects = route
-            .redirects_to_https(self.request.client)
-            .filter(|_| is_plain);
+        if !self.request.is_secure() {
+            for redirect in route.redirects_to_https(self.request.client) {
+                if let Some(end) = self.redirect(redirect) {
+                    return end;
+                }
+            }
+        }
         let summary = "the request needs a client certificate, and so it needs HTTPS";
-        let redirected = redirects.find_map(|redirect| self.redirect(redirect));
-        redirected.unwrap_or_else(|| End::new(Outcome::Refused, Some(403), summary))
+        End::new(Outcome::Refused, Some(403), summary)
     }
 
-    /// None if the request goes on.
+    /// Applies one step of the route. Returns `None` if the request continues after that step.
     fn step(&mut self, route: &Route, step: &Step) -> Option<End> {
-        // The caller has removed the trusted hops, so each remaining one counts like a client.
+        // The caller has removed trusted proxies from `X-Forwarded-For`, so every address that
+        // remains in that header is checked like the address of a client.
         let refuses_hop =
             |value: &[u8]| forwarded_addresses(value).any(|hop| step.refuses_client(hop));
         if route.tests_every_hop() && self.request.headers.any("x-forwarded-for", &refuses_hop) {
@@ -234,9 +259,9 @@ impl Walk<'_> {
             self.note(redirect, "does not apply");
             return None;
         };
-        if let Some(why) = found.refusal() {
-            self.note(redirect, why);
-            return Some(End::new(Outcome::Refused, Some(found.status), why));
+        if let Some(reason) = found.refusal() {
+            self.note(redirect, reason);
+            return Some(End::new(Outcome::Refused, Some(found.status), reason));
         }
         let summary = format!("redirect to {}", found.location);
         self.note(redirect, format!("{} to {}", found.status, found.location));
@@ -254,9 +279,9 @@ impl Walk<'_> {
                 self.note(rewrite, format!("the path becomes {}", new.path));
                 self.path = new.path;
             }
-            Err(why) => {
-                self.note(rewrite, why);
-                return Some(End::new(Outcome::Refused, Some(400), why));
+            Err(error) => {
+                self.note(rewrite, error);
+                return Some(End::new(Outcome::Refused, Some(400), error));
             }
         }
         None
@@ -288,8 +313,10 @@ impl End {
 
 /// True if all backends of a route get the same path.
 fn has_one_path(route: &Route) -> bool {
+    if route.transport.is_tcp() {
+        return false;
+    }
     match &route.action {
-        _ if route.transport.is_tcp() => false,
         Action::Forward(forward) => forward
             .splits
             .iter()
@@ -299,38 +326,49 @@ fn has_one_path(route: &Route) -> bool {
     }
 }
 
-/// Without a route, any route that was left out may be the missing one.
+/// Selects the warnings that may explain what happens to a request. Those that mention the
+/// request's host come first.
 fn warnings(
     table: &Table,
     left_out: &LeftOutInstances,
     request: &Request<'_>,
     entry: Option<&Entry>,
 ) -> Vec<WarningRow> {
-    let names_host = |warning: &Warning| match &warning.problem {
-        Problem::NotAllowed { value, .. } => host::matches(value, request.host),
-        _ => warning.subject.contains(host::name(request.host)),
-    };
-    let concerns = |warning: &Warning| match entry.map(|entry| &entry.route) {
-        Some(route) => {
-            route.origin.service() == Some(&warning.service)
-                || route
-                    .action
-                    .backends()
-                    .any(|key| key.service == warning.service)
+    let mut relevant = Vec::new();
+    for warning in table.warnings() {
+        if mentions_host(warning, request) || concerns_route(warning, entry) {
+            relevant.push(warning);
         }
-        None => {
-            matches!(warning.effect, Effect::Dropped | Effect::InstanceLeftOut)
-                && !matches!(warning.problem, Problem::NotAllowed { .. })
-        }
-    };
-    let mut all = Vec::from_iter(table.warnings());
-    all.retain(|warning| names_host(warning) || concerns(warning));
-    all.order_by_key(|warning| !names_host(warning));
-    all.into_iter()
+    }
+    relevant.order_by_key(|warning| !mentions_host(warning, request));
+    relevant
+        .into_iter()
         .take(ROWS_MAX)
         .map(|warning| WarningRow::of(warning, left_out))
         .collect()
 }
 
-/// Of rivals and of warnings. The listing has all.
+fn mentions_host(warning: &Warning, request: &Request<'_>) -> bool {
+    match &warning.problem {
+        Problem::NotAllowed { value, .. } => host::matches(value, request.host),
+        _ => warning.subject.contains(host::name(request.host)),
+    }
+}
+
+/// True if the warning is about a service of the route that matched. If no route matched, any
+/// route that was left out could be the missing one, so the warnings about those routes count.
+fn concerns_route(warning: &Warning, entry: Option<&Entry>) -> bool {
+    let Some(Entry { route, .. }) = entry else {
+        return matches!(warning.effect, Effect::Dropped | Effect::InstanceLeftOut)
+            && !matches!(warning.problem, Problem::NotAllowed { .. });
+    };
+    route.origin.service() == Some(&warning.service)
+        || route
+            .action
+            .backends()
+            .any(|key| key.service == warning.service)
+}
+
+/// An explanation shows at most this many competing routes, and at most this many warnings. The
+/// listing of all routes is not affected by this limit.
 const ROWS_MAX: usize = 20;

@@ -1,4 +1,4 @@
-//! The request that somebody asks about, and the listener at which it would arrive.
+//! The hypothetical request that `tribune why url` asks about, and the listener that would get it.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -9,16 +9,18 @@ use crate::settings::{Listener, Settings};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Question {
-    /// Its scheme is `http`, `https`, or for a whole connection `tcp` or `tls`. Without one, it is
-    /// `https` if the balancer has that.
+    /// The URL to explain. Its scheme is `http` or `https` for a request, and `tcp` or `tls` for a
+    /// whole connection. Without a scheme, `https` is assumed if the balancer serves HTTPS.
     pub url: String,
-    /// Empty for GET.
+    /// The HTTP method. An empty string means GET.
     pub method: String,
-    /// The caller must remove `X-Forwarded-Proto` unless the client is a trusted proxy, and must
-    /// remove the trusted proxies from `X-Forwarded-For`: a table does not know which they are.
+    /// The request's headers. The routing table does not know which proxies are trusted, so the
+    /// caller must remove `X-Forwarded-Proto` unless the client is a trusted proxy, and must remove
+    /// the trusted proxies from `X-Forwarded-For`.
     pub headers: Vec<(String, String)>,
     pub client: Option<IpAddr>,
-    /// By default the one with the port of the URL, or else the first for its scheme.
+    /// The name of the listener that receives the request. The default is the listener on the
+    /// URL's port, or else the first listener that serves the URL's scheme.
     pub listener: Option<String>,
 }
 
@@ -37,6 +39,7 @@ impl Question {
         Url::split(self.url.trim())
     }
 
+    /// Builds the request that the question describes, and chooses the listener that receives it.
     pub(super) fn request<'a>(
         &'a self,
         settings: &'a Settings,
@@ -59,7 +62,7 @@ impl Question {
             "tls" => &[Transport::TlsPassthrough],
             _ => return Err(QuestionError::Scheme),
         };
-        let fitting = transports.iter().flat_map(|transport| {
+        let mut candidates = transports.iter().flat_map(|transport| {
             let listeners = settings.listeners.iter();
             let carrying = listeners.filter(move |listener| listener.carries(*transport));
             carrying.map(move |listener| (listener, *transport))
@@ -68,10 +71,11 @@ impl Question {
             .rsplit_once(':')
             .and_then(|(_, port)| port.parse::<u16>().ok());
         let found = match &self.listener {
-            Some(name) => fitting
-                .clone()
-                .find(|(listener, _)| settings.listener(name) == Some(listener)),
-            None => fitting.min_by_key(|(listener, _)| Some(listener.address.port()) != port),
+            Some(name) => {
+                candidates.find(|(listener, _)| settings.listener(name) == Some(listener))
+            }
+            // `false` sorts first, so a listener on the URL's port wins over the other listeners.
+            None => candidates.min_by_key(|(listener, _)| Some(listener.address.port()) != port),
         };
         let (listener, transport) = found.ok_or_else(|| {
             QuestionError::NoListener(match &self.listener {
@@ -79,6 +83,7 @@ impl Question {
                 None => scheme.to_owned(),
             })
         })?;
+
         let request = Request {
             listener: &listener.name,
             is_tls: listener.has_tls || !transport.accepts(false),

@@ -1,4 +1,4 @@
-//! The other routes for the host of a request, and why each does not get it.
+//! Lists the other routes for the host of a request, and explains why each one does not get it.
 
 use serde::{Deserialize, Serialize};
 use tribune_balancer_core::matcher::path;
@@ -9,16 +9,18 @@ use crate::model::{Condition, Priority, Request, Route, Transport};
 use crate::settings::Listener;
 use crate::table::{Entry, Table};
 
+/// A route for the request's host that does not get the request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Rival {
     pub route: RouteRow,
-    /// True if it matches too, but comes later.
+    /// True if this route also matches the request, but another route takes precedence.
     pub matches: bool,
     pub reason: String,
 }
 
-/// The routes that match come first.
+/// Returns the first few routes for the request's host, except `winner`. Routes that match the
+/// request are listed before those that do not.
 pub(super) fn of(
     table: &Table,
     request: &Request<'_>,
@@ -31,60 +33,79 @@ pub(super) fn of(
         ..*request
     };
     let matches = |route: &Route| listener.carries(route.transport) && route.matches(&request);
-    let mut rivals: Vec<_> = table
-        .entries()
-        .filter(|entry| {
-            let route = &entry.route;
-            winner.is_none_or(|winner| winner.id != entry.id)
-                && (listener.carries(route.transport)
-                    || !listener.is_tcp && !route.transport.is_tcp())
-                && fits_host(&route.condition, &request)
-        })
-        .collect();
+
+    let mut rivals = Vec::new();
+    for entry in table.entries() {
+        let is_winner = winner.is_some_and(|winner| winner.id == entry.id);
+        if !is_winner
+            && is_relevant_to(listener, entry.route.transport)
+            && fits_host(&entry.route.condition, &request)
+        {
+            rivals.push(entry);
+        }
+    }
     rivals.order_by(|one, other| one.rank().cmp(&other.rank()));
     rivals.order_by_cached_key(|entry| !matches(&entry.route));
-    let rival = |entry @ Entry {
-                     route, standing, ..
-                 }: &Entry| Rival {
-        route: RouteRow::of(route),
-        matches: matches(route),
-        reason: if !route.transport.accepts(request.is_tls) {
-            format!("it is only for {}", route.transport)
-        } else if !route.is_on(request.listener) {
-            format!("it is only on the listeners {}", route.listeners.join(", "))
-        } else if let Some(test) = failed_test(&route.condition, &request) {
-            format!("this is not true: {test}")
-        } else if route.leads_back(&request) {
-            "it would redirect the request to its own URL".to_owned()
-        } else if standing.is_down && winner.is_some_and(|winner| has_passed(winner, entry)) {
-            "it has no healthy instance".to_owned()
-        } else if standing.is_unplaced && winner.is_some_and(|winner| has_passed(winner, entry)) {
-            "it is for an unknown listener, and another route names this one".to_owned()
-        } else if let Some(winner) = winner.filter(|winner| has_passed(winner, entry)) {
-            let reason = "over HTTPS, a router with tls comes first";
-            if winner.route.transport.accepts(false) {
-                format!("{reason}, and a closed or protected route before that")
-            } else {
-                reason.to_owned()
-            }
-        } else {
-            precedence(route, winner.map(|winner| &winner.route))
-        },
-    };
+
     rivals
         .iter()
         .take(ROWS_MAX)
-        .map(|entry| rival(entry))
+        .map(|entry| Rival {
+            route: RouteRow::of(&entry.route),
+            matches: matches(&entry.route),
+            reason: reason_for_losing(entry, winner, &request),
+        })
         .collect()
 }
 
-/// True if a route has yielded to a later one of its kind.
-fn has_passed(winner: &Entry, loser: &Entry) -> bool {
+/// True if routes with this transport are worth showing for a request on this listener. For an HTTP
+/// listener that includes the routes of the other scheme, such as HTTPS-only routes on port 80.
+fn is_relevant_to(listener: &Listener, transport: Transport) -> bool {
+    let both_are_http = !listener.is_tcp && !transport.is_tcp();
+    listener.carries(transport) || both_are_http
+}
+
+fn reason_for_losing(loser: &Entry, winner: Option<&Entry>, request: &Request<'_>) -> String {
+    let route = &loser.route;
+    if !route.transport.accepts(request.is_tls) {
+        return format!("it is only for {}", route.transport);
+    }
+    if !route.is_on(request.listener) {
+        return format!("it is only on the listeners {}", route.listeners.join(", "));
+    }
+    if let Some(test) = failed_test(&route.condition, request) {
+        return format!("this is not true: {test}");
+    }
+    if route.leads_back(request) {
+        return "it would redirect the request to its own URL".to_owned();
+    }
+
+    if let Some(winner) = winner
+        && has_overtaken(winner, loser)
+    {
+        if loser.standing.is_down {
+            return "it has no healthy instance".to_owned();
+        }
+        if loser.standing.is_unplaced {
+            return "it is for an unknown listener, and another route names this one".to_owned();
+        }
+        let reason = "over HTTPS, a router with tls comes first";
+        if winner.route.transport.accepts(false) {
+            return format!("{reason}, and a closed or protected route before that");
+        }
+        return reason.to_owned();
+    }
+    precedence(route, winner.map(|winner| &winner.route))
+}
+
+/// True if `winner` got the request although `loser` ranks before it, and both are routes of the
+/// same kind (TCP or HTTP).
+fn has_overtaken(winner: &Entry, loser: &Entry) -> bool {
     winner.route.transport.is_tcp() == loser.route.transport.is_tcp()
         && loser.rank() < winner.rank()
 }
 
-/// False if the host alone rules the condition out.
+/// Returns false if the request's host alone is enough to make the condition fail.
 fn fits_host(condition: &Condition, request: &Request<'_>) -> bool {
     match condition {
         Condition::Host(_) | Condition::HostRegex(_) => condition.matches(request),
@@ -94,6 +115,7 @@ fn fits_host(condition: &Condition, request: &Request<'_>) -> bool {
     }
 }
 
+/// Returns the first part of the condition that the request does not satisfy.
 fn failed_test<'a>(condition: &'a Condition, request: &Request<'_>) -> Option<&'a Condition> {
     match condition {
         Condition::All(parts) => parts.iter().find_map(|part| failed_test(part, request)),
@@ -101,16 +123,17 @@ fn failed_test<'a>(condition: &'a Condition, request: &Request<'_>) -> Option<&'
     }
 }
 
+/// Explains why `loser` ranks after `winner`, when both routes match the request.
 fn precedence(loser: &Route, winner: Option<&Route>) -> String {
     use Priority::{FabioHost, FabioPattern, Fallback, Settings, Traefik};
 
     let Some(winner) = winner else {
         return "the request ends before any route".to_owned();
     };
+    if winner.transport.is_tcp() != loser.transport.is_tcp() {
+        return "a route of the other kind, TCP or HTTP, takes this host".to_owned();
+    }
     let reason = match (winner.priority, loser.priority) {
-        _ if winner.transport.is_tcp() != loser.transport.is_tcp() => {
-            "a route of the other kind, TCP or HTTP, takes this host"
-        }
         (Settings { .. }, Settings { .. }) => "it comes later in the setting routes",
         (_, Fallback) => "it gets only what no other route takes",
         (Settings { .. }, _) => "the setting routes comes before tags",

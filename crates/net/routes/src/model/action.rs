@@ -1,4 +1,5 @@
-//! Where a request ends after the steps of its route, and how a split chooses among backends.
+//! What happens to a request after it has passed the steps of its route, and how traffic is split
+//! among several backends.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,23 +11,25 @@ use super::{Problem, Redirect, Rewrite, joined};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     Forward(Forward),
-    /// To the service that the host names, for `service = "*"`. It replaces the key's service.
+    /// Forwards to the service that is derived from the request's host name (`service = "*"`). That
+    /// service replaces the one in the `BackendKey`.
     ForwardByHost(BackendKey),
-    /// The response is 404 if the redirect does not apply to the request.
+    /// Responds with a redirect, or with 404 if the redirect does not apply to the request.
     Redirect(Redirect),
     Respond {
         status: u16,
         body: String,
     },
-    /// The route cannot be served safely. It answers 503, and still hides the routes after it.
+    /// The route cannot be served safely, so it responds with 503. The route stays in the table, so
+    /// that its requests do not fall through to a route with a lower priority.
     Closed(Problem),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forward {
-    /// At least one.
+    /// The backends among which requests are split. There is always at least one.
     pub splits: Vec<Split>,
-    /// Keeps a client at one backend and one instance.
+    /// The cookie that keeps sending a client to the same backend and the same instance.
     pub sticky: Option<StickyCookie>,
 }
 
@@ -34,18 +37,20 @@ pub struct Forward {
 pub struct Split {
     pub backend: BackendKey,
     pub share: Share,
-    /// Applied after the route's steps. The members of a Fabio pool can differ in these.
+    /// Path rewrites for this backend only, applied after the route's steps. Services that share a
+    /// Fabio route can each have different rewrites.
     pub rewrites: Vec<Rewrite>,
 }
 
-/// A forward has either only `Weight`, or only the other two.
+/// The share of a route's requests that one backend gets. The splits of one `Forward` either all
+/// use `Weight`, or all use `EachInstance` and `Even`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Share {
-    /// Relative to the other splits, however many instances each has.
+    /// A weight relative to the other splits, regardless of how many instances each split has.
     Weight(u32),
     /// Each healthy instance gets this many millionths of the requests: Fabio's `weight`.
     EachInstance(u32),
-    /// Each healthy instance gets an equal part of what the others leave.
+    /// Each healthy instance gets an equal part of the requests that the fixed shares leave over.
     Even,
 }
 
@@ -54,46 +59,48 @@ pub enum Share {
 pub struct BackendKey {
     pub service: String,
     pub subset: Subset,
-    /// Instead of the port that each instance registered.
+    /// Overrides the port that each instance has registered.
     pub port: Option<u16>,
     pub protocol: InstanceProtocol,
-    /// True to accept any certificate of an instance.
+    /// True to skip verifying the TLS certificates of the instances.
     pub skips_verify: bool,
     pub host: HostHeader,
     pub proxy_protocol: Option<ProxyProtocol>,
-    /// True to call the instances through their sidecars, as `mesh_service`.
+    /// True to call the instances through their sidecars, under the identity that the balancer's
+    /// setting `mesh_service` gives.
     pub is_mesh: bool,
 }
 
-/// Which instances of a service a backend has.
+/// Selects which instances of a service belong to a backend.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Subset {
     #[default]
     All,
-    /// Those with all of these tags that match the filter.
+    /// The instances that have all of these tags and match the filter.
     Selected { tags: Vec<String>, filter: String },
-    /// Those whose own tags declare this very key. The name tells the keys of a service apart: a
-    /// Traefik service, or a Fabio tag with its weight and its rewrites.
+    /// The instances whose own tags declare exactly this backend. The string distinguishes the
+    /// backends of one service: it identifies a Traefik service, or a Fabio tag together with its
+    /// weight and rewrites.
     Declared(String),
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum InstanceProtocol {
-    /// As the balancer's `instance_tls` says.
+    /// The balancer's setting `instance_tls` decides whether TLS is used.
     #[default]
     Default,
-    /// Without TLS.
+    /// Instances are called without TLS.
     Http,
-    /// Always HTTP/2, without TLS.
+    /// Instances are always called with HTTP/2, without TLS.
     H2c,
-    /// With TLS, also for a TCP route.
+    /// Instances are called with TLS. This also applies to TCP routes.
     Https,
 }
 
 /// The `Host` that an instance receives.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum HostHeader {
-    /// The one that the client sent.
+    /// The `Host` header that the client sent.
     #[default]
     Client,
     /// The address of the instance.
@@ -113,9 +120,9 @@ pub struct StickyCookie {
     pub is_secure: bool,
     pub is_http_only: bool,
     pub same_site: Option<SameSite>,
-    /// None for a cookie that ends with the browser's session.
+    /// The cookie's lifetime. With `None`, the cookie expires when the browser's session ends.
     pub max_age: Option<Duration>,
-    /// None for `/`.
+    /// The cookie's `Path` attribute. `None` means `/`.
     pub path: Option<String>,
     pub domain: Option<String>,
 }
@@ -150,9 +157,10 @@ impl Forward {
         }
     }
 
-    /// The relative weight of each split. `healthy` counts the usable instances of the split at a
-    /// position, and a split without any gets nothing. If the fixed shares exceed the whole, or
-    /// nobody takes the rest, they are scaled to the whole.
+    /// Returns the relative weight of each split. `healthy` takes the position of a split and
+    /// returns its number of usable instances; a split without any gets a weight of zero. Since the
+    /// weights are relative, fixed shares are in effect scaled to 100 % if they add up to more than
+    /// that, or if no split takes the remainder.
     ///
     /// Source: Fabio 1.6, "Traffic Shaping".
     pub fn weights(&self, healthy: impl Fn(usize) -> usize) -> impl Iterator<Item = u64> {
@@ -177,7 +185,8 @@ impl Forward {
             })
     }
 
-    /// The position of the split for a random number or a hash. It is 0 if none has a weight.
+    /// Chooses a split by weight, using a random number or a hash, and returns its position.
+    /// Returns 0 if all weights are zero.
     pub fn pick(&self, random: u64, healthy: impl Fn(usize) -> usize) -> usize {
         if self.splits.len() == 1 {
             return 0;
@@ -187,12 +196,12 @@ impl Forward {
 }
 
 impl Share {
-    /// All requests, for `EachInstance`.
+    /// The value of an `EachInstance` share that stands for 100 % of the requests.
     pub const WHOLE: u32 = 1_000_000;
 }
 
 impl BackendKey {
-    /// All instances of a service.
+    /// Returns the backend that consists of all instances of a service.
     pub fn of(service: &str) -> BackendKey {
         BackendKey {
             service: service.to_owned(),
@@ -206,9 +215,10 @@ impl fmt::Display for Action {
         match self {
             Action::Forward(Forward { splits, sticky }) => {
                 write!(out, "forward to {}", joined(splits, "; "))?;
-                sticky
-                    .iter()
-                    .try_for_each(|cookie| write!(out, ", sticky by {}", cookie.name))
+                if let Some(cookie) = sticky {
+                    write!(out, ", sticky by {}", cookie.name)?;
+                }
+                Ok(())
             }
             Action::ForwardByHost(_) => out.write_str("forward to the service that the host names"),
             Action::Redirect(redirect) => redirect.fmt(out),
@@ -228,9 +238,10 @@ impl fmt::Display for Split {
             }
             Share::Even => {}
         }
-        self.rewrites
-            .iter()
-            .try_for_each(|rewrite| write!(out, ", {rewrite}"))
+        for rewrite in &self.rewrites {
+            write!(out, ", {rewrite}")?;
+        }
+        Ok(())
     }
 }
 
@@ -239,9 +250,13 @@ impl fmt::Display for BackendKey {
         let mut notes = Vec::new();
         if let Subset::Selected { tags, filter } = &self.subset {
             notes.extend(tags.iter().map(|tag| format!("tag {tag}")));
-            notes.extend((!filter.is_empty()).then(|| format!("filter {filter}")));
+            if !filter.is_empty() {
+                notes.push(format!("filter {filter}"));
+            }
         }
-        notes.extend(self.port.map(|port| format!("port {port}")));
+        if let Some(port) = self.port {
+            notes.push(format!("port {port}"));
+        }
         match &self.host {
             HostHeader::Client => {}
             HostHeader::Instance => notes.push("its address as the host".to_owned()),
@@ -254,12 +269,12 @@ impl fmt::Display for BackendKey {
             (self.proxy_protocol.is_some(), "PROXY protocol"),
             (self.is_mesh, "through the mesh"),
         ];
-        notes.extend(
-            flags
-                .iter()
-                .filter(|(is_set, _)| *is_set)
-                .map(|(_, note)| note.to_string()),
-        );
+        for (is_set, note) in flags {
+            if is_set {
+                notes.push(note.to_owned());
+            }
+        }
+
         if notes.is_empty() {
             out.write_str(&self.service)
         } else {

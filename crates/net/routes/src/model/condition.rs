@@ -1,4 +1,4 @@
-//! Which requests a route is for: a tree of tests.
+//! The condition that decides which requests match a route. A condition is a tree of tests.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -10,15 +10,15 @@ use super::{Pattern, Request, joined};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Condition {
-    /// A name, or a pattern with one `*`, as [`host::matches`] reads it. For a TCP route, it tests
-    /// the server name of the TLS handshake.
+    /// Matches a host name, or a pattern with one `*` (see `host::matches`). For a TCP route, the
+    /// server name of the TLS handshake is tested.
     Host(String),
     /// Tests the host in lower case, without its port.
     HostRegex(Pattern),
     Path(PathMatch),
-    /// In upper case.
+    /// Matches the HTTP method, which is stored in upper case.
     Method(String),
-    /// The name is in lower case.
+    /// Matches the value of a header. The header's name is stored in lower case.
     Header {
         name: String,
         value: ValueMatch,
@@ -28,20 +28,22 @@ pub enum Condition {
         value: ValueMatch,
     },
     Client(Vec<IpNet>),
-    /// True if it is empty.
+    /// Matches if all parts match. An empty list matches every request.
     All(Vec<Condition>),
-    /// False if it is empty.
+    /// Matches if any part matches. An empty list matches no request.
     Any(Vec<Condition>),
     Not(Box<Condition>),
 }
 
-/// The paths are [canonical](path::canonical), which the constructors of [`Condition`] ensure.
+/// A test of the request's path. The constructors of `Condition` store each path in its canonical
+/// form (see `path::canonical`).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PathMatch {
     Exact(String),
-    /// `/api` matches `/apis` too.
+    /// Matches any path that starts with this string, so `/api` also matches `/apis`.
     Prefix(String),
-    /// Whole segments: `/api` matches `/api/x`, but not `/apis`. It has no slash at its end.
+    /// Matches whole path segments: `/api` matches `/api/x`, but not `/apis`. The stored path has
+    /// no trailing slash.
     Below(String),
     Regex(Pattern),
 }
@@ -78,7 +80,8 @@ impl Condition {
         }
     }
 
-    /// All of the parts, without needless nesting.
+    /// Combines conditions with "and". Nested `All` lists are flattened, and a single condition is
+    /// returned as it is.
     pub fn all(parts: impl IntoIterator<Item = Condition>) -> Condition {
         let flat: Vec<_> = parts
             .into_iter()
@@ -87,10 +90,14 @@ impl Condition {
                 other => vec![other],
             })
             .collect();
-        <[Condition; 1]>::try_from(flat).map_or_else(Condition::All, |[only]| only)
+        match <[Condition; 1]>::try_from(flat) {
+            Ok([only]) => only,
+            Err(parts) => Condition::All(parts),
+        }
     }
 
-    /// Any of the parts, without needless nesting.
+    /// Combines conditions with "or". Nested `Any` lists are flattened, and a single condition is
+    /// returned as it is.
     pub fn any(parts: impl IntoIterator<Item = Condition>) -> Condition {
         let flat: Vec<_> = parts
             .into_iter()
@@ -99,19 +106,25 @@ impl Condition {
                 other => vec![other],
             })
             .collect();
-        <[Condition; 1]>::try_from(flat).map_or_else(Condition::Any, |[only]| only)
+        match <[Condition; 1]>::try_from(flat) {
+            Ok([only]) => only,
+            Err(parts) => Condition::Any(parts),
+        }
     }
 
-    /// Tests the path as it is spelled. The table tries its other spellings.
+    /// True if the request satisfies the condition. The path is tested exactly as given; trying its
+    /// normalized forms is the job of the routing table.
     pub fn matches(&self, request: &Request<'_>) -> bool {
         match self {
             Condition::Host(pattern) => host::matches(pattern, request.host),
-            Condition::HostRegex(pattern) => match host::name(request.host) {
-                name if name.bytes().any(|byte| byte.is_ascii_uppercase()) => {
+            Condition::HostRegex(pattern) => {
+                let name = host::name(request.host);
+                if name.bytes().any(|byte| byte.is_ascii_uppercase()) {
                     pattern.is_match(name.to_ascii_lowercase())
+                } else {
+                    pattern.is_match(name)
                 }
-                name => pattern.is_match(name),
-            },
+            }
             Condition::Path(test) => test.matches(request.path),
             Condition::Method(method) => method.eq_ignore_ascii_case(request.method),
             Condition::Header { name, value } => {
@@ -139,7 +152,7 @@ impl Condition {
         }
     }
 
-    /// The host patterns that it names, except under a negation.
+    /// Returns the host patterns that appear in the condition, except those under a negation.
     pub fn named_hosts(&self) -> Vec<&str> {
         match self {
             Condition::Host(pattern) => vec![pattern],
@@ -150,7 +163,7 @@ impl Condition {
         }
     }
 
-    /// True if it matches only requests for one of its [named hosts](Self::named_hosts).
+    /// True if the condition can match only requests for one of the hosts in `named_hosts`.
     pub fn is_bound_to_hosts(&self) -> bool {
         match self {
             Condition::Host(_) => true,
@@ -190,7 +203,8 @@ impl ValueMatch {
         }
     }
 
-    /// A route may ask for a credential, which a listing must not reveal.
+    /// Describes the test of a header or query parameter. A route may match on a credential, so the
+    /// value is hidden if the name suggests a secret.
     fn describe(&self, name: &str) -> String {
         let lower = name.to_ascii_lowercase();
         let is_secret = SECRET_WORDS.iter().any(|word| lower.contains(word));
@@ -226,7 +240,7 @@ impl fmt::Display for Condition {
     }
 }
 
-/// A name or a value of a query, without its escapes.
+/// Decodes the name or the value of a query parameter: `%XX` becomes a byte, and `+` a space.
 fn decoded(text: &str) -> Cow<'_, [u8]> {
     if !text.contains(['%', '+']) {
         return text.as_bytes().into();
@@ -248,4 +262,5 @@ fn decoded(text: &str) -> Cow<'_, [u8]> {
     bytes.into()
 }
 
+/// Listings hide the value of a header or query parameter whose name contains one of these words.
 const SECRET_WORDS: [&str; 6] = ["auth", "cookie", "key", "password", "secret", "token"];

@@ -1,6 +1,6 @@
-//! One set of types for the routes from settings and from tags.
-//! Invariant: neither `Display` nor `Debug` shows a password hash, or a value that a step gives a
-//! header.
+//! The types that describe a route, whether it comes from settings or from the tags of a service.
+//! Invariant: neither `Display` nor `Debug` shows a password hash, or a header value that a route
+//! sets.
 
 mod action;
 mod condition;
@@ -32,7 +32,7 @@ pub use self::step::{
 };
 pub use self::warning::{Effect, Problem, Warning};
 
-/// The items with a separator between them.
+/// Formats the items and joins them with a separator.
 pub(crate) fn joined<T: ToString>(items: impl IntoIterator<Item = T>, separator: &str) -> String {
     items
         .into_iter()

@@ -1,5 +1,5 @@
-//! A regular expression of bounded size that compares by its text. As in Go, classes such as `\w`
-//! contain only ASCII.
+//! A regular expression with a size limit. Two patterns are compared by their source text. As in
+//! Go, character classes such as `\w` match only ASCII.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -13,7 +13,7 @@ use regex::bytes::{Regex, RegexBuilder};
 #[derive(Clone, Debug)]
 pub struct Pattern {
     regex: Arc<Regex>,
-    /// The compiled form is no larger than this.
+    /// An upper bound for the size of the compiled expression.
     compiled_bytes_max: usize,
 }
 
@@ -21,14 +21,15 @@ pub struct Pattern {
 #[error("not a valid regular expression: {0}")]
 pub struct PatternError(String);
 
-/// A replacement would take too much memory or time.
+/// The error for a regex replacement that would take too much memory or time.
 pub(super) struct TooLong;
 
 impl Pattern {
     /// # Errors
-    /// If the syntax is wrong, or the expression is too large.
+    /// Fails if the syntax is invalid, or the compiled expression is too large.
     pub fn new(text: &str) -> Result<Pattern, PatternError> {
-        // The library does not report the compiled size, so growing limits find an upper bound.
+        // The `regex` crate does not report the compiled size, so we find an upper bound for it by
+        // compiling with increasing size limits.
         let mut compiled_bytes_max = SMALL_PATTERN_BYTES;
         loop {
             match RegexBuilder::new(text)
@@ -50,8 +51,9 @@ impl Pattern {
         }
     }
 
-    /// Estimates the memory of the expression in use. A search keeps the position of each group
-    /// for each state, so every group costs as much again as the compiled form.
+    /// Estimates the memory that the expression needs while it is in use. A search stores the
+    /// position of each capture group for each state of the automaton, so every group adds about
+    /// the size of the compiled expression.
     pub(crate) fn memory_bytes(&self) -> usize {
         let search_bytes = self.compiled_bytes_max * self.regex.captures_len();
         PATTERN_OVERHEAD_BYTES + self.as_str().len() + self.compiled_bytes_max + search_bytes
@@ -71,7 +73,8 @@ impl Pattern {
         (found.start() == 0).then(|| found.end())
     }
 
-    /// Replaces every match; `$1` and `${name}` stand for groups. None if nothing matches.
+    /// Replaces every match in `text`. In `replacement`, `$1` and `${name}` stand for capture
+    /// groups. Returns `None` if nothing matches.
     pub(super) fn replace(&self, text: &str, replacement: &str) -> Result<Option<String>, TooLong> {
         let text = text.as_bytes();
         let groups_max = replacement.matches('$').count();
@@ -79,10 +82,8 @@ impl Pattern {
         let mut end = None;
         for (count, groups) in self.regex.captures_iter(text).enumerate() {
             let Some(found) = groups.get(0) else { continue };
-            replaced.extend(
-                text.get(end.unwrap_or(0)..found.start())
-                    .unwrap_or_default(),
-            );
+            let unmatched = text.get(end.unwrap_or(0)..found.start());
+            replaced.extend(unmatched.unwrap_or_default());
             let added_bytes_max = replacement.len() + groups_max.saturating_mul(found.len());
             if count == MATCHES_MAX || replaced.len() + added_bytes_max > REPLACED_BYTES_MAX {
                 return Err(TooLong);
@@ -90,10 +91,12 @@ impl Pattern {
             groups.expand(replacement.as_bytes(), &mut replaced);
             end = Some(found.end());
         }
-        Ok(end.map(|end| {
-            replaced.extend(text.get(end..).unwrap_or_default());
-            String::from_utf8_lossy(&replaced).into_owned()
-        }))
+
+        let Some(end) = end else {
+            return Ok(None);
+        };
+        replaced.extend(text.get(end..).unwrap_or_default());
+        Ok(Some(String::from_utf8_lossy(&replaced).into_owned()))
     }
 }
 
@@ -131,7 +134,7 @@ impl fmt::Display for Pattern {
 
 impl From<regex::Error> for PatternError {
     fn from(error: regex::Error) -> PatternError {
-        // The lines before the last one repeat the expression.
+        // Only the last line of the message gives the reason. Earlier lines repeat the expression.
         let message = error.to_string();
         let reason = message.lines().last().unwrap_or_default();
         PatternError(reason.trim_start_matches("error: ").to_owned())
@@ -140,11 +143,12 @@ impl From<regex::Error> for PatternError {
 
 /// The first size limit that an expression is compiled with.
 const SMALL_PATTERN_BYTES: usize = 1024;
-/// What the library keeps for any expression, however small.
+/// The memory that the `regex` crate needs for any expression, however small.
 const PATTERN_OVERHEAD_BYTES: usize = 4096;
-/// The compiled size. It bounds the memory and the time that one tag can take.
+/// Limits the compiled size of an expression, and thus the memory and time that one tag can take.
 const PATTERN_BYTES_MAX: usize = 256 * 1024;
-/// A tag chooses the replacement and a client the text, and their lengths multiply.
+/// Limits the result of a replacement. A tag chooses the replacement string and a client chooses
+/// the input, and the result can be as long as the product of their lengths.
 pub(super) const REPLACED_BYTES_MAX: usize = 256 * 1024;
-/// The search for each may read the whole text.
+/// Limits the number of matches in one replacement, since finding each may scan the whole input.
 const MATCHES_MAX: usize = 256;

@@ -1,5 +1,5 @@
-//! Computes a redirect, for the proxy and for `explain` alike.
-//! Invariant: a location is valid in a header, and differs from the request's own URL.
+//! Computes the response of a redirect. The proxy and the `explain` module both use this code.
+//! Invariant: a location is a valid header value, and differs from the request's own URL.
 
 use std::fmt;
 
@@ -18,23 +18,24 @@ pub struct Redirect {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RedirectTarget {
-    /// The same URL with this scheme and port; None for the scheme's usual port.
+    /// Redirects to the same URL with this scheme and port. `None` means the scheme's default port.
     Scheme { is_https: bool, port: Option<u16> },
-    /// HTTPS on this port, for a request without TLS. A request with TLS stays on any port.
+    /// Redirects a request without TLS to HTTPS on this port. A request that already uses TLS is
+    /// not redirected, whichever port it arrived on.
     Https { port: u16 },
-    /// Replaces each match in the whole URL.
+    /// Redirects to the URL that results from replacing each match in the request's whole URL.
     Regex {
         pattern: Pattern,
         replacement: String,
     },
-    /// A URL in which `$host` and `$path` stand for the request's own. With `$path`, and without
-    /// a query of its own, it gets the request's query.
+    /// Redirects to a URL in which `$host` and `$path` stand for the request's host and path. If
+    /// the template contains `$path` and has no query, the request's query is appended.
     Template(String),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RedirectStatus {
-    /// 301 for GET, and 308 for other methods, which clients then keep.
+    /// 301 for GET, and 308 for other methods, so that clients do not switch to GET.
     Permanent,
     /// 302 for GET, and 307 for other methods.
     Temporary,
@@ -49,7 +50,8 @@ pub struct Redirection {
 }
 
 impl Redirection {
-    /// It refuses a request whose location would be too long, which must not go on either.
+    /// Refuses a request whose redirect location would be too long. Skipping the redirect instead
+    /// would let the request through to the rest of the route.
     pub const TOO_LONG: Redirection = Redirection {
         status: 414,
         location: String::new(),
@@ -59,68 +61,66 @@ impl Redirection {
         location: String::new(),
     };
 
-    /// Why the request is refused instead, if it is.
+    /// Returns the reason if this response refuses the request instead of redirecting it.
     pub fn refusal(&self) -> Option<&'static str> {
-        match self {
-            _ if *self == Redirection::TOO_LONG => Some("the URL to redirect to would be too long"),
-            _ if *self == Redirection::NO_HOST => Some("the request has no host to redirect to"),
-            _ => None,
+        if *self == Redirection::TOO_LONG {
+            Some("the URL to redirect to would be too long")
+        } else if *self == Redirection::NO_HOST {
+            Some("the request has no host to redirect to")
+        } else {
+            None
         }
     }
 }
 
 impl Redirect {
-    /// None if it does not apply. The request has the path that earlier steps have given it.
-    /// TLS to a trusted proxy counts as TLS, or such a client would be redirected without end.
+    /// Returns the response for a request, or `None` if the redirect does not apply to it. The
+    /// request's path must already include the rewrites of earlier steps. A client that uses TLS to
+    /// a trusted proxy counts as using TLS, because it would otherwise be redirected forever.
     pub fn apply(&self, request: &Request<'_>) -> Option<Redirection> {
         let request = &Request {
             is_tls: request.is_secure(),
             ..*request
         };
-        let url = |is_https, host: &str| {
-            let scheme = if is_https { "https" } else { "http" };
-            format!("{scheme}://{host}{}{}", request.path, query_of(request))
-        };
-        let at_port = |is_https, port: Option<u16>| {
-            let name = host::name(request.host);
-            match port.filter(|port| *port != usual_port(is_https)) {
-                Some(port) => url(is_https, &format!("{name}:{port}")),
-                None => url(is_https, name),
-            }
-        };
         let location = match &self.target {
             RedirectTarget::Https { .. } if request.is_tls => return None,
-            RedirectTarget::Https { port } => at_port(true, Some(*port)),
+            RedirectTarget::Https { port } => url_with_port(request, true, Some(*port)),
             RedirectTarget::Scheme { is_https, port } => {
-                let is_same_port = port.unwrap_or(usual_port(*is_https)) == port_of(request);
+                let is_same_port = port.unwrap_or(default_port(*is_https)) == port_of(request);
                 if *is_https == request.is_tls && is_same_port {
                     return None;
                 }
-                at_port(*is_https, *port)
+                url_with_port(request, *is_https, *port)
             }
             RedirectTarget::Regex {
                 pattern,
                 replacement,
-            } => match pattern.replace(&url(request.is_tls, request.host), replacement) {
+            } => match pattern.replace(
+                &url_with_host(request, request.is_tls, request.host),
+                replacement,
+            ) {
                 Ok(location) => location?,
                 Err(TooLong) => return Some(Redirection::TOO_LONG),
             },
-            RedirectTarget::Template(template)
-                if template.matches("$host").count() * request.host.len() > REPLACED_BYTES_MAX =>
-            {
-                return Some(Redirection::TOO_LONG);
+            RedirectTarget::Template(template) => {
+                if template.matches("$host").count() * request.host.len() > REPLACED_BYTES_MAX {
+                    return Some(Redirection::TOO_LONG);
+                }
+                if request.host.is_empty() && template.contains("$host") {
+                    return Some(Redirection::NO_HOST);
+                }
+                expand(template, request)
             }
-            RedirectTarget::Template(template)
-                if request.host.is_empty() && template.contains("$host") =>
-            {
-                return Some(Redirection::NO_HOST);
-            }
-            RedirectTarget::Template(template) => expand(template, request),
         };
+
         let has_scheme = location.starts_with("http://") || location.starts_with("https://");
         if request.host.is_empty() && has_scheme && !Url::split(&location).has_valid_host() {
             return Some(Redirection::NO_HOST);
         }
+        if location == url_with_host(request, request.is_tls, request.host) {
+            return None;
+        }
+
         let is_get = request.method == "GET";
         let status = match self.status {
             RedirectStatus::Permanent if is_get => 301,
@@ -129,7 +129,7 @@ impl Redirect {
             RedirectStatus::Temporary => 307,
             RedirectStatus::Fixed(status) => status,
         };
-        (location != url(request.is_tls, request.host)).then(|| Redirection {
+        Some(Redirection {
             status,
             location: escape(on_this_host(location), |byte| byte.is_ascii_graphic()),
         })
@@ -156,12 +156,30 @@ impl fmt::Display for Redirect {
     }
 }
 
+/// Returns the request's URL with the given scheme and host.
+fn url_with_host(request: &Request<'_>, is_https: bool, host: &str) -> String {
+    let scheme = if is_https { "https" } else { "http" };
+    format!("{scheme}://{host}{}{}", request.path, query_of(request))
+}
+
+/// Returns the request's URL with the given scheme and port. A default port is omitted.
+fn url_with_port(request: &Request<'_>, is_https: bool, port: Option<u16>) -> String {
+    let name = host::name(request.host);
+    match port {
+        Some(port) if port != default_port(is_https) => {
+            url_with_host(request, is_https, &format!("{name}:{port}"))
+        }
+        _ => url_with_host(request, is_https, name),
+    }
+}
+
 fn expand(template: &str, request: &Request<'_>) -> String {
     let with_host = |part: &str| part.replace("$host", request.host);
     let Some((start, end)) = template.split_once("$path") else {
         return with_host(template);
     };
-    // The slash keeps a path from becoming a part of the host name before it.
+    // The result always has a slash before the path, so that the path cannot become a part of the
+    // host name that precedes it.
     let path = request.path.strip_prefix('/').unwrap_or(request.path);
     let query = if template.contains('?') {
         String::new()
@@ -175,7 +193,8 @@ fn expand(template: &str, request: &Request<'_>) -> String {
     )
 }
 
-/// Browsers read `//name` as another host, so a client's path must not make a location start so.
+/// Reduces the leading slashes of a relative location to one. Browsers read `//name` as a URL on
+/// another host, so a client's path must not be able to produce such a location.
 fn on_this_host(location: String) -> String {
     if location.starts_with(['/', '\\']) {
         format!("/{}", location.trim_start_matches(['/', '\\']))
@@ -197,9 +216,9 @@ fn port_of(request: &Request<'_>) -> u16 {
         .host
         .rsplit_once(':')
         .and_then(|(_, port)| port.parse().ok());
-    port.unwrap_or(usual_port(request.is_tls))
+    port.unwrap_or(default_port(request.is_tls))
 }
 
-fn usual_port(is_https: bool) -> u16 {
+fn default_port(is_https: bool) -> u16 {
     if is_https { 443 } else { 80 }
 }

@@ -9,14 +9,14 @@ pub struct Request<'a> {
     pub listener: &'a str,
     pub is_tls: bool,
     pub method: &'a str,
-    /// As the client sent it, perhaps with a port.
+    /// The host as the client sent it, possibly with a port.
     pub host: &'a str,
-    /// Without the query.
+    /// The path of the URL, without the query.
     pub path: &'a str,
-    /// Without the `?`; empty if there is none.
+    /// The query string without the leading `?`. Empty if the URL has none.
     pub query: &'a str,
     pub headers: &'a dyn Headers,
-    /// The address of the client, or the one that a trusted proxy names.
+    /// The address of the client. Behind a trusted proxy, this is the address that it reports.
     pub client: IpAddr,
 }
 
@@ -24,31 +24,27 @@ pub struct Request<'a> {
 #[derive(Clone, Copy, Debug)]
 pub struct Connection<'a> {
     pub listener: &'a str,
-    /// None if the client does not start with TLS; empty if its handshake names no server.
+    /// The server name (SNI) of the TLS handshake. `None` if the client does not start with TLS,
+    /// and empty if its handshake contains no server name.
     pub server_name: Option<&'a str>,
     pub client: IpAddr,
 }
 
 pub trait Headers {
-    /// True if any value of a header passes the test. The name is in lower case.
+    /// True if any value of the header passes the test. `name` must be in lower case.
     fn any(&self, name: &str, test: &dyn Fn(&[u8]) -> bool) -> bool;
 }
 
 pub struct NoHeaders;
 
 impl Request<'_> {
-    /// True with TLS, or if a trusted proxy says that its client has TLS. The claim of any other
-    /// client must have been removed from the headers.
+    /// True if the request uses TLS, or if a trusted proxy reports that its client does. The caller
+    /// must already have removed `X-Forwarded-Proto` from requests of untrusted peers.
     pub fn is_secure(&self) -> bool {
-        let starts_secure = |schemes: &[u8]| {
-            let first = schemes
-                .split(|byte| *byte == b',')
-                .next()
-                .unwrap_or_default()
-                .trim_ascii();
-            first.eq_ignore_ascii_case(b"https") || first.eq_ignore_ascii_case(b"wss")
-        };
-        self.is_tls || self.headers.any("x-forwarded-proto", &starts_secure)
+        self.is_tls
+            || self
+                .headers
+                .any("x-forwarded-proto", &is_first_scheme_secure)
     }
 }
 
@@ -66,7 +62,7 @@ impl Headers for Vec<(String, String)> {
 }
 
 impl<'a> From<Connection<'a>> for Request<'a> {
-    /// Conditions see the server name as the host.
+    /// Presents a connection as a request, so that host conditions test its TLS server name.
     fn from(connection: Connection<'a>) -> Request<'a> {
         Request {
             listener: connection.listener,
@@ -79,6 +75,16 @@ impl<'a> From<Connection<'a>> for Request<'a> {
             client: connection.client,
         }
     }
+}
+
+/// True if the first scheme in a value of `X-Forwarded-Proto` is one that uses TLS.
+fn is_first_scheme_secure(schemes: &[u8]) -> bool {
+    let first = schemes
+        .split(|byte| *byte == b',')
+        .next()
+        .unwrap_or_default()
+        .trim_ascii();
+    first.eq_ignore_ascii_case(b"https") || first.eq_ignore_ascii_case(b"wss")
 }
 
 /// The addresses in one value of `X-Forwarded-For`. Other words, such as `unknown`, are skipped.

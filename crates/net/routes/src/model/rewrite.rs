@@ -1,4 +1,4 @@
-//! Rewrites the path of a request, for the proxy and for `explain` alike.
+//! Rewrites the path of a request. The proxy and the `explain` module both use this code.
 //! Invariant: a rewritten path starts with a slash, is valid in a request, and cannot climb out of
 //! the prefix that it was given.
 
@@ -12,9 +12,11 @@ use super::{Pattern, joined};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Rewrite {
-    /// Removes the first of these that the path starts with, and names it in `X-Forwarded-Prefix`.
+    /// Removes the first of these prefixes that the path starts with, and reports the removed
+    /// prefix in the header `X-Forwarded-Prefix`.
     StripPrefix(Vec<String>),
-    /// The same, for the first of these that matches at the start of the path.
+    /// Removes the match of the first pattern that matches at the start of the path, and reports
+    /// the removed prefix in the header `X-Forwarded-Prefix`.
     StripRegex(Vec<Pattern>),
     AddPrefix(String),
     /// Replaces whole segments at the start of the path.
@@ -22,9 +24,9 @@ pub enum Rewrite {
         prefix: String,
         replacement: String,
     },
-    /// Replaces the whole path, and names the old one in `X-Replaced-Path`.
+    /// Replaces the whole path, and reports the old path in the header `X-Replaced-Path`.
     ReplacePath(String),
-    /// The same, for each match in the path.
+    /// Replaces each match in the path, and reports the old path in the header `X-Replaced-Path`.
     ReplaceRegex {
         pattern: Pattern,
         replacement: String,
@@ -33,13 +35,13 @@ pub enum Rewrite {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rewritten {
-    /// Without the query, which stays as it is.
+    /// The new path, without the query. A rewrite never changes the query.
     pub path: String,
     /// A header to set on the request: its name in lower case, and its value.
     pub header: Option<(&'static str, String)>,
 }
 
-/// The client gets 400.
+/// Why a request's path cannot be passed on. The client gets the status 400.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnsafePath {
     #[error("an instance might read a segment of the path as \"..\"")]
@@ -48,10 +50,11 @@ pub enum UnsafePath {
     TooLong,
 }
 
-/// The one spelling of a path, with its dots resolved, for a server that decides by the path.
+/// Returns the canonical form of a path, with its `.` and `..` segments resolved. This form is
+/// meant for a server that bases a decision on the path.
 ///
 /// # Errors
-/// If an instance could still read a segment as `..`.
+/// Fails if an instance could still read a segment of the result as `..`.
 pub fn resolved_path(sent: &str) -> Result<Cow<'_, str>, UnsafePath> {
     let path = canonical(sent);
     if climbs(&path) {
@@ -62,12 +65,12 @@ pub fn resolved_path(sent: &str) -> Result<Cow<'_, str>, UnsafePath> {
 }
 
 impl Rewrite {
-    /// None if the path stays as it is.
+    /// Rewrites a path. Returns `None` if the rewrite does not apply to it.
     ///
     /// # Errors
-    /// If the new path is too long, or an instance could read a segment of it as `..`.
+    /// Fails if the new path is too long, or an instance could read a segment of it as `..`.
     pub fn apply(&self, sent: &str) -> Result<Option<Rewritten>, UnsafePath> {
-        let Some(new) = self.unchecked(&canonical(sent)) else {
+        let Some(new) = self.apply_unchecked(&canonical(sent)) else {
             return Ok(None);
         };
         let Rewritten { path, header } = new.map_err(|TooLong| UnsafePath::TooLong)?;
@@ -83,15 +86,8 @@ impl Rewrite {
         }
     }
 
-    fn unchecked(&self, old: &str) -> Option<Result<Rewritten, TooLong>> {
-        let stripped = |bytes: usize| {
-            let (prefix, rest) = old.split_at_checked(bytes)?;
-            let header = Some(("x-forwarded-prefix", prefix.to_owned()));
-            Some(Ok(Rewritten {
-                path: rest.to_owned(),
-                header,
-            }))
-        };
+    /// Rewrites a canonical path, without escaping the result or checking it for `..`.
+    fn apply_unchecked(&self, old: &str) -> Option<Result<Rewritten, TooLong>> {
         let replaced = |path| Rewritten {
             path,
             header: Some(("x-replaced-path", old.to_owned())),
@@ -99,13 +95,15 @@ impl Rewrite {
         match self {
             Rewrite::StripPrefix(prefixes) => {
                 let mut prefixes = prefixes.iter().map(|prefix| comparable(prefix));
-                stripped(prefixes.find(|prefix| old.starts_with(&**prefix))?.len())
+                let prefix = prefixes.find(|prefix| old.starts_with(&**prefix))?;
+                strip_prefix_bytes(old, prefix.len()).map(Ok)
             }
-            Rewrite::StripRegex(patterns) => stripped(
-                patterns
+            Rewrite::StripRegex(patterns) => {
+                let prefix_bytes = patterns
                     .iter()
-                    .find_map(|pattern| pattern.prefix_bytes(old))?,
-            ),
+                    .find_map(|pattern| pattern.prefix_bytes(old))?;
+                strip_prefix_bytes(old, prefix_bytes).map(Ok)
+            }
             Rewrite::AddPrefix(prefix) => {
                 let path = [prefix.trim_end_matches('/'), old].concat();
                 Some(Ok(Rewritten { path, header: None }))
@@ -155,7 +153,16 @@ impl fmt::Display for Rewrite {
     }
 }
 
-/// It allocates only for a path with several spellings.
+/// Removes the first bytes of a path, and reports them in the header `X-Forwarded-Prefix`.
+fn strip_prefix_bytes(path: &str, prefix_bytes: usize) -> Option<Rewritten> {
+    let (prefix, rest) = path.split_at_checked(prefix_bytes)?;
+    Some(Rewritten {
+        path: rest.to_owned(),
+        header: Some(("x-forwarded-prefix", prefix.to_owned())),
+    })
+}
+
+/// Returns the canonical form of a path. A path that needs no normalization is not copied.
 fn canonical(sent: &str) -> Cow<'_, str> {
     match path::normalized(sent) {
         Cow::Borrowed(plain) => plain.into(),
@@ -163,7 +170,7 @@ fn canonical(sent: &str) -> Cow<'_, str> {
     }
 }
 
-/// A prefix in the spelling of a canonical path.
+/// Converts a prefix to the form in which it can be compared with a canonical path.
 fn comparable(prefix: &str) -> Cow<'_, str> {
     match path::normalized(prefix) {
         Cow::Borrowed(plain) => plain.into(),
@@ -171,25 +178,27 @@ fn comparable(prefix: &str) -> Cow<'_, str> {
     }
 }
 
-/// Escapes what would end the path or the request line.
+/// Percent-encodes the bytes that would terminate the path or the request line.
 fn escaped(path: String) -> String {
     escape(path, |byte| {
         byte.is_ascii_graphic() && !b"?#<>`".contains(&byte)
     })
 }
 
-pub(super) fn escape(text: String, stays: fn(u8) -> bool) -> String {
-    if text.bytes().all(stays) {
+/// Percent-encodes every byte for which `is_allowed` returns false.
+pub(super) fn escape(text: String, is_allowed: fn(u8) -> bool) -> String {
+    if text.bytes().all(is_allowed) {
         return text;
     }
-    let spell = |byte| {
-        if stays(byte) {
-            char::from(byte).to_string()
-        } else {
-            format!("%{byte:02X}")
-        }
-    };
-    text.bytes().map(spell).collect()
+    text.bytes()
+        .map(|byte| {
+            if is_allowed(byte) {
+                char::from(byte).to_string()
+            } else {
+                format!("%{byte:02X}")
+            }
+        })
+        .collect()
 }
 
 /// True if a segment is `..` once an application has decoded the path and dropped its parameters.
@@ -198,8 +207,10 @@ fn climbs(path: &str) -> bool {
         return false;
     }
     let escapes = [("%2e", "."), ("%2f", "/"), ("%5c", "/"), ("%3b", ";")];
-    let decode = |text: String, (escape, letter): (&str, &str)| text.replace(escape, letter);
-    let decoded = escapes.into_iter().fold(path.to_ascii_lowercase(), decode);
+    let mut decoded = path.to_ascii_lowercase();
+    for (escape, character) in escapes {
+        decoded = decoded.replace(escape, character);
+    }
     decoded
         .split(['/', '\\'])
         .any(|segment| segment.split(';').next() == Some(".."))

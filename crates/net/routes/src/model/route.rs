@@ -10,12 +10,13 @@ use super::{Action, Condition, Redirect, RedirectTarget, Request, Step};
 pub struct Route {
     pub origin: Origin,
     pub priority: Priority,
-    /// The [names](crate::settings::Listener::name) of its listeners, sorted. Empty for all.
+    /// The sorted names of the listeners that the route is restricted to. Empty if the route
+    /// applies to all listeners.
     pub listeners: Vec<String>,
     pub transport: Transport,
     pub condition: Condition,
     pub tls: TlsNeeds,
-    /// In the order in which a request passes them. A response passes them in reverse.
+    /// The steps in the order in which a request passes them. A response passes them in reverse.
     pub steps: Vec<Step>,
     pub action: Action,
 }
@@ -26,7 +27,7 @@ pub enum Origin {
     Settings {
         position: usize,
     },
-    /// `prefix` is the tag without its options, such as `urlprefix-example.org/api`.
+    /// A Fabio tag. `prefix` is the tag without its options, such as `urlprefix-example.org/api`.
     Fabio {
         service: String,
         prefix: String,
@@ -35,17 +36,17 @@ pub enum Origin {
         service: String,
         router: String,
     },
-    /// The setting `service`.
+    /// The catch-all route that the balancer's setting `service` defines.
     Fallback,
 }
 
-/// Of the routes that match, the one with the smallest value wins.
+/// Orders routes. Among the routes that match a request, the one with the smallest value wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Priority {
     Settings {
         position: usize,
     },
-    /// A Fabio route with a whole host name.
+    /// A Fabio route with a literal host name, without wildcards.
     FabioHost {
         host_bytes: Reverse<usize>,
         path_bytes: Reverse<usize>,
@@ -59,15 +60,15 @@ pub enum Priority {
     Fallback,
 }
 
-/// What a route carries.
+/// The kind of traffic that a route handles: HTTP requests or whole TCP connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Transport {
-    /// Requests without TLS.
+    /// Plain HTTP requests, without TLS.
     Http,
     Https,
     #[default]
     HttpOrHttps,
-    /// Whole connections, whatever they contain.
+    /// Whole TCP connections, which are forwarded whatever they contain.
     Tcp,
     /// Whole connections, after the balancer has decrypted them.
     TlsTerminated,
@@ -79,16 +80,16 @@ pub enum Transport {
 pub struct TlsNeeds {
     /// True to refuse a client without a certificate from `client_ca_file`.
     pub needs_client_certificate: bool,
-    /// True to order certificates for its hosts, if the balancer has an `acme` block.
+    /// True to order certificates for the route's hosts, if the balancer has an `acme` block.
     pub wants_acme: bool,
-    /// Further names for certificates, besides the hosts of the condition.
+    /// Additional host names that need a certificate, besides the hosts in the route's condition.
     pub domains: Vec<String>,
     /// The hosts in the condition that come from `allowed_hosts`, not from the route's tags.
     pub implied_hosts: Vec<String>,
 }
 
 impl Route {
-    /// True if it takes a request whose path is spelled like this.
+    /// True if the route matches the request. The path is tested as given, without normalization.
     pub fn matches(&self, request: &Request<'_>) -> bool {
         self.transport.accepts(request.is_tls)
             && self.is_on(request.listener)
@@ -96,8 +97,8 @@ impl Route {
             && !self.leads_back(request)
     }
 
-    /// True if its action would redirect a request to its own URL, as a redirect to HTTPS does
-    /// behind a proxy that ends TLS. The next route then gets the request.
+    /// True if the route's action would redirect a request to its own URL, as a redirect to HTTPS
+    /// does behind a proxy that terminates TLS. The next route then gets the request.
     pub fn leads_back(&self, request: &Request<'_>) -> bool {
         let Action::Redirect(redirect) = &self.action else {
             return false;
@@ -110,25 +111,22 @@ impl Route {
             && redirect.apply(request).is_none()
     }
 
-    /// The redirects to HTTPS that a client reaches. It can show a certificate only over TLS, so
-    /// these come before the check for one.
+    /// Returns the route's redirects to HTTPS, up to the first address list that refuses the
+    /// client. A client can present a certificate only over TLS, so these redirects are applied
+    /// before the check for a client certificate.
     pub fn redirects_to_https(&self, client: IpAddr) -> impl Iterator<Item = &Redirect> {
         let reached = self
             .steps
             .iter()
             .take_while(move |step| !step.refuses_client(client));
         reached.filter_map(|step| match step {
-            Step::Redirect(redirect) => matches!(
-                redirect.target,
-                RedirectTarget::Https { .. } | RedirectTarget::Scheme { is_https: true, .. }
-            )
-            .then_some(redirect),
+            Step::Redirect(redirect) if is_to_https(redirect) => Some(redirect),
             _ => None,
         })
     }
 
-    /// True if its lists of addresses test the peer and every address in `X-Forwarded-For`, and
-    /// not only the client.
+    /// True if the route's allow and deny lists are checked against the direct peer and every
+    /// address in `X-Forwarded-For`, and not only against the client.
     ///
     /// Source: Fabio 1.6, "Access Control".
     pub fn tests_every_hop(&self) -> bool {
@@ -155,8 +153,8 @@ impl Origin {
 }
 
 impl Priority {
-    /// The longer host wins, and then the longer path. Both are as the tag spells them, so the host
-    /// may have a port, or be empty.
+    /// Returns the priority of a Fabio route: the longer host wins, and then the longer path. Both
+    /// are passed as they appear in the tag, so the host may include a port, or be empty.
     pub fn fabio(host: &str, path: &str) -> Priority {
         let host_bytes = Reverse(host.len());
         let path_bytes = Reverse(path.len());
@@ -173,14 +171,15 @@ impl Priority {
         }
     }
 
-    /// The higher number wins. A router without one has the length of its rule.
+    /// Returns the priority of a Traefik router: the higher number wins. For a router without an
+    /// explicit priority, the number is the length of its rule.
     pub fn traefik(priority: i64) -> Priority {
         Priority::Traefik(Reverse(priority))
     }
 }
 
 impl Transport {
-    /// True if it carries whole connections instead of requests.
+    /// True if routes with this transport forward whole connections instead of HTTP requests.
     pub fn is_tcp(self) -> bool {
         matches!(
             self,
@@ -188,7 +187,7 @@ impl Transport {
         )
     }
 
-    /// True if the balancer needs a certificate for it.
+    /// True if the balancer decrypts traffic for this transport, and so needs a certificate.
     pub fn terminates_tls(self) -> bool {
         matches!(
             self,
@@ -227,4 +226,11 @@ impl fmt::Display for Transport {
             Transport::TlsPassthrough => "passthrough",
         })
     }
+}
+
+fn is_to_https(redirect: &Redirect) -> bool {
+    matches!(
+        redirect.target,
+        RedirectTarget::Https { .. } | RedirectTarget::Scheme { is_https: true, .. }
+    )
 }

@@ -12,18 +12,18 @@ use super::{BackendKey, Pattern, Redirect, Rewrite, joined};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// A request that it does not apply to goes on.
+    /// Redirects the request. A request to which the redirect does not apply continues.
     Redirect(Redirect),
     Rewrite(Rewrite),
     RequestHeaders(Vec<HeaderEdit>),
     ResponseHeaders(Vec<HeaderEdit>),
-    /// Other clients get 403.
+    /// Admits only clients from these networks. All other clients get the status 403.
     Allow(Vec<IpNet>),
-    /// These clients get 403.
+    /// Refuses clients from these networks with the status 403.
     Deny(Vec<IpNet>),
     RateLimit(RateLimit),
     InFlightLimit(InFlightLimit),
-    /// A request with a longer body gets 413.
+    /// Refuses a request whose body is longer than `bytes_max` with the status 413.
     BodyLimit {
         bytes_max: u64,
     },
@@ -31,19 +31,19 @@ pub enum Step {
     ForwardAuth(ForwardAuth),
 }
 
-/// The name is in lower case, and the value is fit for a header.
+/// A change to one header. The name is in lower case, and the value is valid in a header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeaderEdit {
     pub name: String,
     pub action: HeaderAction,
-    /// Empty for `Remove`.
+    /// The value to set or add. Empty if the action is `Remove`.
     pub value: Secret,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeaderAction {
     Set,
-    /// Only if the client uses TLS, as for `Strict-Transport-Security`.
+    /// Sets the header only if the client uses TLS, as `Strict-Transport-Security` requires.
     SetOverTls,
     Add,
     Remove,
@@ -52,21 +52,23 @@ pub enum HeaderAction {
 /// A token bucket. A request that finds it empty gets 429.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RateLimit {
-    /// For each `period`. None of the three numbers is zero.
+    /// The number of requests that are allowed in each `period`. `requests`, `period` and `burst`
+    /// are never zero.
     pub requests: u64,
     pub period: Duration,
     pub burst: u64,
     pub per: LimitKey,
 }
 
-/// A request beyond the limit gets 429, and a connection is closed.
+/// Limits concurrency. Beyond the limit, an HTTP request gets 429, and a TCP connection is closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InFlightLimit {
     pub requests_max: u64,
     pub per: LimitKey,
 }
 
-/// What the requests that share a limit have in common.
+/// How requests are grouped for a limit. Each client, host or header value has its own limit,
+/// while `Route` applies one limit to all requests of the route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LimitKey {
     Client,
@@ -80,9 +82,10 @@ pub enum LimitKey {
 pub struct BasicAuth {
     pub realm: String,
     pub users: Vec<User>,
-    /// A file with more users, in the format of `htpasswd`. The operator has named it.
+    /// The path of an `htpasswd` file with more users. The path always appears in the operator's
+    /// settings, so tags cannot make the balancer read arbitrary files.
     pub users_file: Option<String>,
-    /// True if the instance does not receive `Authorization`.
+    /// True to remove the `Authorization` header before the request is sent to an instance.
     pub removes_header: bool,
     /// The header that tells the instance the user's name.
     pub user_header: Option<String>,
@@ -94,22 +97,25 @@ pub struct User {
     pub hash: Secret,
 }
 
-/// Asks a server about each request. The client gets the server's response unless that is 2xx.
+/// Asks an authentication server whether to admit each request. Unless the server responds with
+/// 2xx, its response is sent to the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForwardAuth {
     pub server: AuthServer,
-    /// The headers that the server receives; empty for all. All names are in lower case.
+    /// The request headers that are sent to the authentication server, with names in lower case. An
+    /// empty list sends all headers.
     pub request_headers: Vec<String>,
-    /// The headers of the server's response that replace the request's.
+    /// The headers that are copied from the authentication server's response into the request,
+    /// replacing the client's values. The names are in lower case.
     pub response_headers: Vec<String>,
     pub response_headers_pattern: Option<Pattern>,
-    /// True to accept any certificate of the server.
+    /// True to skip verifying the authentication server's TLS certificate.
     pub skips_verify: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuthServer {
-    /// With `http://` or `https://`. The operator has allowed it.
+    /// A URL that starts with `http://` or `https://`, and that the operator's settings allow.
     Url(String),
     Service {
         backend: BackendKey,
@@ -117,12 +123,12 @@ pub enum AuthServer {
     },
 }
 
-/// A string that never prints itself.
+/// A string whose `Debug` output is hidden, so that it cannot leak into logs.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Secret(String);
 
 impl Step {
-    /// True if it keeps some clients or requests out.
+    /// True if the step can refuse some clients or requests, as authentication and limits do.
     pub fn protects(&self) -> bool {
         !matches!(
             self,
@@ -133,7 +139,7 @@ impl Step {
         )
     }
 
-    /// True if it is a list of addresses that keeps this client out.
+    /// True if the step is an allow list or a deny list that refuses this client address.
     pub fn refuses_client(&self, client: IpAddr) -> bool {
         let is_in = |list: &[IpNet]| list.iter().any(|net| net.contains(&client.to_canonical()));
         match self {
@@ -143,26 +149,24 @@ impl Step {
         }
     }
 
-    /// True if it is a list of addresses that refuses a request which has passed this hop. A
-    /// trusted proxy need not be in an allow list.
+    /// True if the step is an allow list or a deny list that refuses requests which have passed
+    /// through the address `hop`. A trusted proxy does not have to be in an allow list.
     pub fn refuses_hop(&self, hop: IpAddr, is_trusted: bool) -> bool {
         let is_exempt = is_trusted && matches!(self, Step::Allow(_));
         !is_exempt && self.refuses_client(hop)
     }
 
-    /// About the memory that a copy takes beyond its own size.
+    /// Estimates the heap memory that a clone of this step takes.
     pub(crate) fn heap_bytes(&self) -> usize {
         const ITEM_BYTES: usize = 128;
-        // A copy shares the compiled form of a pattern.
+        // Clones of a pattern share its compiled form, so only the handle is counted.
         const PATTERN_BYTES: usize = size_of::<Pattern>();
-        let texts = |list: &[String]| {
-            list.iter()
-                .map(|text| ITEM_BYTES + text.len())
-                .sum::<usize>()
-        };
+        let strings_bytes =
+            |list: &[String]| -> usize { list.iter().map(|text| ITEM_BYTES + text.len()).sum() };
+
         match self {
             Step::Redirect(redirect) => PATTERN_BYTES + redirect.to_string().len(),
-            Step::Rewrite(Rewrite::StripPrefix(prefixes)) => texts(prefixes),
+            Step::Rewrite(Rewrite::StripPrefix(prefixes)) => strings_bytes(prefixes),
             Step::Rewrite(Rewrite::StripRegex(patterns)) => patterns.len() * PATTERN_BYTES,
             Step::Rewrite(rewrite) => PATTERN_BYTES + rewrite.to_string().len(),
             Step::RequestHeaders(edits) | Step::ResponseHeaders(edits) => edits
@@ -185,8 +189,11 @@ impl Step {
                 user_header,
                 ..
             }) => {
-                let each = |user: &User| ITEM_BYTES + user.name.len() + user.hash.0.len();
-                realm.len() + texts(user_header.as_slice()) + users.iter().map(each).sum::<usize>()
+                let users_bytes: usize = users
+                    .iter()
+                    .map(|user| ITEM_BYTES + user.name.len() + user.hash.0.len())
+                    .sum();
+                realm.len() + strings_bytes(user_header.as_slice()) + users_bytes
             }
             Step::ForwardAuth(ForwardAuth {
                 server,
@@ -195,12 +202,15 @@ impl Step {
                 ..
             }) => {
                 let (AuthServer::Url(text) | AuthServer::Service { path: text, .. }) = server;
-                PATTERN_BYTES + text.len() + texts(request_headers) + texts(response_headers)
+                PATTERN_BYTES
+                    + text.len()
+                    + strings_bytes(request_headers)
+                    + strings_bytes(response_headers)
             }
         }
     }
 
-    /// True if a TCP route can have it.
+    /// True if the step can be used in a TCP route.
     pub fn fits_tcp(&self) -> bool {
         matches!(
             self,
@@ -208,7 +218,7 @@ impl Step {
         )
     }
 
-    /// The backend that it calls.
+    /// Returns the backend that the step calls, which only forward authentication does.
     pub fn backend(&self) -> Option<&BackendKey> {
         match self {
             Step::ForwardAuth(ForwardAuth {
@@ -221,14 +231,18 @@ impl Step {
 }
 
 impl HeaderEdit {
-    /// None if the name or the value is invalid, or if the header frames the message.
+    /// Returns `None` if the name or the value is invalid, or if the header determines where the
+    /// message ends (`Content-Length` and `Transfer-Encoding`).
     pub fn new(action: HeaderAction, name: &str, value: &str) -> Option<HeaderEdit> {
         let name = name.to_ascii_lowercase();
         let is_text = value
             .bytes()
             .all(|byte| byte == b'\t' || !byte.is_ascii_control());
-        let frames = matches!(name.as_str(), "content-length" | "transfer-encoding");
-        (is_token(&name) && is_text && !frames).then(|| HeaderEdit {
+        let is_framing = matches!(name.as_str(), "content-length" | "transfer-encoding");
+        if !is_token(&name) || !is_text || is_framing {
+            return None;
+        }
+        Some(HeaderEdit {
             name,
             action,
             value: Secret::new(value),
@@ -240,7 +254,10 @@ impl User {
     /// Reads `name:hash`, a line of `htpasswd`.
     pub fn parse(line: &str) -> Option<User> {
         let (name, hash) = line.trim().split_once(':')?;
-        (!name.is_empty() && !hash.is_empty()).then(|| User {
+        if name.is_empty() || hash.is_empty() {
+            return None;
+        }
+        Some(User {
             name: name.to_owned(),
             hash: Secret::new(hash),
         })
@@ -324,7 +341,8 @@ impl fmt::Display for AuthServer {
         match self {
             AuthServer::Url(url) => {
                 let (url, query) = url.split_once(['?', '#']).unwrap_or((url, ""));
-                // Either side of this `@` may be secret: a password before it, or a query after it.
+                // With an `@` after the `?` or `#`, the URL is ambiguous. The text before the `@`
+                // may be a password, and the text after it may be a query, so both are hidden.
                 if query.contains('@') {
                     return write!(out, "{}://...", url.split(':').next().unwrap_or_default());
                 }
@@ -335,7 +353,7 @@ impl fmt::Display for AuthServer {
     }
 }
 
-/// True for the name of a header, a cookie or a method.
+/// True if `text` is an HTTP token, which makes it a valid header name, cookie name or method.
 ///
 /// Source: RFC 9110, section 5.6.2.
 pub fn is_token(text: &str) -> bool {

@@ -5,10 +5,11 @@ use std::fmt;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Warning {
-    /// Empty for a setting, which `subject` then names.
+    /// The service whose tags cause the warning. Empty if the warning is about one of the
+    /// balancer's settings, whose name is then in `subject`.
     pub service: String,
     /// The Fabio tag without its options, or the name of the Traefik router, middleware or service.
-    /// Empty if it is about the whole service.
+    /// Empty if the warning is about the whole service.
     pub subject: String,
     pub problem: Problem,
     pub effect: Effect,
@@ -18,7 +19,7 @@ pub struct Warning {
 pub enum Problem {
     #[error("the option {0:?} is unknown, so correct or remove it")]
     UnknownOption(String),
-    /// Fabio or Traefik has it.
+    /// The option exists in Fabio or Traefik, but Tribune does not implement it.
     #[error("the option {0:?} is not supported, so remove it if you can do without it")]
     Unsupported(String),
     #[error("the option {option:?} is invalid: {reason}")]
@@ -95,13 +96,14 @@ pub enum Problem {
     TooMany { what: &'static str, max: usize },
 }
 
+/// What a problem means for the route that it concerns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effect {
-    /// The route works, without the option or as the problem says.
+    /// The route works, but ignores the option or differs in the way that the problem describes.
     Served,
     /// The route answers 503.
     Closed,
-    /// There is no route.
+    /// The route is left out of the routing table.
     Dropped,
     /// The instances with these tags have no routes, and get no requests from other routes.
     InstanceLeftOut,

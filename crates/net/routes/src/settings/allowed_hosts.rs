@@ -1,5 +1,6 @@
-//! Which hosts the tags of a service may claim. The entry `*` is for all services, except where an
-//! entry for one service names a narrower part of it: that part is reserved.
+//! The setting `allowed_hosts`, which says which hosts the tags of each service may claim. The
+//! hosts of the entry `*` are open to all services. If the entry of one service lists a narrower
+//! part of those hosts, that part is reserved for that service.
 
 use tribune_balancer_core::matcher::host;
 use tribune_sorted::SortedMap;
@@ -7,12 +8,15 @@ use tribune_sorted::SortedMap;
 use super::block::{Block, SettingsError};
 use crate::model::Condition;
 
-/// Each pattern is a name, `*.` and the end of names, or `*`.
+/// The host patterns that services may claim. Each pattern is a host name, a wildcard such as
+/// `*.example.org`, or `*`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AllowedHosts {
-    /// The names of services are in lower case.
+    /// The patterns of individual services, keyed by the service name in lower case.
     by_service: SortedMap<String, Vec<String>>,
+    /// The patterns of the entry `*`, which apply to all services.
     shared: Vec<String>,
+    /// The patterns of individual services that are carved out of a wider shared pattern.
     reserved: Vec<String>,
 }
 
@@ -25,48 +29,59 @@ pub enum Claim {
 }
 
 impl AllowedHosts {
-    /// `pattern` comes from a [`Condition::Host`].
+    /// Returns how much of a host pattern the service may claim. `pattern` is the value of a
+    /// `Condition::Host`.
     pub fn claim(&self, service: &str, pattern: &str) -> Claim {
         let pattern = host::name(pattern);
-        let is_in = |list: &[String]| list.iter().any(|allowed| covers(allowed, pattern));
-        let meets = |list: &[String]| list.iter().any(|allowed| overlaps(allowed, pattern));
-        let own = self.own(service);
-        if is_in(own) || is_in(&self.shared) && !meets(&self.reserved) {
-            Claim::Whole
-        } else if meets(own) || meets(&self.shared) && !is_in(&self.reserved) {
-            Claim::Part
-        } else {
-            Claim::Nothing
+        let service_patterns = self.patterns_of(service);
+
+        if any_covers(service_patterns, pattern) {
+            return Claim::Whole;
         }
+        if any_covers(&self.shared, pattern) && !any_overlaps(&self.reserved, pattern) {
+            return Claim::Whole;
+        }
+        if any_overlaps(service_patterns, pattern) {
+            return Claim::Part;
+        }
+        if any_overlaps(&self.shared, pattern) && !any_covers(&self.reserved, pattern) {
+            return Claim::Part;
+        }
+        Claim::Nothing
     }
 
-    /// A service whose own entry has the whole pattern.
+    /// Returns the first service whose own entry in `allowed_hosts` covers the whole pattern.
     pub fn owner(&self, pattern: &str) -> Option<&str> {
-        let has = |list: &[String]| {
-            list.iter()
-                .any(|allowed| covers(allowed, host::name(pattern)))
-        };
         self.by_service
             .iter()
-            .find(|(_, list)| has(list))
+            .find(|(_, list)| any_covers(list, host::name(pattern)))
             .map(|(service, _)| service.as_str())
     }
 
-    /// Matches the hosts that a service may claim. None if there are none.
+    /// Returns a condition that matches the hosts which a service may claim, or `None` if the
+    /// service may claim no host.
     pub fn condition(&self, service: &str) -> Option<Condition> {
-        let any = |list: &[String]| Condition::any(list.iter().map(|name| Condition::host(name)));
-        let own = self.own(service);
-        let unreserved =
-            (!self.reserved.is_empty()).then(|| Condition::Not(Box::new(any(&self.reserved))));
-        let shared = Condition::all([any(&self.shared)].into_iter().chain(unreserved));
-        (!own.is_empty() || !self.shared.is_empty()).then(|| Condition::any([any(own), shared]))
+        let service_patterns = self.patterns_of(service);
+        if service_patterns.is_empty() && self.shared.is_empty() {
+            return None;
+        }
+
+        let mut shared = vec![any_host(&self.shared)];
+        if !self.reserved.is_empty() {
+            shared.push(Condition::Not(Box::new(any_host(&self.reserved))));
+        }
+        Some(Condition::any([
+            any_host(service_patterns),
+            Condition::all(shared),
+        ]))
     }
 
     pub fn patterns(&self) -> impl Iterator<Item = &String> {
         self.by_service.values().flatten().chain(&self.shared)
     }
 
-    /// A plain list of hosts, as a flag gives it, is for all services.
+    /// Reads the setting `allowed_hosts`. A plain list of hosts, which is what a command-line flag
+    /// produces, applies to all services.
     pub(super) fn read(top: &mut Block<'_>) -> Result<Option<AllowedHosts>, SettingsError> {
         const KEY: &str = "allowed_hosts";
         let is_list = top
@@ -86,16 +101,19 @@ impl AllowedHosts {
         } else {
             return Ok(None);
         }
+
         for pattern in by_service.values_mut().flatten() {
             pattern.make_ascii_lowercase();
             let name = pattern.strip_prefix("*.").unwrap_or(pattern);
             let is_name = host::is_valid(name.as_bytes()) && host::name(name) == name;
-            if pattern != "*" && (!is_name || name.is_empty() || name.contains('*')) {
+            let is_literal_name = is_name && !name.is_empty() && !name.contains('*');
+            if pattern != "*" && !is_literal_name {
                 let reason =
                     format!("has {pattern:?}: write a name, or one like \"*.example.org\"");
                 return Err(top.error(KEY, reason));
             }
         }
+
         let shared = by_service.remove("*").unwrap_or_default();
         let is_narrower = |pattern: &&String| {
             !shared.contains(pattern) && shared.iter().any(|wide| covers(wide, pattern))
@@ -113,22 +131,35 @@ impl AllowedHosts {
         }))
     }
 
-    fn own(&self, service: &str) -> &[String] {
+    fn patterns_of(&self, service: &str) -> &[String] {
         self.by_service
             .get(&service.to_ascii_lowercase())
             .map_or(&[], Vec::as_slice)
     }
 }
 
-/// True if every host that fits the pattern fits `allowed`.
+fn any_host(patterns: &[String]) -> Condition {
+    Condition::any(patterns.iter().map(|pattern| Condition::host(pattern)))
+}
+
+fn any_covers(list: &[String], pattern: &str) -> bool {
+    list.iter().any(|allowed| covers(allowed, pattern))
+}
+
+fn any_overlaps(list: &[String], pattern: &str) -> bool {
+    list.iter().any(|allowed| overlaps(allowed, pattern))
+}
+
+/// True if every host that matches `pattern` also matches `allowed`.
 fn covers(allowed: &str, pattern: &str) -> bool {
     match allowed.strip_prefix('*') {
-        Some(end) => pattern.len() > end.len() && pattern.ends_with(end) || end.is_empty(),
+        Some("") => true,
+        Some(suffix) => pattern.len() > suffix.len() && pattern.ends_with(suffix),
         None => allowed == pattern,
     }
 }
 
-/// True if some host may fit both.
+/// True if some host may match both `allowed` and `pattern`.
 fn overlaps(allowed: &str, pattern: &str) -> bool {
     match (allowed.strip_prefix('*'), pattern.split_once('*')) {
         (Some(one), Some((_, other))) => one.ends_with(other) || other.ends_with(one),

@@ -1,5 +1,6 @@
-//! Reads typed values from a block of HCL or JSON, and names the place of each mistake. A block may
-//! be a list of objects, and a list may be its only item, since HCL writes them so.
+//! Reads typed values from a block of HCL or JSON, and reports the full key of each mistake.
+//! Because of how HCL is converted to JSON, a block may arrive as a list of objects, and a single
+//! value is accepted in place of a list.
 //! Invariant: an error repeats no value that may be secret.
 
 use std::collections::BTreeSet;
@@ -18,21 +19,22 @@ use crate::model::{Pattern, joined};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key} {reason}")]
 pub struct SettingsError {
-    /// Such as `routes[2].rate_limit.period`.
+    /// The full path of the offending key, such as `routes[2].rate_limit.period`.
     pub key: String,
     pub reason: String,
 }
 
 pub(super) struct Block<'a> {
-    /// Empty at the top.
+    /// The path of this block, for error messages. Empty for the top-level block.
     place: String,
     members: SortedMap<&'a str, &'a Value>,
-    /// The keys that somebody has asked for.
+    /// The keys that the caller has tried to read. `finish` refuses all other keys as unknown.
     known: BTreeSet<&'a str>,
 }
 
+/// A type that can be read from the value of a setting.
 pub(super) trait Setting: Sized {
-    /// Completes "must be".
+    /// Describes the valid values, in words that complete the error message "`key` must be".
     const EXPECTED: &'static str;
 
     fn read(value: &Value) -> Option<Self>;
@@ -89,7 +91,7 @@ impl<'a> Block<'a> {
         Ok(self.optional(key)?.unwrap_or(false))
     }
 
-    /// None for an empty string too.
+    /// Reads an optional string. An empty string is treated as missing.
     pub fn text(&mut self, key: &'a str) -> Result<Option<String>, SettingsError> {
         Ok(self
             .optional::<String>(key)?
@@ -105,7 +107,7 @@ impl<'a> Block<'a> {
         Ok(list)
     }
 
-    /// One of some words.
+    /// Reads a string that must be one of `words`, and returns the value that is paired with it.
     pub fn choice<T: Copy>(
         &mut self,
         key: &'a str,
@@ -127,7 +129,7 @@ impl<'a> Block<'a> {
         ))
     }
 
-    /// An inner block. Repeated ones are merged, unless they set the same key.
+    /// Reads a nested block. Repeated blocks are merged; it is an error if they set the same key.
     pub fn block(&mut self, key: &'a str) -> Result<Option<Block<'a>>, SettingsError> {
         let value = self.value(key).filter(|value| is_set(value));
         value
@@ -135,19 +137,18 @@ impl<'a> Block<'a> {
             .transpose()
     }
 
+    /// Reads a list of nested blocks, without merging them.
     pub fn blocks(&mut self, key: &'a str) -> Result<Vec<Block<'a>>, SettingsError> {
-        let items = self
-            .value(key)
-            .map(items_of)
-            .unwrap_or_default()
-            .chunks(1)
-            .enumerate();
-        items
-            .map(|(position, item)| self.inner(&format!("{key}[{position}]"), item))
-            .collect()
+        let items = self.value(key).map(items_of).unwrap_or_default();
+        let mut blocks = Vec::new();
+        for (position, item) in items.iter().enumerate() {
+            let item_key = format!("{key}[{position}]");
+            blocks.push(self.inner(&item_key, std::slice::from_ref(item))?);
+        }
+        Ok(blocks)
     }
 
-    /// An inner block whose keys are the user's, and whose values are strings.
+    /// Reads a nested block with arbitrary keys and string values, such as a set of headers.
     pub fn pairs(&mut self, key: &'a str) -> Result<Vec<(&'a str, String)>, SettingsError> {
         let Some(mut inner) = self.block(key)? else {
             return Ok(Vec::new());
@@ -170,7 +171,7 @@ impl<'a> Block<'a> {
         }
     }
 
-    /// Refuses the keys that nobody has asked for.
+    /// Fails if the block contains a key that the caller has never tried to read.
     pub fn finish(self) -> Result<(), SettingsError> {
         let Some(key) = self.members.keys().find(|key| !self.known.contains(*key)) else {
             return Ok(());
@@ -184,7 +185,8 @@ impl<'a> Block<'a> {
         })
     }
 
-    /// A key that is missing has often been misspelled.
+    /// Builds the error for a missing key. Such a key has often been misspelled, so the error
+    /// points to a similar unread key if there is one.
     fn missing(&self, key: &str) -> SettingsError {
         let unread = self
             .members
@@ -303,7 +305,8 @@ impl Setting for Pattern {
     }
 }
 
-/// False for what a flag has when it is not given.
+/// Returns false for the values that a command-line flag has when it is not given: null, false, an
+/// empty string or an empty list.
 pub(super) fn is_set(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => false,

@@ -4,14 +4,16 @@ use super::block::{Block, SettingsError};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// First `cert_file` with `key_file`, and then the list `certificates`.
+    /// The pair from `cert_file` and `key_file`, followed by the pairs in the list `certificates`.
     pub certificates: Vec<CertificateFiles>,
     pub certificate_dir: Option<String>,
-    /// The CAs of the clients' certificates.
+    /// The file with the CA certificates that client certificates are verified against.
     pub client_ca_file: Option<String>,
-    /// True if every client needs a certificate. Otherwise only routes that ask for one do.
+    /// True if every client must present a certificate. Otherwise a client needs one only for the
+    /// routes that require it.
     pub requires_client_certificate: bool,
-    /// True if every handshake asks for one, whatever the routes of its host need.
+    /// True if every TLS handshake requests a client certificate, even if no route for the host
+    /// needs one.
     pub asks_every_client: bool,
     pub acme: Option<AcmeSettings>,
 }
@@ -22,20 +24,22 @@ pub struct CertificateFiles {
     pub key_file: String,
 }
 
-/// The operator has accepted the terms of the CA.
+/// The settings of the `acme` block. A value of this type exists only if the operator has accepted
+/// the CA's terms of service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AcmeSettings {
     pub email: Option<String>,
     /// The URL of the CA's directory.
     pub directory: String,
-    /// The roots for the connection to the CA; by default the system's.
+    /// The file with the root certificates for the connection to the CA. The default is the
+    /// system's roots.
     pub ca_file: Option<String>,
-    /// None for whichever the listeners allow.
+    /// The type of ACME challenge to use. With `None`, any type that the listeners allow is used.
     pub challenge: Option<Challenge>,
     pub external_account: Option<ExternalAccount>,
-    /// Where the balancers share their data. It ends with a slash.
+    /// The KV prefix under which balancers share their ACME data. It always ends with a slash.
     pub key_prefix: String,
-    /// How many names may get their first order in a week.
+    /// The maximum number of host names for which a first certificate is ordered within one week.
     pub max_new_certificates: u32,
 }
 
@@ -94,7 +98,8 @@ impl TlsSettings {
 
 impl CertificateFiles {
     fn read(block: &mut Block<'_>) -> Result<CertificateFiles, SettingsError> {
-        // Neither key is a misspelling of the other.
+        // Mark `key_file` as known first. Otherwise the error for a missing `cert_file` would
+        // suggest that `key_file` is a misspelling of it.
         block.value("key_file");
         Ok(CertificateFiles {
             cert_file: block.required("cert_file")?,
@@ -127,6 +132,9 @@ impl AcmeSettings {
             return Err(block.error("max_new_certificates", reason));
         }
         block.check_url("directory", &settings.directory)?;
+
+        // An unknown key is reported before the missing consent. `finish` consumes the block, so
+        // the error about `accept_terms` has to be built in advance.
         let refusal = block.error(
             "accept_terms",
             "must be true, to accept the terms of the CA",
@@ -153,23 +161,23 @@ fn read_key_prefix(block: &mut Block<'_>) -> Result<String, SettingsError> {
         .text("key_prefix")?
         .unwrap_or_else(|| KEY_PREFIX_DEFAULT.to_owned());
     let prefix = prefix.strip_suffix('/').unwrap_or(&prefix);
-    let is_plain = |part: &str| {
-        !part.trim_matches('.').is_empty()
-            && part
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
-    };
-    if !prefix.split('/').all(is_plain) {
+    if !prefix.split('/').all(is_plain_segment) {
         let reason = "must be a path of letters, digits and -_., such as \"tribune/acme/\"";
         return Err(block.error("key_prefix", reason));
     }
     Ok(format!("{prefix}/"))
 }
 
+fn is_plain_segment(segment: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    !segment.trim_matches('.').is_empty() && segment.bytes().all(is_allowed)
+}
+
 const KEY_PREFIX_DEFAULT: &str = "tribune/acme/";
 /// Source: Let's Encrypt's rate limits (2025), new certificates per registered domain.
 const NEW_CERTIFICATES_DEFAULT: u32 = 50;
-/// The names of one week are stored in one key.
+/// The upper limit for `max_new_certificates`. All host names that were new in the last week are
+/// stored in a single KV entry, whose size is limited.
 const NEW_CERTIFICATES_MAX: u32 = 1500;
 
 pub(super) const NEEDS_CERTIFICATE: &str =

@@ -1,5 +1,5 @@
-//! Finds settings that load but can hardly be meant: routes and hosts that no request matches.
-//! They are warnings, not errors, because earlier versions accepted them.
+//! Finds settings that are valid but almost certainly a mistake: routes and hosts that no request
+//! can match. These are warnings and not errors, because earlier versions accepted such settings.
 
 use tribune_balancer_core::matcher::host;
 
@@ -14,30 +14,34 @@ pub(crate) fn warnings(settings: &Settings) -> Vec<Warning> {
         let Origin::Settings { position } = route.origin else {
             continue;
         };
-        let mut earlier = settings
+        let mut earlier_routes = settings
             .routes
             .iter()
             .take(position.min(COMPARED_ROUTES_MAX));
-        let hidden = earlier.position(|other| hides(other, route)).map(|other| {
+        let message = if let Some(mistake) = find_mistake(&route.condition) {
+            mistake.to_owned()
+        } else if let Some(other) = earlier_routes.position(|other| hides(other, route)) {
             format!("routes[{other}] comes first and takes all its requests, so move it up")
-        });
-        let doubt = slip(&route.condition).map(str::to_owned).or(hidden);
-        found.extend(doubt.map(|doubt| warning(format!("routes[{position}]"), doubt)));
+        } else {
+            continue;
+        };
+        found.push(warning(format!("routes[{position}]"), message));
     }
+
     let hosts = settings
         .tags
         .allowed_hosts
         .iter()
         .flat_map(|hosts| hosts.patterns());
     for pattern in hosts.filter(|pattern| pattern.contains(',')) {
-        let doubt = format!("{pattern:?} matches no host, so write a list instead of commas");
-        found.push(warning("allowed_hosts".to_owned(), doubt));
+        let message = format!("{pattern:?} matches no host, so write a list instead of commas");
+        found.push(warning("allowed_hosts".to_owned(), message));
     }
     found
 }
 
-fn warning(subject: String, doubt: String) -> Warning {
-    let problem = Problem::Doubtful(doubt);
+fn warning(subject: String, message: String) -> Warning {
+    let problem = Problem::Doubtful(message);
     Warning {
         service: String::new(),
         subject,
@@ -46,7 +50,8 @@ fn warning(subject: String, doubt: String) -> Warning {
     }
 }
 
-fn slip(condition: &Condition) -> Option<&'static str> {
+/// Looks for a common mistake in the hosts and paths of a condition, and returns advice about it.
+fn find_mistake(condition: &Condition) -> Option<&'static str> {
     match condition {
         Condition::Host(host) if host.contains('/') => {
             Some("a host with a / matches no request, so move the path to the key path")
@@ -57,19 +62,27 @@ fn slip(condition: &Condition) -> Option<&'static str> {
         Condition::Path(PathMatch::Below(path) | PathMatch::Exact(path)) if path.contains('*') => {
             Some("a * in a path is not a wildcard; the key path already covers everything below")
         }
-        Condition::All(parts) | Condition::Any(parts) => parts.iter().find_map(slip),
+        Condition::All(parts) | Condition::Any(parts) => parts.iter().find_map(find_mistake),
         _ => None,
     }
 }
 
-/// True only if that is certain. A redirect may leave a request to the next route.
+/// True if `first` is certain to take every request that `second` matches. This is never certain
+/// for a redirect route, which passes a request on to the next route if it would cause a loop.
 fn hides(first: &Route, second: &Route) -> bool {
-    let has_transport = first.transport == second.transport
-        || first.transport == Transport::HttpOrHttps && !second.transport.is_tcp();
-    let has_listeners = first.listeners.is_empty()
-        || !second.listeners.is_empty() && second.listeners.iter().all(|name| first.is_on(name));
+    let covers_both_schemes =
+        first.transport == Transport::HttpOrHttps && !second.transport.is_tcp();
+    let covers_transport = first.transport == second.transport || covers_both_schemes;
+    let covers_listeners = if second.listeners.is_empty() {
+        first.listeners.is_empty()
+    } else {
+        second.listeners.iter().all(|name| first.is_on(name))
+    };
     let may_yield = matches!(first.action, Action::Redirect(_));
-    has_transport && has_listeners && !may_yield && covers(&first.condition, &second.condition)
+    covers_transport
+        && covers_listeners
+        && !may_yield
+        && covers(&first.condition, &second.condition)
 }
 
 /// True if every request that matches `narrow` is certain to match `wide`.
@@ -92,5 +105,5 @@ fn covers(wide: &Condition, narrow: &Condition) -> bool {
     }
 }
 
-/// Each route is compared with this many of the first routes, which bounds the time of a reload.
+/// Each route is compared with at most this many earlier routes, to bound the time of a reload.
 const COMPARED_ROUTES_MAX: usize = 256;

@@ -1,4 +1,4 @@
-//! The addresses of a front door, and the names by which routes choose among them.
+//! The listeners of a front door: their addresses, and the names by which routes refer to them.
 
 use std::net::SocketAddr;
 
@@ -12,19 +12,21 @@ use crate::model::Transport;
 pub struct Listener {
     pub name: String,
     pub address: SocketAddr,
-    /// True if it has only TCP routes. Otherwise it speaks HTTP, unless a TCP route matches.
+    /// True if the listener has only TCP routes. Any other listener speaks HTTP, except on
+    /// connections that match a TCP route.
     pub is_tcp: bool,
-    /// True if every client starts with TLS. Without it, the routes of a TCP listener decide.
+    /// True if every client must start with a TLS handshake. If this is false for a TCP listener,
+    /// its routes decide whether TLS is used.
     pub has_tls: bool,
 }
 
 impl Listener {
-    /// The name of `listen`.
+    /// The name of the listener that the setting `listen` defines.
     pub const HTTP: &str = "http";
-    /// The name of `listen_https`.
+    /// The name of the listener that the setting `listen_https` defines.
     pub const HTTPS: &str = "https";
 
-    /// True if a route of this kind can get traffic here.
+    /// True if a route with this transport can get traffic from this listener.
     pub fn carries(&self, transport: Transport) -> bool {
         match transport {
             Transport::Tcp => self.is_tcp,
@@ -82,11 +84,10 @@ pub(super) fn read(top: &mut Block<'_>, tls: &TlsSettings) -> Result<Vec<Listene
         });
         block.finish()?;
     }
+
     let mut all = Vec::new();
     if top.has("listen") || further.is_empty() {
-        let can_decrypt = |other: &Listener| other.has_tls || other.is_tcp;
-        let has_tls = !top.has("listen_https")
-            && (top.has("cert_file") || tls.has_files() && !further.iter().any(can_decrypt));
+        let has_tls = listen_has_tls(top, tls, &further);
         let address = top.required("listen")?;
         all.push(Listener {
             name: Listener::HTTP.to_owned(),
@@ -108,27 +109,42 @@ pub(super) fn read(top: &mut Block<'_>, tls: &TlsSettings) -> Result<Vec<Listene
         }
         all.push(listener);
     }
-    if tls.acme.is_some()
-        && !all
-            .iter()
-            .any(|listener| listener.has_tls || listener.is_tcp)
-    {
+
+    if tls.acme.is_some() && !all.iter().any(can_decrypt) {
         return Err(top.error("acme", "needs listen_https"));
     }
     Ok(all)
 }
 
-/// The port to which requests without TLS are redirected. None if no listener speaks HTTPS.
+/// Decides whether the listener of the setting `listen` uses TLS. With `listen_https` it never
+/// does. Otherwise it does if `cert_file` is set, or if there are certificate files that no other
+/// listener could use.
+fn listen_has_tls(top: &Block<'_>, tls: &TlsSettings, other_listeners: &[Listener]) -> bool {
+    if top.has("listen_https") {
+        return false;
+    }
+    if top.has("cert_file") {
+        return true;
+    }
+    tls.has_files() && !other_listeners.iter().any(can_decrypt)
+}
+
+/// True if the listener can terminate TLS. A TCP listener does that for routes that ask for it.
+fn can_decrypt(listener: &Listener) -> bool {
+    listener.has_tls || listener.is_tcp
+}
+
+/// Returns the port to which requests without TLS are redirected: `public_https_port`, or else the
+/// port of the first HTTPS listener. Returns `None` if there is neither.
 pub(super) fn https_port(
     top: &mut Block<'_>,
     listeners: &[Listener],
 ) -> Result<Option<u16>, SettingsError> {
-    let own = listeners
+    let https_listener = listeners
         .iter()
         .find(|listener| listener.carries(Transport::Https));
-    Ok(top
-        .optional("public_https_port")?
-        .or(own.map(|listener| listener.address.port())))
+    let public_port = top.optional("public_https_port")?;
+    Ok(public_port.or(https_listener.map(|listener| listener.address.port())))
 }
 
 pub(super) fn find<'a>(listeners: &'a [Listener], name: &str) -> Option<&'a Listener> {
@@ -137,16 +153,23 @@ pub(super) fn find<'a>(listeners: &'a [Listener], name: &str) -> Option<&'a List
             .iter()
             .find(|listener| port.parse() == Ok(listener.address.port()));
     }
-    let named = |name: &str| {
-        listeners
-            .iter()
-            .find(|other| other.name.eq_ignore_ascii_case(name))
-    };
-    named(name).or_else(|| match name.to_ascii_lowercase().as_str() {
-        "web" => named(Listener::HTTP),
+    if let Some(listener) = find_by_name(listeners, name) {
+        return Some(listener);
+    }
+
+    // `web` and `websecure` are the customary names of Traefik's entry points.
+    match name.to_ascii_lowercase().as_str() {
+        "web" => find_by_name(listeners, Listener::HTTP),
         "websecure" | "https" => {
-            named(Listener::HTTPS).or(named(Listener::HTTP).filter(|listener| listener.has_tls))
+            find_by_name(listeners, Listener::HTTPS)
+                .or(find_by_name(listeners, Listener::HTTP).filter(|listener| listener.has_tls))
         }
         _ => None,
-    })
+    }
+}
+
+fn find_by_name<'a>(listeners: &'a [Listener], name: &str) -> Option<&'a Listener> {
+    listeners
+        .iter()
+        .find(|listener| listener.name.eq_ignore_ascii_case(name))
 }

@@ -1,6 +1,6 @@
-//! The settings of a `load_balancer` block that make it a front door. They are split off, and the
-//! balancer reads the rest.
-//! Invariant: a block that uses none of them reaches the balancer as it was written.
+//! The settings of a `load_balancer` block that make it a front door: routes, extra listeners,
+//! certificates and logs. They are split off from the block, and the plain balancer reads the rest.
+//! Invariant: a block that uses none of these settings reaches the balancer as it was written.
 
 mod allowed_hosts;
 mod block;
@@ -28,9 +28,9 @@ use crate::model::{Redirect, RedirectStatus, RedirectTarget, Route, Step};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Settings {
-    /// All of them: `listen`, `listen_https`, and then `listeners`.
+    /// All listeners, in the order of the settings `listen`, `listen_https` and `listeners`.
     pub listeners: Vec<Listener>,
-    /// The list `routes`, and last the route for `service`.
+    /// The routes from the setting `routes`, followed by the catch-all route for `service`.
     pub routes: Vec<Route>,
     pub middlewares: SortedMap<String, Vec<Step>>,
     pub routes_from_tags: bool,
@@ -43,7 +43,7 @@ pub struct Settings {
     pub access_log: Option<AccessLogSettings>,
     pub tracing: Option<TracingSettings>,
     pub request_id: bool,
-    /// The balancer's own identity for calls into the mesh.
+    /// The service name that the balancer uses as its identity when it calls into the mesh.
     pub mesh_service: Option<String>,
 }
 
@@ -51,60 +51,59 @@ pub struct Settings {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TagSettings {
     pub fabio_prefix: String,
-    /// Without the dot.
+    /// The prefix of Traefik's tags, without the dot that follows it.
     pub traefik_prefix: String,
-    /// The rule of a router that has none.
+    /// The rule that is used for a Traefik router whose tags give no rule.
     pub traefik_default_rule: String,
-    /// True if any of Traefik's tags gives a service routes, also without `traefik.enable=true`.
+    /// True if any Traefik tag gives a service routes, even without `traefik.enable=true`.
     pub traefik_enable_by_default: bool,
-    /// The services whose middlewares and Traefik services others may use; `*` stands for all.
+    /// The services whose middlewares and Traefik services may be used by other services. `*`
+    /// stands for all services.
     pub traefik_shared_from: Vec<String>,
-    /// What `$DC` stands for in Fabio's tags. It is not a key: the agent fills it in.
+    /// The value of `$DC` in Fabio's tags. This is not a configuration key: the agent fills it in.
     pub datacenter: String,
-    /// None lets any service claim any host.
+    /// The hosts that each service may claim in its tags. With `None`, any host may be claimed.
     pub allowed_hosts: Option<AllowedHosts>,
     pub allowed_user_files: Vec<String>,
-    /// Servers for forward authentication, each with everything below its path.
+    /// The URLs that tags may use for forward authentication. Each entry also allows all paths
+    /// below its own.
     pub allowed_auth_urls: Vec<String>,
 }
 
-/// A `load_balancer` block in its two parts.
+/// A `load_balancer` block, split into the front door's settings and the plain balancer's.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SplitBlock {
-    /// None if the block uses nothing of a front door.
+    /// The front door's settings, or `None` if the block uses none of them.
     pub front_door: Option<Settings>,
-    /// For `LoadBalancer::parse`. For a front door it has no `routes`, but it always has the two
-    /// keys that the balancer requires: `listen`, and `service`, which may be [`NO_SERVICE`].
+    /// The remaining settings, which are meant for `LoadBalancer::parse`. For a front door they
+    /// never include `routes`, and always include the two keys that the balancer requires: `listen`
+    /// and `service` (which may be `NO_SERVICE`).
     pub rest: Value,
 }
 
-/// Stands in for the `service` of a front door that has none. No route leads to it.
+/// A placeholder for the setting `service`, which the balancer requires but a front door may omit.
+/// No route leads to this service.
 pub const NO_SERVICE: &str = "front-door";
 
 impl Settings {
-    /// True if a block uses anything that only a front door has. An empty value does not count.
+    /// True if a block uses any setting that only a front door has. Empty values do not count.
     pub fn is_used_by(block: &Value) -> bool {
-        let is_new = |route: &Value| {
-            let is_old = |key: &String| matches!(key.as_str(), "host" | "path" | "service");
-            route
-                .as_object()
-                .is_some_and(|route| !route.keys().all(is_old))
-        };
-        let has_new_routes = match block.get("routes") {
-            Some(Value::Array(routes)) => routes.iter().any(is_new),
+        let has_front_door_routes = match block.get("routes") {
+            Some(Value::Array(routes)) => routes.iter().any(needs_front_door),
             other => other.is_some_and(Value::is_object),
         };
-        has_new_routes
+        has_front_door_routes
             || KEYS
                 .iter()
                 .filter_map(|key| block.get(key))
                 .any(block::is_set)
     }
 
-    /// Reads a block, in which a repeated key has the list of its values.
+    /// Splits a `load_balancer` block into the front door's settings and the rest. A key that was
+    /// repeated in the configuration must be given as a list of its values.
     ///
     /// # Errors
-    /// The first setting of a front door that cannot be used.
+    /// Returns an error for the first front door setting that is invalid.
     pub fn split(block: &Value) -> Result<SplitBlock, SettingsError> {
         let Some(all) = block.as_object() else {
             return Ok(SplitBlock {
@@ -114,27 +113,30 @@ impl Settings {
         };
         refuse_typos(all)?;
         let is_used = Settings::is_used_by(block);
-        let is_ours = |key: &str| KEYS.contains(&key) || is_used && key == "routes";
-        let others = all.iter().filter(|(key, _)| !is_ours(key));
-        let mut rest = Map::from_iter(others.map(|(key, value)| (key.clone(), value.clone())));
+        let mut rest = Map::new();
+        for (key, value) in all {
+            let is_front_door_routes = is_used && key == "routes";
+            if !KEYS.contains(&key.as_str()) && !is_front_door_routes {
+                rest.insert(key.clone(), value.clone());
+            }
+        }
         if !is_used {
             return Ok(SplitBlock {
                 front_door: None,
                 rest: rest.into(),
             });
         }
+
         let settings = Settings::read(&mut Block::top(all))?;
         let address = settings
             .listeners
             .first()
             .map(|listener| listener.address.to_string());
-        for (key, value) in [
-            ("listen", address.as_deref()),
-            ("service", Some(NO_SERVICE)),
-        ] {
-            if !rest.get(key).is_some_and(block::is_set) {
-                rest.insert(key.to_owned(), value.into());
-            }
+        if !rest.get("listen").is_some_and(block::is_set) {
+            rest.insert("listen".to_owned(), address.into());
+        }
+        if !rest.get("service").is_some_and(block::is_set) {
+            rest.insert("service".to_owned(), NO_SERVICE.into());
         }
         Ok(SplitBlock {
             front_door: Some(settings),
@@ -147,11 +149,13 @@ impl Settings {
         listeners::find(&self.listeners, name)
     }
 
-    /// The redirect that comes before all routes on a listener. Only `listen` has one.
+    /// Returns the redirect to HTTPS that applies before all routes of a listener. Only the
+    /// listener of the setting `listen` can have one.
     pub fn https_redirect(&self, listener: &str) -> Option<Redirect> {
-        let port = self
-            .https_redirect_port
-            .filter(|_| listener == Listener::HTTP)?;
+        if listener != Listener::HTTP {
+            return None;
+        }
+        let port = self.https_redirect_port?;
         Some(Redirect {
             target: RedirectTarget::Https { port },
             status: RedirectStatus::Permanent,
@@ -164,9 +168,11 @@ impl Settings {
         let https_port = listeners::https_port(block, &listeners)?;
         let redirects = block.flag("redirect_to_https")?;
         let is_plain = |listener: &Listener| listener.name == Listener::HTTP && !listener.has_tls;
-        if redirects && (https_port.is_none() || !listeners.iter().any(is_plain)) {
+        let can_redirect = https_port.is_some() && listeners.iter().any(is_plain);
+        if redirects && !can_redirect {
             return Err(block.error("redirect_to_https", "needs both listen and listen_https"));
         }
+
         let routes_from_tags = block.flag("routes_from_tags")?;
         let mut settings = Settings {
             listeners,
@@ -175,7 +181,7 @@ impl Settings {
             routes_from_tags,
             tags: TagSettings::read(block, routes_from_tags)?,
             tls,
-            https_redirect_port: https_port.filter(|_| redirects),
+            https_redirect_port: if redirects { https_port } else { None },
             proxy_protocol_from: block.list("proxy_protocol_from")?,
             access_log: AccessLogSettings::read(block)?,
             tracing: TracingSettings::read(block)?,
@@ -183,6 +189,7 @@ impl Settings {
             mesh_service: block.text("mesh_service")?,
         };
         settings.routes = routes::read(block, &settings, https_port)?;
+
         if settings.routes.is_empty() && !routes_from_tags {
             return Err(block.error("service", "is missing: set it, routes or routes_from_tags"));
         }
@@ -196,49 +203,45 @@ impl Settings {
 }
 
 impl TagSettings {
-    /// True if tags may send the headers of requests to this URL.
+    /// True if tags may use this URL for forward authentication, which sends request headers to it.
     pub fn allows_auth_url(&self, url: &str) -> bool {
-        self.allowed_auth_urls.iter().any(|allowed| {
-            url.strip_prefix(allowed.trim_end_matches('/'))
-                .is_some_and(|rest| {
-                    let path = rest.split('?').next().unwrap_or_default();
-                    let may_climb = path.contains("..") || path.contains(['%', '\\']);
-                    (path.is_empty() || path.starts_with('/')) && !may_climb
-                })
-        })
+        self.allowed_auth_urls
+            .iter()
+            .any(|allowed| is_url_within(url, allowed))
     }
 
-    /// True if the routers of other services may use the Traefik services that this one defines.
+    /// True if routers of other services may use the Traefik services that `service` defines.
     pub fn shares_services(&self, service: &str) -> bool {
         let mut listed = self.traefik_shared_from.iter();
         listed.any(|name| name == "*" || name.eq_ignore_ascii_case(service))
     }
 
-    /// The same for its middlewares. Without a list, all services share these, as in Traefik.
+    /// True if routers of other services may use the middlewares that `service` defines. If
+    /// `traefik_shared_from` is empty, all services share their middlewares, as in Traefik.
     pub fn shares_middlewares(&self, service: &str) -> bool {
         self.traefik_shared_from.is_empty() || self.shares_services(service)
     }
 
-    fn read(block: &mut Block<'_>, is_on: bool) -> Result<TagSettings, SettingsError> {
-        if let Some(key) = TAG_KEYS.iter().find(|key| !is_on && block.has(key)) {
+    fn read(block: &mut Block<'_>, routes_from_tags: bool) -> Result<TagSettings, SettingsError> {
+        if !routes_from_tags && let Some(key) = TAG_KEYS.iter().find(|key| block.has(key)) {
             return Err(block.error(key, "has no effect without routes_from_tags = true"));
         }
-        let usual = TagSettings::default();
+        let defaults = TagSettings::default();
         let allowed_auth_urls: Vec<String> = block.list("allowed_auth_urls")?;
         for url in &allowed_auth_urls {
             block.check_url("allowed_auth_urls", url)?;
         }
         Ok(TagSettings {
-            fabio_prefix: block.text("fabio_prefix")?.unwrap_or(usual.fabio_prefix),
+            fabio_prefix: block.text("fabio_prefix")?.unwrap_or(defaults.fabio_prefix),
             traefik_prefix: block
                 .text("traefik_prefix")?
-                .unwrap_or(usual.traefik_prefix),
+                .unwrap_or(defaults.traefik_prefix),
             traefik_default_rule: block
                 .text("traefik_default_rule")?
-                .unwrap_or(usual.traefik_default_rule),
+                .unwrap_or(defaults.traefik_default_rule),
             traefik_enable_by_default: block.flag("traefik_enable_by_default")?,
             traefik_shared_from: block.list("traefik_shared_from")?,
-            datacenter: usual.datacenter,
+            datacenter: defaults.datacenter,
             allowed_hosts: AllowedHosts::read(block)?,
             allowed_user_files: block.list("allowed_user_files")?,
             allowed_auth_urls,
@@ -262,7 +265,27 @@ impl Default for TagSettings {
     }
 }
 
-/// The balancer would refuse these too, but it knows only its own keys.
+/// True if an entry of `routes` has a key that the plain balancer's routes do not support.
+fn needs_front_door(route: &Value) -> bool {
+    let is_plain_key = |key: &String| matches!(key.as_str(), "host" | "path" | "service");
+    route
+        .as_object()
+        .is_some_and(|route| !route.keys().all(is_plain_key))
+}
+
+/// True if `url` is `allowed` itself, or has a path below it that cannot climb back out.
+fn is_url_within(url: &str, allowed: &str) -> bool {
+    let Some(rest) = url.strip_prefix(allowed.trim_end_matches('/')) else {
+        return false;
+    };
+    let path = rest.split('?').next().unwrap_or_default();
+    let ends_at_segment = path.is_empty() || path.starts_with('/');
+    let may_climb = path.contains("..") || path.contains(['%', '\\']);
+    ends_at_segment && !may_climb
+}
+
+/// Refuses keys that look like misspelled front door keys. The plain balancer would refuse them
+/// too, but could not suggest the right spelling, because it knows only its own keys.
 fn refuse_typos(all: &Map<String, Value>) -> Result<(), SettingsError> {
     for key in all.keys().filter(|key| !KEYS.contains(&key.as_str())) {
         let is_near = |known: &&&str| edit_distance(key, known) <= (known.len() / 4).min(2);
@@ -301,6 +324,7 @@ pub const KEYS: &[&str] = &[
     "traefik_shared_from",
 ];
 
+/// The keys that have an effect only with `routes_from_tags = true`.
 const TAG_KEYS: [&str; 8] = [
     "allowed_auth_urls",
     "allowed_hosts",

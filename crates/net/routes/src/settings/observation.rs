@@ -5,7 +5,8 @@ use crate::model::Secret;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessLogSettings {
-    /// `-` or `stdout` for the standard output, and `stderr` for the standard error.
+    /// The path of the log file. `-` and `stdout` mean standard output, and `stderr` means standard
+    /// error.
     pub path: String,
     pub format: LogFormat,
 }
@@ -24,9 +25,9 @@ pub struct TracingSettings {
     /// The fraction of new traces that is recorded, from 0 to 1.
     pub sample: f64,
     pub service_name: Option<String>,
-    /// For the collector, such as a token.
+    /// Headers that are sent to the trace collector, for example to pass a token.
     pub headers: Vec<(String, Secret)>,
-    /// What verifies the collector's certificate, instead of the system's roots.
+    /// The file with the root certificates that verify the collector, instead of the system's.
     pub ca_file: Option<String>,
 }
 
@@ -40,7 +41,8 @@ impl AccessLogSettings {
             path: block.text("path")?.unwrap_or_else(|| "-".to_owned()),
             format: block.choice("format", &formats)?.unwrap_or_default(),
         };
-        block.finish().map(|()| Some(settings))
+        block.finish()?;
+        Ok(Some(settings))
     }
 }
 
@@ -63,6 +65,7 @@ impl TracingSettings {
         if !(0.0..=1.0).contains(&settings.sample) {
             return Err(block.error("sample", "must be a number from 0 to 1"));
         }
-        block.finish().map(|()| Some(settings))
+        block.finish()?;
+        Ok(Some(settings))
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the setting `routes`, and the route that `service` stands for.
+//! Reads the setting `routes`, and builds the catch-all route for the setting `service`.
 
 use serde_json::Value;
 use tribune_balancer_core::matcher::host;
@@ -13,11 +13,11 @@ use crate::model::{
     Split, StickyCookie, Subset, TlsNeeds, Transport, ValueMatch, is_token,
 };
 
-/// What a route can refer to.
+/// Reads routes, using the other settings that a route can refer to.
 struct RouteReader<'a> {
     settings: &'a Settings,
     https_port: Option<u16>,
-    /// The block's own `service`, with its `tags` and `filter`.
+    /// The backend from the top-level `service`, `tags` and `filter` of the `load_balancer` block.
     fallback: BackendKey,
 }
 
@@ -45,15 +45,18 @@ pub(super) fn read(
         https_port,
         fallback,
     };
-    let blocks = top.blocks("routes")?.into_iter().enumerate();
-    let routes = blocks.map(|(position, block)| reader.route(block, position));
-    let mut routes = routes.collect::<Result<Vec<Route>, SettingsError>>()?;
+
+    let mut routes = Vec::new();
+    for (position, block) in top.blocks("routes")?.into_iter().enumerate() {
+        routes.push(reader.route(block, position)?);
+    }
     routes.extend(reader.fallback_routes());
     Ok(routes)
 }
 
 impl RouteReader<'_> {
-    /// With `protocol = "tcp"`, there is one for each of `listen` and `listen_https`.
+    /// Returns the catch-all routes for the setting `service`. There is normally one, but with
+    /// `protocol = "tcp"` each of `listen` and `listen_https` gets its own.
     fn fallback_routes(&self) -> Vec<Route> {
         let action = match self.fallback.service.as_str() {
             "" => return Vec::new(),
@@ -71,13 +74,10 @@ impl RouteReader<'_> {
             action: action.clone(),
         };
         let mut routes = Vec::new();
-        for listener in self
-            .settings
-            .listeners
-            .iter()
-            .filter(|listener| listener.is_tcp)
-        {
-            if [Listener::HTTP, Listener::HTTPS].contains(&listener.name.as_str()) {
+        for listener in &self.settings.listeners {
+            let is_main_listener =
+                listener.name == Listener::HTTP || listener.name == Listener::HTTPS;
+            if listener.is_tcp && is_main_listener {
                 let transport = if listener.has_tls {
                     Transport::TlsTerminated
                 } else {
@@ -95,9 +95,8 @@ impl RouteReader<'_> {
 
     fn route(&self, mut block: Block<'_>, position: usize) -> Result<Route, SettingsError> {
         let transport = block.choice("protocol", &TRANSPORTS)?.unwrap_or_default();
-        if let Some(key) = HTTP_KEYS
-            .iter()
-            .find(|key| transport.is_tcp() && block.has(key))
+        if transport.is_tcp()
+            && let Some(key) = HTTP_KEYS.iter().find(|key| block.has(key))
         {
             return Err(block.error(
                 key,
@@ -107,23 +106,28 @@ impl RouteReader<'_> {
         if transport == Transport::Tcp && block.has("host") {
             return Err(block.error("host", "needs protocol = \"tls\" or \"passthrough\""));
         }
+
         let path = block.text("path")?;
         let mut steps = Vec::new();
         for name in block.list::<String>("middlewares")? {
-            let unknown = || block.error("middlewares", format!("has {name:?}, which is unknown"));
-            steps.extend_from_slice(self.settings.middlewares.get(&name).ok_or_else(unknown)?);
+            let Some(named_steps) = self.settings.middlewares.get(&name) else {
+                return Err(block.error("middlewares", format!("has {name:?}, which is unknown")));
+            };
+            steps.extend_from_slice(named_steps);
         }
         steps.extend(steps::read(&mut block, path.as_deref(), self.https_port)?);
-        if let Some(step) = steps
-            .iter()
-            .find(|step| transport.is_tcp() && !step.fits_tcp())
+        if transport.is_tcp()
+            && let Some(step) = steps.iter().find(|step| !step.fits_tcp())
         {
             return Err(block.error("", format!("is a TCP route, which cannot do this: {step}")));
         }
+
         let listeners = self.listeners(&mut block, transport)?;
         let condition = condition(&mut block, path.as_deref())?;
         let tls = self.tls(&mut block, transport)?;
         let action = self.action(&mut block)?;
+        // An unknown key is reported before a missing action. `finish` consumes the block, so the
+        // error about the action has to be built in advance.
         let no_action = block.error("", "needs service, split, redirect or respond");
         block.finish()?;
         Ok(Route {
@@ -145,17 +149,13 @@ impl RouteReader<'_> {
     ) -> Result<Vec<String>, SettingsError> {
         let mut names = Vec::new();
         for name in block.list::<String>("listeners")? {
-            let found = self
-                .settings
-                .listener(&name)
-                .filter(|found| found.carries(transport));
-            let reason = || format!("has {name:?}, which is not a listener for {transport}");
-            names.push(
-                found
-                    .ok_or_else(|| block.error("listeners", reason()))?
-                    .name
-                    .clone(),
-            );
+            match self.settings.listener(&name) {
+                Some(listener) if listener.carries(transport) => names.push(listener.name.clone()),
+                _ => {
+                    let reason = format!("has {name:?}, which is not a listener for {transport}");
+                    return Err(block.error("listeners", reason));
+                }
+            }
         }
         if !self
             .settings
@@ -213,23 +213,34 @@ impl RouteReader<'_> {
         if splits.is_empty() && !backend.service.is_empty() {
             splits = Forward::to(backend).splits;
         }
+
         let sticky = sticky_cookie(block)?;
-        let unused = FORWARD_KEYS
-            .iter()
-            .find(|key| splits.is_empty() && block.has(key));
-        let unused = unused.map(|key| block.error(key, "has no effect without service or split"));
-        let forward = (!splits.is_empty()).then_some(Action::Forward(Forward { splits, sticky }));
-        let mut actions = [forward, redirect(block)?, respond(block)?]
-            .into_iter()
-            .flatten();
-        match (actions.next(), actions.next(), unused) {
-            (_, Some(_), _) => Err(block.error("", "can only forward, or redirect, or respond")),
-            (Some(_), _, Some(unused)) => Err(unused),
-            (action, ..) => Ok(action),
+        let mut actions = Vec::new();
+        let forwards = !splits.is_empty();
+        if forwards {
+            actions.push(Action::Forward(Forward { splits, sticky }));
         }
+        if let Some(action) = redirect(block)? {
+            actions.push(action);
+        }
+        if let Some(action) = respond(block)? {
+            actions.push(action);
+        }
+        if actions.len() > 1 {
+            return Err(block.error("", "can only forward, or redirect, or respond"));
+        }
+
+        let Some(action) = actions.pop() else {
+            return Ok(None);
+        };
+        if !forwards && let Some(key) = FORWARD_KEYS.iter().find(|key| block.has(key)) {
+            return Err(block.error(key, "has no effect without service or split"));
+        }
+        Ok(Some(action))
     }
 
-    /// A split inherits from its route what it does not set.
+    /// Reads the backend of a route, or of one of its `split` blocks. Whatever the block does not
+    /// set is taken from `inherited`, which for a split is the backend of its route.
     fn backend(
         &self,
         block: &mut Block<'_>,
@@ -242,11 +253,12 @@ impl RouteReader<'_> {
             Subset::All if service == inherited.service || inherited.service.is_empty() => {
                 inherited.subset.clone()
             }
-            own => own,
+            selected => selected,
         };
-        // As without a front door, the block's `tags` and `filter` follow its service.
-        let is_fallback =
-            !service.is_empty() && [service.as_str(), "*"].contains(&&*self.fallback.service);
+        // The top-level `tags` and `filter` also apply to routes for the top-level `service`, as
+        // they do in a balancer that is not a front door.
+        let matches_fallback = self.fallback.service == service || self.fallback.service == "*";
+        let is_fallback = !service.is_empty() && matches_fallback;
         let host = match block.text("host_header")? {
             None => inherited.host.clone(),
             Some(name) if name == "instance" => HostHeader::Instance,
@@ -258,7 +270,7 @@ impl RouteReader<'_> {
             service,
             subset: match subset {
                 Subset::All if is_fallback => self.fallback.subset.clone(),
-                own => own,
+                selected => selected,
             },
             port: block.optional("port")?.or(inherited.port),
             protocol: block
@@ -284,12 +296,14 @@ impl RouteReader<'_> {
 }
 
 fn subset(block: &mut Block<'_>) -> Result<Subset, SettingsError> {
-    Ok(match (block.list("tags")?, block.text("filter")?) {
-        (tags, None) if tags.is_empty() => Subset::All,
-        (tags, filter) => Subset::Selected {
-            tags,
-            filter: filter.unwrap_or_default(),
-        },
+    let tags = block.list("tags")?;
+    let filter = block.text("filter")?;
+    if tags.is_empty() && filter.is_none() {
+        return Ok(Subset::All);
+    }
+    Ok(Subset::Selected {
+        tags,
+        filter: filter.unwrap_or_default(),
     })
 }
 
@@ -302,41 +316,38 @@ fn condition(block: &mut Block<'_>, path: Option<&str>) -> Result<Condition, Set
             hosts.iter().map(|pattern| Condition::host(pattern)),
         ));
     }
-    parts.extend(block.optional("host_regex")?.map(Condition::HostRegex));
-    parts.extend(path.map(Condition::path_below));
-    parts.extend(
-        block
-            .text("exact_path")?
-            .map(|path| Condition::path_exact(&path)),
-    );
-    parts.extend(
-        block
-            .optional("path_regex")?
-            .map(PathMatch::Regex)
-            .map(Condition::Path),
-    );
+    if let Some(pattern) = block.optional("host_regex")? {
+        parts.push(Condition::HostRegex(pattern));
+    }
+
+    if let Some(path) = path {
+        parts.push(Condition::path_below(path));
+    }
+    if let Some(path) = block.text("exact_path")? {
+        parts.push(Condition::path_exact(&path));
+    }
+    if let Some(pattern) = block.optional("path_regex")? {
+        parts.push(Condition::Path(PathMatch::Regex(pattern)));
+    }
+
     let methods: Vec<String> = block.list("methods")?;
     if !methods.is_empty() {
         let method = |name: &String| Condition::Method(name.to_ascii_uppercase());
         parts.push(Condition::any(methods.iter().map(method)));
     }
-    let test = |value: String| match value.as_str() {
-        "*" => ValueMatch::Present,
-        _ => ValueMatch::Exact(value),
-    };
     for (name, value) in block.pairs("headers")? {
         if !is_token(name) {
             return Err(block.error("headers", format!("has {name:?}, which is not a header")));
         }
         parts.push(Condition::Header {
             name: name.to_ascii_lowercase(),
-            value: test(value),
+            value: value_match(value),
         });
     }
     for (name, value) in block.pairs("query")? {
         parts.push(Condition::Query {
             name: name.to_owned(),
-            value: test(value),
+            value: value_match(value),
         });
     }
     if block.value("clients").is_some() {
@@ -345,14 +356,27 @@ fn condition(block: &mut Block<'_>, path: Option<&str>) -> Result<Condition, Set
     Ok(Condition::all(parts))
 }
 
+/// Converts the value of an entry in `headers` or `query`, where `*` accepts any value.
+fn value_match(value: String) -> ValueMatch {
+    if value == "*" {
+        ValueMatch::Present
+    } else {
+        ValueMatch::Exact(value)
+    }
+}
+
+/// Reads the key `redirect` of a route, which is either a URL or a block.
 fn redirect(route: &mut Block<'_>) -> Result<Option<Action>, SettingsError> {
     if let Some(Value::String(url)) = route.value("redirect") {
+        if url.is_empty() {
+            return Ok(None);
+        }
         let target = RedirectTarget::Template(url.clone());
         let redirect = Redirect {
             target,
             status: RedirectStatus::Temporary,
         };
-        return Ok((!url.is_empty()).then_some(Action::Redirect(redirect)));
+        return Ok(Some(Action::Redirect(redirect)));
     }
     let Some(mut block) = route.block("redirect")? else {
         return Ok(None);
@@ -370,9 +394,8 @@ fn redirect(route: &mut Block<'_>) -> Result<Option<Action>, SettingsError> {
         Some(status @ (301..=303 | 307 | 308)) => RedirectStatus::Fixed(status),
         Some(_) => return Err(block.error("status", "must be 301, 302, 303, 307 or 308")),
     };
-    block
-        .finish()
-        .map(|()| Some(Action::Redirect(Redirect { target, status })))
+    block.finish()?;
+    Ok(Some(Action::Redirect(Redirect { target, status })))
 }
 
 fn respond(route: &mut Block<'_>) -> Result<Option<Action>, SettingsError> {
@@ -384,12 +407,11 @@ fn respond(route: &mut Block<'_>) -> Result<Option<Action>, SettingsError> {
         return Err(block.error("status", "must be from 200 to 599"));
     }
     let body = block.text("body")?.unwrap_or_default();
-    block
-        .finish()
-        .map(|()| Some(Action::Respond { status, body }))
+    block.finish()?;
+    Ok(Some(Action::Respond { status, body }))
 }
 
-/// It is a name, or a block with a name.
+/// Reads the key `sticky_cookie` of a route, which is either the cookie's name or a block.
 fn sticky_cookie(route: &mut Block<'_>) -> Result<Option<StickyCookie>, SettingsError> {
     let cookie = if let Some(Value::String(name)) = route.value("sticky_cookie") {
         StickyCookie {
@@ -442,7 +464,8 @@ const PROTOCOLS: [(&str, InstanceProtocol); 3] = [
     ("https", InstanceProtocol::Https),
 ];
 
-/// The keys of a route, besides steps, that mean nothing for a whole connection.
+/// The keys of a route that apply only to HTTP, and are refused in a TCP route. Steps are checked
+/// separately, with `Step::fits_tcp`.
 const HTTP_KEYS: [&str; 10] = [
     "exact_path",
     "headers",
@@ -456,7 +479,7 @@ const HTTP_KEYS: [&str; 10] = [
     "sticky_cookie",
 ];
 
-/// The keys of a route that only matter if it forwards.
+/// The keys of a route that have an effect only if the route forwards to a service.
 const FORWARD_KEYS: [&str; 9] = [
     "filter",
     "host_header",

@@ -1,5 +1,5 @@
-//! Reads the steps of a route or of a named middleware. Their order is fixed, whatever the order of
-//! the keys: addresses, the redirect, limits, authentication, rewrites, and headers.
+//! Reads the steps of a route or of a named middleware. Whatever the order of the keys, the steps
+//! run in this order: address lists, the redirect, limits, authentication, rewrites, and headers.
 
 use std::time::Duration;
 
@@ -33,51 +33,61 @@ pub(super) fn read_named(
     Ok(named)
 }
 
-/// `path` is the route's path, if it has one.
+/// Reads the steps in a block. `path` is the value of the route's key `path`, which `strip_prefix`
+/// and `replace_prefix` refer to. It is `None` for a named middleware or a route without that key.
 pub(super) fn read(
     block: &mut Block<'_>,
     path: Option<&str>,
     https_port: Option<u16>,
 ) -> Result<Vec<Step>, SettingsError> {
     let mut steps = Vec::new();
-    // An empty list allows nobody.
+    // An empty `allow` list admits nobody, so it must become a step too.
     if block.value("allow").is_some() {
         steps.push(Step::Allow(block.list("allow")?));
     }
     let denied = block.list("deny")?;
-    steps.extend((!denied.is_empty()).then_some(Step::Deny(denied)));
+    if !denied.is_empty() {
+        steps.push(Step::Deny(denied));
+    }
+
     if block.flag("redirect_to_https")? {
-        let port = https_port.ok_or_else(|| block.error("redirect_to_https", "needs listen_https"));
-        let target = RedirectTarget::Https { port: port? };
+        let Some(port) = https_port else {
+            return Err(block.error("redirect_to_https", "needs listen_https"));
+        };
+        let target = RedirectTarget::Https { port };
         steps.push(Step::Redirect(Redirect {
             target,
             status: RedirectStatus::Permanent,
         }));
     }
-    steps.extend(block.block("rate_limit")?.map(rate_limit).transpose()?);
-    steps.extend(block.optional("max_in_flight")?.map(|requests_max| {
-        Step::InFlightLimit(InFlightLimit {
+
+    if let Some(inner) = block.block("rate_limit")? {
+        steps.push(rate_limit(inner)?);
+    }
+    if let Some(requests_max) = block.optional("max_in_flight")? {
+        steps.push(Step::InFlightLimit(InFlightLimit {
             requests_max,
             per: LimitKey::Route,
-        })
-    }));
-    steps.extend(
-        block
-            .optional("max_body_bytes")?
-            .map(|bytes_max| Step::BodyLimit { bytes_max }),
-    );
-    steps.extend(block.block("basic_auth")?.map(basic_auth).transpose()?);
-    steps.extend(block.block("forward_auth")?.map(forward_auth).transpose()?);
+        }));
+    }
+    if let Some(bytes_max) = block.optional("max_body_bytes")? {
+        steps.push(Step::BodyLimit { bytes_max });
+    }
+
+    if let Some(inner) = block.block("basic_auth")? {
+        steps.push(basic_auth(inner)?);
+    }
+    if let Some(inner) = block.block("forward_auth")? {
+        steps.push(forward_auth(inner)?);
+    }
+
     steps.extend(rewrites(block, path)?.into_iter().map(Step::Rewrite));
-    steps.extend(
-        block
-            .block("request_headers")?
-            .map(edits)
-            .transpose()?
-            .map(Step::RequestHeaders),
-    );
-    let response = block.block("response_headers")?.map(edits).transpose()?;
-    steps.extend(response.map(Step::ResponseHeaders));
+    if let Some(inner) = block.block("request_headers")? {
+        steps.push(Step::RequestHeaders(edits(inner)?));
+    }
+    if let Some(inner) = block.block("response_headers")? {
+        steps.push(Step::ResponseHeaders(edits(inner)?));
+    }
     Ok(steps)
 }
 
@@ -89,7 +99,8 @@ fn rate_limit(mut block: Block<'_>) -> Result<Step, SettingsError> {
         burst: block.optional("burst")?.unwrap_or(requests),
         per: block.optional("per")?.unwrap_or(LimitKey::Client),
     };
-    block.finish().map(|()| Step::RateLimit(limit))
+    block.finish()?;
+    Ok(Step::RateLimit(limit))
 }
 
 fn basic_auth(mut block: Block<'_>) -> Result<Step, SettingsError> {
@@ -112,14 +123,14 @@ fn basic_auth(mut block: Block<'_>) -> Result<Step, SettingsError> {
 }
 
 fn forward_auth(mut block: Block<'_>) -> Result<Step, SettingsError> {
-    let server = match (
-        block.text("url")?,
-        block.text("service")?,
-        block.text("path")?,
-    ) {
-        (Some(url), None, None) => block
-            .check_url("url", &url)
-            .map(|()| AuthServer::Url(url))?,
+    let url = block.text("url")?;
+    let service = block.text("service")?;
+    let path = block.text("path")?;
+    let server = match (url, service, path) {
+        (Some(url), None, None) => {
+            block.check_url("url", &url)?;
+            AuthServer::Url(url)
+        }
         (None, Some(service), path) => {
             let path = path.unwrap_or_else(|| "/".to_owned());
             if !path.starts_with('/') || !path.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -140,36 +151,33 @@ fn forward_auth(mut block: Block<'_>) -> Result<Step, SettingsError> {
         response_headers_pattern: None,
         skips_verify: block.flag("skip_verify")?,
     };
-    block.finish().map(|()| Step::ForwardAuth(auth))
+    block.finish()?;
+    Ok(Step::ForwardAuth(auth))
 }
 
 fn rewrites(block: &mut Block<'_>, path: Option<&str>) -> Result<Vec<Rewrite>, SettingsError> {
-    let own_path = |block: &Block<'_>, key| {
-        let path = path.map(|path| path.trim_end_matches('/').to_owned());
-        path.ok_or_else(|| block.error(key, "needs the path of a route"))
-    };
     let mut rewrites = Vec::new();
-    let stripped = match block.value("strip_prefix") {
+    let mut stripped = match block.value("strip_prefix") {
         None | Some(Value::Bool(false)) => Vec::new(),
-        Some(Value::Bool(true)) => vec![own_path(block, "strip_prefix")?],
+        Some(Value::Bool(true)) => vec![route_prefix(block, "strip_prefix", path)?],
         Some(_) => block.list("strip_prefix")?,
     };
     if let Some(replacement) = block.text("replace_prefix")? {
         if !stripped.is_empty() {
             return Err(block.error("replace_prefix", "cannot be combined with strip_prefix"));
         }
-        let prefix = own_path(block, "replace_prefix")?;
+        let prefix = route_prefix(block, "replace_prefix", path)?;
         rewrites.push(Rewrite::ReplacePrefix {
             prefix,
             replacement,
         });
     }
-    // The path `/` leaves nothing to strip.
-    let stripped: Vec<_> = stripped
-        .into_iter()
-        .filter(|prefix| !prefix.is_empty())
-        .collect();
-    rewrites.extend((!stripped.is_empty()).then_some(Rewrite::StripPrefix(stripped)));
+    // A route with the path `/` has an empty prefix, so there is nothing to strip.
+    stripped.retain(|prefix| !prefix.is_empty());
+    if !stripped.is_empty() {
+        rewrites.push(Rewrite::StripPrefix(stripped));
+    }
+
     if let Some(mut inner) = block.block("rewrite")? {
         let pattern = inner.required("regex")?;
         let replacement = inner.required("replacement")?;
@@ -179,27 +187,49 @@ fn rewrites(block: &mut Block<'_>, path: Option<&str>) -> Result<Vec<Rewrite>, S
         });
         inner.finish()?;
     }
-    rewrites.extend(block.text("replace_path")?.map(Rewrite::ReplacePath));
-    rewrites.extend(block.text("add_prefix")?.map(Rewrite::AddPrefix));
+    if let Some(path) = block.text("replace_path")? {
+        rewrites.push(Rewrite::ReplacePath(path));
+    }
+    if let Some(prefix) = block.text("add_prefix")? {
+        rewrites.push(Rewrite::AddPrefix(prefix));
+    }
     Ok(rewrites)
+}
+
+/// Returns the route's path without trailing slashes. `key` is the setting that needs the path, and
+/// is blamed if the route has none.
+fn route_prefix(block: &Block<'_>, key: &str, path: Option<&str>) -> Result<String, SettingsError> {
+    match path {
+        Some(path) => Ok(path.trim_end_matches('/').to_owned()),
+        None => Err(block.error(key, "needs the path of a route")),
+    }
 }
 
 fn edits(mut block: Block<'_>) -> Result<Vec<HeaderEdit>, SettingsError> {
     let mut edits = Vec::new();
-    let mut push = |block: &Block<'_>, key: &str, action, name: &str, value: &str| {
-        let reason = || format!("cannot change {name:?}, or its value has a control character");
-        edits.push(HeaderEdit::new(action, name, value).ok_or_else(|| block.error(key, reason()))?);
-        Ok::<(), SettingsError>(())
-    };
     for name in block.list::<String>("remove")? {
-        push(&block, "remove", HeaderAction::Remove, &name, "")?;
+        edits.push(edit(&block, "remove", HeaderAction::Remove, &name, "")?);
     }
     for (key, action) in [("set", HeaderAction::Set), ("add", HeaderAction::Add)] {
         for (name, value) in block.pairs(key)? {
-            push(&block, key, action, name, &value)?;
+            edits.push(edit(&block, key, action, name, &value)?);
         }
     }
-    block.finish().map(|()| edits)
+    block.finish()?;
+    Ok(edits)
+}
+
+fn edit(
+    block: &Block<'_>,
+    key: &str,
+    action: HeaderAction,
+    name: &str,
+    value: &str,
+) -> Result<HeaderEdit, SettingsError> {
+    HeaderEdit::new(action, name, value).ok_or_else(|| {
+        let reason = format!("cannot change {name:?}, or its value has a control character");
+        block.error(key, reason)
+    })
 }
 
 impl Setting for HeaderName {

@@ -1,12 +1,13 @@
-//! Fabio's tags, such as `urlprefix-example.org/api strip=/api`. Each is one route.
+//! Reads Fabio's tags, such as `urlprefix-example.org/api strip=/api`. Each tag declares one route.
 //!
 //! Source: Fabio 1.6, "Quickstart", "Config Language" and the pages of its features.
 
+use ipnet::IpNet;
 use tribune_api::suggestions::edit_distance;
 use tribune_balancer_core::limits::parse_network;
 
 use super::reader::{
-    ROUTING_TAG_BYTES_MAX, Reader, invalid, is_host_name, is_of_host_name, shortened, too_long,
+    ROUTING_TAG_BYTES_MAX, Reader, invalid, is_host_name, is_host_name_char, shortened, too_long,
 };
 use crate::model::{
     Action, BackendKey, Condition, DeclaredRoute, Effect, Forward, HostHeader, InstanceProtocol,
@@ -22,12 +23,12 @@ struct Source<'a> {
     path: &'a str,
 }
 
-/// The other words of a tag.
+/// The options of a Fabio tag, which are the words after the first one, such as `strip=/api`.
 #[derive(Default)]
 struct RouteOptions {
     is_tcp: bool,
     backend: BackendKey,
-    /// Lists of addresses, which come before `auth`.
+    /// The allow and deny lists, and any problems that close the route. These come before `auth`.
     parts: Vec<Part>,
     auth: Vec<Part>,
     strip: Option<String>,
@@ -42,24 +43,28 @@ pub(super) fn without_prefix<'a>(tag: &'a str, settings: &TagSettings) -> Option
     tag.trim().strip_prefix(&settings.fabio_prefix)
 }
 
-/// The routes of an instance. A list of addresses in a tag of its own may be meant for any of them.
+/// Returns the routes that the Fabio tags of one instance declare.
 pub(super) fn read(reader: &Reader<'_>, tags: &[String]) -> Vec<DeclaredRoute> {
     let mut routes: Vec<_> = tags
         .iter()
         .filter_map(|tag| read_tag(reader, tag))
         .collect();
-    let stray = tags.iter().find_map(|tag| {
+
+    // An allow or deny list that was written as a separate tag may have been meant to protect any
+    // of the routes, so all of them are closed.
+    let stray_option = tags.iter().find_map(|tag| {
         let (name, value) = tag.trim().split_once('=')?;
-        (matches!(name, "allow" | "deny") && value.starts_with("ip:")).then_some(name)
+        let is_address_list = matches!(name, "allow" | "deny") && value.starts_with("ip:");
+        is_address_list.then_some(name)
     });
-    if let Some(name) = stray {
+    if let Some(name) = stray_option {
         let problem = invalid(
             name,
             "it is a tag of its own, so move it into the tag of its route",
         );
-        routes
-            .iter_mut()
-            .for_each(|route| route.parts.insert(0, Part::Closed(problem.clone())));
+        for route in &mut routes {
+            route.parts.insert(0, Part::Closed(problem.clone()));
+        }
     }
     routes
 }
@@ -84,10 +89,13 @@ fn read_tag(reader: &Reader<'_>, tag: &str) -> Option<DeclaredRoute> {
             }
         }
     }
-    let route = route(reader, &subject, source, options);
-    route
-        .map_err(|problem| reader.warn(&subject, problem, Effect::Dropped))
-        .ok()
+    match route(reader, &subject, source, options) {
+        Ok(route) => Some(route),
+        Err(problem) => {
+            reader.warn(&subject, problem, Effect::Dropped);
+            None
+        }
+    }
 }
 
 fn route(
@@ -108,54 +116,59 @@ fn route(
     let source = Source::parse(&text).map_err(|reason| invalid(subject, reason))?;
     let is_only_port = source.host.is_empty() && source.path.is_empty();
     let is_tcp = options.is_tcp || is_only_port;
-    let on_port: Vec<_> = source
-        .port
-        .map(|port| format!(":{port}"))
-        .into_iter()
-        .collect();
-    let (transport, listeners) = match source.port {
-        _ if is_tcp => (
-            source
-                .tcp_transport()
-                .map_err(|reason| invalid(subject, reason))?,
-            on_port,
-        ),
-        // Clients leave these two out of their URLs, whichever ports the balancer has.
-        Some(80) => (Transport::Http, Vec::new()),
-        Some(443) => (Transport::Https, Vec::new()),
-        _ => (Transport::HttpOrHttps, on_port),
+    let port_listeners = match source.port {
+        Some(port) => vec![format!(":{port}")],
+        None => Vec::new(),
     };
-    for name in options.http_only.iter().filter(|_| is_tcp) {
-        let problem = invalid(
-            name,
-            "a TCP route cannot have it, so remove it or proto=tcp",
-        );
-        match name.as_str() {
-            "auth" | "redirect" => options.parts.insert(0, Part::Closed(problem)),
-            _ => reader.warn(subject, problem, Effect::Served),
+    let (transport, listeners) = if is_tcp {
+        let transport = source
+            .tcp_transport()
+            .map_err(|reason| invalid(subject, reason))?;
+        (transport, port_listeners)
+    } else {
+        match source.port {
+            // Clients omit the ports 80 and 443 from URLs, whichever ports the balancer listens on.
+            // These two therefore select a scheme instead of a listener.
+            Some(80) => (Transport::Http, Vec::new()),
+            Some(443) => (Transport::Https, Vec::new()),
+            _ => (Transport::HttpOrHttps, port_listeners),
         }
-    }
-    if !is_tcp && options.backend.proxy_protocol.take().is_some() {
+    };
+
+    if is_tcp {
+        for name in &options.http_only {
+            let problem = invalid(
+                name,
+                "a TCP route cannot have it, so remove it or proto=tcp",
+            );
+            match name.as_str() {
+                "auth" | "redirect" => options.parts.insert(0, Part::Closed(problem)),
+                _ => reader.warn(subject, problem, Effect::Served),
+            }
+        }
+    } else if options.backend.proxy_protocol.is_some() {
+        options.backend.proxy_protocol = None;
         reader.warn(
             subject,
             invalid("pxyproto", "it needs proto=tcp"),
             Effect::Served,
         );
     }
+
     let host = host_condition(reader, subject, source.host)?;
     let path = if source.path.is_empty() {
         "/"
     } else {
         source.path
     };
-    let spelled_host = text.split('/').next().unwrap_or_default();
+    let host_and_port = text.split('/').next().unwrap_or_default();
     let (parts, action) = options.finish(reader.service, &text, is_tcp)?;
     Ok(DeclaredRoute {
         origin: Origin::Fabio {
             service: reader.service.to_owned(),
             prefix: subject.to_owned(),
         },
-        priority: Priority::fabio(spelled_host, path),
+        priority: Priority::fabio(host_and_port, path),
         listeners,
         transport,
         condition: Condition::all([host, Condition::path_prefix(path)]),
@@ -209,34 +222,27 @@ impl<'a> Source<'a> {
 impl RouteOptions {
     fn add(&mut self, word: &str) -> Result<(), Problem> {
         let (name, value) = word.split_once('=').unwrap_or((word, ""));
-        let expected = |what: &str| invalid(name, format!("set it to {what}"));
-        let flag = || value.parse::<bool>().map_err(|_| expected("true or false"));
-        let path = || {
-            if value.starts_with('/') {
-                Ok(value.to_owned())
-            } else {
-                Err(expected("a path that starts with a slash"))
-            }
-        };
-        let networks = || {
-            let each = |item: &str| parse_network(item.strip_prefix("ip:").unwrap_or(item)).ok();
-            let all: Option<Vec<_>> = value.split(',').map(each).collect();
-            all.ok_or_else(|| expected("a list without spaces, such as ip:10.0.0.0/8,ip:::1"))
-        };
         match name {
-            "allow" => self.parts.push(Part::Step(Step::Allow(networks()?))),
-            "deny" => self.parts.push(Part::Step(Step::Deny(networks()?))),
+            "allow" => self
+                .parts
+                .push(Part::Step(Step::Allow(parse_networks(name, value)?))),
+            "deny" => self
+                .parts
+                .push(Part::Step(Step::Deny(parse_networks(name, value)?))),
             "auth" => self
                 .auth
                 .push(Part::Middleware(Reference::Operator(shortened(value)))),
-            "strip" => self.strip = Some(path()?),
-            "prepend" => self.prepend = Some(path()?),
+            "strip" => self.strip = Some(parse_path(name, value)?),
+            "prepend" => self.prepend = Some(parse_path(name, value)?),
             "redirect" => self.redirect = Some(redirect(value)),
-            "tlsskipverify" => self.backend.skips_verify = flag()?,
-            "pxyproto" => self.backend.proxy_protocol = flag()?.then_some(ProxyProtocol::V1),
+            "tlsskipverify" => self.backend.skips_verify = parse_flag(name, value)?,
+            "pxyproto" => {
+                self.backend.proxy_protocol = parse_flag(name, value)?.then_some(ProxyProtocol::V1)
+            }
             "weight" => {
-                let weight = millionths(value).ok_or_else(|| expected("a share, such as 0.05"))?;
-                self.weight_millionths = Some(weight).filter(|weight| *weight > 0);
+                let weight =
+                    millionths(value).ok_or_else(|| expected(name, "a share, such as 0.05"))?;
+                self.weight_millionths = if weight > 0 { Some(weight) } else { None };
                 if weight > Share::WHOLE {
                     return Err(invalid(name, "1 is all requests, so write 0.1 for a tenth"));
                 }
@@ -245,13 +251,13 @@ impl RouteOptions {
             "host" if value.splitn(2, ':').all(is_host_name) => {
                 self.backend.host = HostHeader::Fixed(value.to_owned());
             }
-            "host" => return Err(expected("a host name, or dst")),
+            "host" => return Err(expected(name, "a host name, or dst")),
             "proto" => match value {
                 "tcp" | "tcp+sni" => self.is_tcp = true,
                 "http" => self.backend.protocol = InstanceProtocol::Http,
                 "grpc" => self.backend.protocol = InstanceProtocol::H2c,
                 "https" | "grpcs" => self.backend.protocol = InstanceProtocol::Https,
-                _ => return Err(expected("http, https, grpc, grpcs or tcp")),
+                _ => return Err(expected(name, "http, https, grpc, grpcs or tcp")),
             },
             "register" | "grpcservername" => return Err(Problem::Unsupported(name.to_owned())),
             _ => return Err(Problem::UnknownOption(shortened(name))),
@@ -279,15 +285,24 @@ impl RouteOptions {
             backend.host = HostHeader::Client;
         } else {
             parts.extend(self.auth);
-            rewrites.extend(self.strip.map(|prefix| Rewrite::StripPrefix(vec![prefix])));
-            rewrites.extend(self.prepend.map(Rewrite::AddPrefix));
+            if let Some(prefix) = self.strip {
+                rewrites.push(Rewrite::StripPrefix(vec![prefix]));
+            }
+            if let Some(prefix) = self.prepend {
+                rewrites.push(Rewrite::AddPrefix(prefix));
+            }
             if let Some(redirect) = self.redirect {
                 parts.extend(rewrites.into_iter().map(Step::Rewrite).map(Part::Step));
                 return Ok((parts, Action::Redirect(redirect?)));
             }
         }
+
+        // The backend's name includes the weight and the rewrites, so that instances whose tags
+        // differ in these form separate backends.
         let mut name = vec![source.to_owned()];
-        name.extend(weight_millionths.map(|weight| format!("weight {weight}")));
+        if let Some(weight) = weight_millionths {
+            name.push(format!("weight {weight}"));
+        }
         name.extend(rewrites.iter().map(Rewrite::to_string));
         backend.service = service.to_owned();
         backend.subset = Subset::Declared(name.join(", "));
@@ -307,8 +322,38 @@ impl RouteOptions {
     }
 }
 
-/// True for an option that restricts access or chooses TLS, for a misspelling of one, and for any
-/// word with addresses, such as the rest of a list after a space.
+fn expected(option: &str, what: &str) -> Problem {
+    invalid(option, format!("set it to {what}"))
+}
+
+fn parse_flag(option: &str, value: &str) -> Result<bool, Problem> {
+    value.parse().map_err(|_| expected(option, "true or false"))
+}
+
+fn parse_path(option: &str, value: &str) -> Result<String, Problem> {
+    if !value.starts_with('/') {
+        return Err(expected(option, "a path that starts with a slash"));
+    }
+    Ok(value.to_owned())
+}
+
+fn parse_networks(option: &str, value: &str) -> Result<Vec<IpNet>, Problem> {
+    let mut networks = Vec::new();
+    for item in value.split(',') {
+        let Ok(network) = parse_network(item.strip_prefix("ip:").unwrap_or(item)) else {
+            return Err(expected(
+                option,
+                "a list without spaces, such as ip:10.0.0.0/8,ip:::1",
+            ));
+        };
+        networks.push(network);
+    }
+    Ok(networks)
+}
+
+/// True if a word of a tag may have been meant to protect the route. That covers the options that
+/// restrict access or choose TLS, misspellings of them, and any word that contains addresses, such
+/// as the rest of a list that was broken by a space.
 fn may_protect(word: &str) -> bool {
     let word = word.to_ascii_lowercase();
     let name = word.split('=').next().unwrap_or_default();
@@ -321,6 +366,7 @@ fn may_protect(word: &str) -> bool {
             .any(|item| parse_network(item).is_ok())
 }
 
+/// Converts the host of a Fabio tag, which may be a glob with `*`, `?` and `{a,b}`, to a condition.
 fn host_condition(reader: &Reader<'_>, subject: &str, glob: &str) -> Result<Condition, Problem> {
     if glob.is_empty() || glob == "*" {
         return Ok(Condition::ALWAYS);
@@ -328,18 +374,23 @@ fn host_condition(reader: &Reader<'_>, subject: &str, glob: &str) -> Result<Cond
     if is_host_name(&glob.replacen('*', "x", 1)) {
         return Ok(Condition::host(glob));
     }
-    let translated = |letter: char| match letter {
-        '*' => Some(".*".to_owned()),
-        '?' => Some(".".to_owned()),
-        '{' => Some("(?:".to_owned()),
-        ',' if glob.contains('{') => Some("|".to_owned()),
-        '}' => Some(")".to_owned()),
-        '.' => Some(r"\.".to_owned()),
-        _ => is_of_host_name(letter).then(|| letter.to_ascii_lowercase().to_string()),
-    };
-    let regex: Option<String> = glob.chars().map(translated).collect();
-    let reason = "use only a host name with *, ? and {a,b} before the path";
-    let regex = regex.ok_or_else(|| invalid(subject, reason))?;
+
+    let mut regex = String::new();
+    for character in glob.chars() {
+        match character {
+            '*' => regex.push_str(".*"),
+            '?' => regex.push('.'),
+            '{' => regex.push_str("(?:"),
+            ',' if glob.contains('{') => regex.push('|'),
+            '}' => regex.push(')'),
+            '.' => regex.push_str(r"\."),
+            _ if is_host_name_char(character) => regex.push(character.to_ascii_lowercase()),
+            _ => {
+                let reason = "use only a host name with *, ? and {a,b} before the path";
+                return Err(invalid(subject, reason));
+            }
+        }
+    }
     reader
         .pattern(subject, &format!("^(?:{regex})$"))
         .map(Condition::HostRegex)
@@ -359,7 +410,8 @@ fn redirect(value: &str) -> Result<Redirect, Problem> {
     }
 }
 
-/// Zero for a weight that is not positive, which means no fixed share.
+/// Converts Fabio's `weight`, a fraction of all requests, to millionths. A weight that is not
+/// positive yields zero, which means that the route has no fixed share.
 fn millionths(text: &str) -> Option<u32> {
     let weight = text
         .parse::<f64>()

@@ -1,7 +1,7 @@
-//! Translates the tags of one instance, in the syntax of Fabio or Traefik, into routes. The table
-//! resolves their names, and decides what a service may claim.
-//! Invariant: each option is used, or named in a warning. One that may protect a route and cannot
-//! be used closes that route.
+//! Translates the tags of one instance, in the syntax of Fabio or Traefik, into routes. The routing
+//! table later resolves the names in them, and decides which hosts a service may claim.
+//! Invariant: every option is either used or reported in a warning. If an option that may protect a
+//! route cannot be used, that route is closed: it answers 503.
 
 mod fabio;
 mod reader;
@@ -12,10 +12,10 @@ pub use self::reader::{PatternRoom, ROUTING_TAG_BYTES_MAX, TAG_PATTERNS_MAX};
 use crate::model::{Declarations, Effect, Problem};
 use crate::settings::{Settings, TagSettings};
 
-/// What the tags of one instance of a service declare.
+/// Returns the routes, middlewares and Traefik services that the tags of one instance declare.
 ///
 /// # Errors
-/// If their regular expressions do not fit into the room.
+/// Fails if the regular expressions in the tags need more memory than `room` allows.
 pub fn read(
     service: &str,
     tags: &[String],
@@ -24,13 +24,13 @@ pub fn read(
 ) -> Result<Declarations, Problem> {
     let reader = Reader::new(service, &settings.tags, room);
     let mut declared = Declarations::default();
-    if tags
+    let routing_tag_count = tags
         .iter()
         .filter(|tag| is_routing_tag(tag, &settings.tags))
-        .count()
-        > ROUTING_TAGS_MAX
-    {
-        // The tags beyond the limit might protect the routes of the others.
+        .count();
+    if routing_tag_count > ROUTING_TAGS_MAX {
+        // No tag is used at all, because a tag beyond the limit might protect a route that an
+        // earlier tag declares.
         reader.warn(
             "",
             Problem::TooMany {
@@ -56,7 +56,7 @@ pub fn read(
     reader.finish(declared)
 }
 
-/// False if these tags declare nothing.
+/// True if any of the tags starts with Fabio's or Traefik's prefix.
 pub fn has_routing_tags(tags: &[String], settings: &Settings) -> bool {
     tags.iter().any(|tag| is_routing_tag(tag, &settings.tags))
 }
@@ -66,7 +66,7 @@ fn is_routing_tag(tag: &str, settings: &TagSettings) -> bool {
         || traefik::without_prefix(tag, settings).is_some()
 }
 
-/// For one instance. It bounds the time that a change of one service takes.
+/// Limits the routing tags of one instance, and thus the time to process a change of one service.
 pub const ROUTING_TAGS_MAX: usize = 1024;
-/// Each route and each warning has a copy of the name.
+/// Limits the length of a service's name, since each of its routes and warnings stores a copy.
 const SERVICE_NAME_BYTES_MAX: usize = 1024;

@@ -1,4 +1,5 @@
-//! What the readers of both syntaxes share: warnings, limits, and the form of a host name.
+//! What the readers of Fabio's and Traefik's tags share: warnings, limits, and the check of host
+//! names.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -6,7 +7,7 @@ use std::collections::BTreeSet;
 use crate::model::{Declarations, Effect, Pattern, Problem, Warning};
 use crate::settings::TagSettings;
 
-/// Collects the warnings about one instance, and its regular expressions.
+/// Collects the warnings and the regular expressions while the tags of one instance are read.
 pub(super) struct Reader<'a> {
     pub service: &'a str,
     pub settings: &'a TagSettings,
@@ -18,10 +19,10 @@ pub(super) struct Reader<'a> {
     compiled_bytes: Cell<usize>,
 }
 
-/// What the regular expressions of one instance may use.
+/// The memory budget for the regular expressions in the tags of one instance.
 #[derive(Clone, Copy)]
 pub struct PatternRoom<'a> {
-    /// These are already compiled for other instances, and take no more memory.
+    /// The patterns that are already compiled for other instances. Reusing one costs no memory.
     pub known: &'a BTreeSet<Pattern>,
     pub bytes_max: usize,
 }
@@ -61,7 +62,8 @@ impl<'a> Reader<'a> {
             });
         }
         self.pattern_count.set(self.pattern_count.get() + 1);
-        self.check_room()?;
+        self.check_budget()?;
+
         let mut patterns = self.patterns.borrow_mut();
         let pattern = match patterns.get(text).or_else(|| self.room.known.get(text)) {
             Some(known) => known.clone(),
@@ -78,7 +80,7 @@ impl<'a> Reader<'a> {
 
     /// Adds the warnings and the regular expressions to what the tags declare.
     pub fn finish(self, declared: Declarations) -> Result<Declarations, Problem> {
-        self.check_room()?;
+        self.check_budget()?;
         let warnings = self.warnings.into_inner();
         Ok(Declarations {
             warnings,
@@ -87,7 +89,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    fn check_room(&self) -> Result<(), Problem> {
+    fn check_budget(&self) -> Result<(), Problem> {
         if self.compiled_bytes.get() > self.room.bytes_max {
             return Err(Problem::OverBudget);
         }
@@ -109,23 +111,24 @@ pub(super) fn too_long() -> Problem {
     }
 }
 
-/// A part of a tag, short enough for a log line.
+/// Truncates a part of a tag, so that it is short enough to quote in a log line.
 pub(super) fn shortened(text: &str) -> String {
     text.chars().take(QUOTED_CHARS_MAX).collect()
 }
 
 /// True for a host name or an IPv4 address, without a port.
 pub(super) fn is_host_name(text: &str) -> bool {
-    !text.is_empty() && text.chars().all(is_of_host_name)
+    !text.is_empty() && text.chars().all(is_host_name_char)
 }
 
-pub(super) fn is_of_host_name(letter: char) -> bool {
-    letter.is_ascii_alphanumeric() || "-._".contains(letter)
+pub(super) fn is_host_name_char(character: char) -> bool {
+    character.is_ascii_alphanumeric() || "-._".contains(character)
 }
 
-/// Enough for a hundred users with their hashes.
+/// Limits the length of one routing tag. A `basicauth` tag with a hundred users and hashes fits.
 pub const ROUTING_TAG_BYTES_MAX: usize = 8 * 1024;
-/// For one instance. Compiling them is the slowest part of reading tags.
+/// Limits the regular expressions of one instance. Compiling them is the slowest part of reading
+/// tags.
 pub const TAG_PATTERNS_MAX: usize = 64;
 /// Limits the warnings for one instance, since one tag can have thousands of unknown words. Beyond
 /// this limit, only a route that is left out gets a warning.

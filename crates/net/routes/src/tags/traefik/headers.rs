@@ -1,4 +1,4 @@
-//! Traefik's middleware `headers`: custom headers, and the usual ones for security.
+//! Reads Traefik's middleware `headers`, which sets custom headers and common security headers.
 //!
 //! Source: Traefik 2.11 and 3.7, "Headers".
 
@@ -15,8 +15,10 @@ pub(super) fn read(
 ) -> Result<Vec<Step>, Problem> {
     options.refuse(&["allowedhosts", "sslforcehost", "sslhost"])?;
     options.skip(reader, name, &UNSUPPORTED);
-    let mut steps = Vec::from_iter(https_redirect(options)?);
-    if !steps.is_empty() {
+
+    let mut steps = Vec::new();
+    if let Some(redirect) = https_redirect(options)? {
+        steps.push(redirect);
         let difference = "it redirects as in Traefik 2, while Traefik 3 ignores it".to_owned();
         let problem = Problem::Differs {
             option: options.name("sslredirect"),
@@ -24,8 +26,12 @@ pub(super) fn read(
         };
         reader.warn(name, problem, Effect::Served);
     }
+
     let request = custom(options.take_below("customrequestheaders"))?;
-    let mut response = Vec::from_iter(strict_transport(options)?);
+    let mut response = Vec::new();
+    if let Some(edit) = strict_transport(options)? {
+        response.push(edit);
+    }
     for (key, header, value) in SWITCHES {
         if options.flag(key)? {
             response.push(edit(&options.name(key), HeaderAction::Set, header, value)?);
@@ -37,33 +43,39 @@ pub(super) fn read(
         }
     }
     response.extend(custom(options.take_below("customresponseheaders"))?);
-    steps.extend((!request.is_empty()).then_some(Step::RequestHeaders(request)));
-    steps.extend((!response.is_empty()).then_some(Step::ResponseHeaders(response)));
+
+    if !request.is_empty() {
+        steps.push(Step::RequestHeaders(request));
+    }
+    if !response.is_empty() {
+        steps.push(Step::ResponseHeaders(response));
+    }
     Ok(steps)
 }
 
-/// An empty value removes its header.
+/// Reads a set of custom headers. A header with an empty value is removed instead of set.
 fn custom(mut options: Options<'_>) -> Result<Vec<HeaderEdit>, Problem> {
-    let pairs = options.pairs()?;
-    let each = |(header, value): (&str, &str)| {
+    let mut edits = Vec::new();
+    for (header, value) in options.pairs()? {
         let action = if value.is_empty() {
             HeaderAction::Remove
         } else {
             HeaderAction::Set
         };
-        edit(&options.name(header), action, header, value)
-    };
-    pairs.into_iter().map(each).collect()
+        edits.push(edit(&options.name(header), action, header, value)?);
+    }
+    Ok(edits)
 }
 
 fn https_redirect(options: &mut Options<'_>) -> Result<Option<Step>, Problem> {
-    let status = match (
-        options.flag("sslredirect")?,
-        options.flag("ssltemporaryredirect")?,
-    ) {
-        (false, false) => return Ok(None),
-        (_, true) => RedirectStatus::Temporary,
-        (true, false) => RedirectStatus::Permanent,
+    let is_permanent = options.flag("sslredirect")?;
+    let is_temporary = options.flag("ssltemporaryredirect")?;
+    let status = if is_temporary {
+        RedirectStatus::Temporary
+    } else if is_permanent {
+        RedirectStatus::Permanent
+    } else {
+        return Ok(None);
     };
     Ok(Some(Step::Redirect(Redirect {
         target: RedirectTarget::Https { port: 443 },
@@ -91,10 +103,12 @@ fn strict_transport(options: &mut Options<'_>) -> Result<Option<HeaderEdit>, Pro
     } else {
         HeaderAction::SetOverTls
     };
-    Ok(seconds.and_then(|seconds| {
-        let value = format!("max-age={seconds}{subdomains}{preload}");
-        HeaderEdit::new(action, "strict-transport-security", &value)
-    }))
+
+    let Some(seconds) = seconds else {
+        return Ok(None);
+    };
+    let value = format!("max-age={seconds}{subdomains}{preload}");
+    Ok(HeaderEdit::new(action, "strict-transport-security", &value))
 }
 
 fn edit(
@@ -107,14 +121,15 @@ fn edit(
     HeaderEdit::new(action, name, value.trim()).ok_or_else(|| invalid(option, reason))
 }
 
-/// The option, its header, and the value.
+/// Boolean options that set a response header to a fixed value, as `(option, header, value)`.
 const SWITCHES: [(&str, &str, &str); 3] = [
     ("browserxssfilter", "x-xss-protection", "1; mode=block"),
     ("contenttypenosniff", "x-content-type-options", "nosniff"),
     ("framedeny", "x-frame-options", "DENY"),
 ];
 
-/// The option and its header. These come after the switches, and override them.
+/// Options whose value becomes a response header, as `(option, header)`. These are applied after
+/// `SWITCHES`, and so override a header that both set.
 const VALUES: [(&str, &str); 8] = [
     ("contentsecuritypolicy", "content-security-policy"),
     (
@@ -129,7 +144,8 @@ const VALUES: [(&str, &str); 8] = [
     ("referrerpolicy", "referrer-policy"),
 ];
 
-/// Without the headers of CORS, browsers allow less, not more.
+/// Options that are ignored with a warning. Most of them configure CORS, and ignoring those is safe
+/// because browsers allow less, not more, when CORS headers are missing.
 const UNSUPPORTED: [&str; 12] = [
     "accesscontrolallowcredentials",
     "accesscontrolallowheaders",

@@ -1,5 +1,6 @@
-//! What the matchers of a rule mean. Unless a router names its syntax, each matcher is read in the
-//! version that its form belongs to.
+//! Translates the matchers in a Traefik rule, such as `Host` and `PathPrefix`, into conditions.
+//! Unless the router sets `ruleSyntax`, the form of each matcher decides whether it is read as in
+//! Traefik 2 or as in Traefik 3.
 //!
 //! Source: Traefik 2.11, "Routers"; Traefik 3.7, "Rules & Priority".
 
@@ -19,43 +20,38 @@ pub(super) enum Syntax {
 /// Turns one rule into a condition.
 pub(super) struct Translator<'a> {
     pub reader: &'a Reader<'a>,
-    /// The key of the rule's tag.
+    /// The full key of the tag that contains the rule, for use in warnings.
     pub option: String,
     pub protocol: Protocol,
     pub syntax: Option<Syntax>,
-    /// Parts that match nothing, as in Traefik.
-    pub oddities: Vec<Problem>,
-    /// A part that Traefik may be able to test, and we are not. The condition then matches at least
-    /// the requests that the rule matches.
+    /// Warnings about parts of the rule that can match no request, neither here nor in Traefik.
+    pub warnings: Vec<Problem>,
+    /// The first part of the rule that Traefik may be able to evaluate, but Tribune cannot. The
+    /// condition is then widened, so that it matches at least every request that the rule matches.
     pub untested: Option<Problem>,
 }
 
-/// Why a matcher has no condition.
+/// Why a matcher cannot be translated into a condition.
 enum Failure {
-    /// Traefik refuses the rule too.
+    /// The matcher is wrong, and Traefik would refuse the rule too.
     Invalid(Problem),
+    /// The matcher may be valid in Traefik, but Tribune cannot evaluate it.
     Untested(Problem),
 }
 
 impl Translator<'_> {
     /// # Errors
-    /// If the rule has no meaning.
+    /// Fails if the rule has a syntax error or an invalid matcher.
     pub fn translate(&mut self, text: &str) -> Result<Condition, Problem> {
         let rule = Rule::parse(text).map_err(|error| invalid(&self.option, error.to_string()))?;
         self.condition(&rule, false)
     }
 
     fn condition(&mut self, rule: &Rule, is_negated: bool) -> Result<Condition, Problem> {
-        let mut each = |parts: &[Rule]| -> Result<Vec<Condition>, Problem> {
-            parts
-                .iter()
-                .map(|part| self.condition(part, is_negated))
-                .collect()
-        };
         match rule {
-            Rule::All(parts) => Ok(Condition::all(each(parts)?)),
+            Rule::All(parts) => Ok(Condition::all(self.conditions(parts, is_negated)?)),
             Rule::Any(parts) => {
-                let parts = each(parts)?;
+                let parts = self.conditions(parts, is_negated)?;
                 let is_always = parts.contains(&Condition::ALWAYS);
                 Ok(if is_always {
                     Condition::ALWAYS
@@ -72,10 +68,18 @@ impl Translator<'_> {
                 Err(Failure::Invalid(problem)) => Err(problem),
                 Err(Failure::Untested(problem)) => {
                     self.untested.get_or_insert(problem);
+                    // Choose the value that makes the whole condition match more requests.
                     Ok(if is_negated { NEVER } else { Condition::ALWAYS })
                 }
             },
         }
+    }
+
+    fn conditions(&mut self, rules: &[Rule], is_negated: bool) -> Result<Vec<Condition>, Problem> {
+        rules
+            .iter()
+            .map(|rule| self.condition(rule, is_negated))
+            .collect()
     }
 
     fn call(&mut self, Call { matcher, values }: &Call) -> Result<Condition, Failure> {
@@ -148,7 +152,7 @@ impl Translator<'_> {
             .strip_prefix("*.")
             .filter(|domain| is_host_name(domain))
         {
-            // Here, the star stands for one label.
+            // In Traefik the `*` stands for exactly one label, which needs an additional test.
             let regex = format!(r"^[^.]+\.{}$", regex::escape(&domain.to_ascii_lowercase()));
             let one_label = Condition::HostRegex(self.pattern(&regex)?);
             return Ok(Condition::all([Condition::host(host), one_label]));
@@ -157,7 +161,7 @@ impl Translator<'_> {
             "{:?} matches nothing; use a host name without a port",
             shortened(host)
         );
-        self.oddities.push(invalid(&self.option, reason));
+        self.warnings.push(invalid(&self.option, reason));
         Ok(NEVER)
     }
 
@@ -186,7 +190,8 @@ impl Translator<'_> {
     }
 
     fn path_pattern(&self, regex: &str) -> Result<Condition, Failure> {
-        // Traefik tests the decoded path, and we test the one with escapes.
+        // Traefik matches the decoded path, but Tribune matches the percent-encoded one. A pattern
+        // with a space or a non-ASCII character would therefore behave differently.
         if !regex.bytes().all(|byte| byte.is_ascii_graphic()) {
             let reason = "in a pattern for paths, write a space as %20, and escape non-ASCII too";
             return Err(Failure::Untested(invalid(&self.option, reason)));
@@ -196,62 +201,68 @@ impl Translator<'_> {
 
     fn query(&self, matcher: &str, values: &[String]) -> Result<Condition, Failure> {
         let has_pairs = values.first().is_some_and(|first| first.contains('='));
-        let exact = |name: &str, value: &str| Condition::Query {
-            name: name.to_owned(),
-            value: ValueMatch::Exact(value.to_owned()),
+        let is_version2 = match self.syntax {
+            Some(syntax) => syntax == Syntax::V2,
+            None => has_pairs,
         };
-        let pair = |text: &String| match text.split_once('=') {
-            None => Err(self.needs(matcher, "values such as `name=value`")),
-            Some((name, "")) => Ok(Condition::Query {
-                name: name.to_owned(),
-                value: ValueMatch::Present,
-            }),
-            Some((name, value)) if self.is_template(value) => {
-                let pattern = self.pattern(&format!("^{}$", self.template(value, ".*")?))?;
-                Ok(Condition::Query {
-                    name: name.to_owned(),
-                    value: ValueMatch::Regex(pattern),
-                })
+        if is_version2 {
+            let mut parts = Vec::new();
+            for pair in values {
+                parts.push(self.query_pair(matcher, pair)?);
             }
-            Some((name, value)) => Ok(exact(name, value)),
-        };
-        match values {
-            _ if self.syntax.map_or(has_pairs, |syntax| syntax == Syntax::V2) => values
-                .iter()
-                .map(pair)
-                .collect::<Result<Vec<_>, _>>()
-                .map(Condition::all),
-            [name] => Ok(exact(name, "")),
-            [name, value] => Ok(exact(name, value)),
-            _ => Err(self.needs(matcher, "a name and a value")),
+            return Ok(Condition::all(parts));
         }
-    }
 
-    /// True if it has `{name}` or `{name:regex}`, and not only `a{2}` or `\p{L}`.
-    fn is_template(&self, text: &str) -> bool {
-        let starts_variable = |(position, _)| {
-            let (before, after) = text.split_at(position);
-            let is_escape = [r"\", r"\p", r"\P", r"\x"]
-                .iter()
-                .any(|end| before.ends_with(end));
-            let first = after.chars().nth(1);
-            !is_escape && first.is_some_and(|first| first.is_alphabetic() || "_:".contains(first))
+        let (name, value) = match values {
+            [name] => (name, ""),
+            [name, value] => (name, value.as_str()),
+            _ => return Err(self.needs(matcher, "a name and a value")),
         };
-        self.syntax != Some(Syntax::V3) && text.match_indices('{').any(starts_variable)
+        Ok(Condition::Query {
+            name: name.clone(),
+            value: ValueMatch::Exact(value.to_owned()),
+        })
     }
 
-    /// The regular expression for a template. `usual` is for a variable without one.
-    fn template(&self, mut text: &str, usual: &str) -> Result<String, Failure> {
+    /// Translates one `name=value` argument of the matcher `Query` in the syntax of Traefik 2.
+    fn query_pair(&self, matcher: &str, pair: &str) -> Result<Condition, Failure> {
+        let Some((name, value)) = pair.split_once('=') else {
+            return Err(self.needs(matcher, "values such as `name=value`"));
+        };
+        let value = if value.is_empty() {
+            ValueMatch::Present
+        } else if self.is_template(value) {
+            let regex = format!("^{}$", self.template(value, ".*")?);
+            ValueMatch::Regex(self.pattern(&regex)?)
+        } else {
+            ValueMatch::Exact(value.to_owned())
+        };
+        Ok(Condition::Query {
+            name: name.to_owned(),
+            value,
+        })
+    }
+
+    /// True if `text` contains a variable of Traefik 2, such as `{name}` or `{name:regex}`. Braces
+    /// that belong to a regular expression, as in `a{2}` or `\p{L}`, do not count.
+    fn is_template(&self, text: &str) -> bool {
+        if self.syntax == Some(Syntax::V3) {
+            return false;
+        }
+        text.match_indices('{')
+            .any(|(position, _)| starts_variable(text, position))
+    }
+
+    /// Converts a template of Traefik 2 to a regular expression. `default_regex` is used for a
+    /// variable that has no expression of its own, such as `{name}`.
+    fn template(&self, mut text: &str, default_regex: &str) -> Result<String, Failure> {
         let mut regex = String::new();
         while let Some((literal, rest)) = text.split_once('{') {
-            let mut depth = 1_usize;
-            let closes = |letter: char| {
-                depth = depth + usize::from(letter == '{') - usize::from(letter == '}');
-                depth == 0
-            };
-            let found = rest.split_once(closes);
+            let found = split_at_closing_brace(rest);
             let (variable, rest) = found.ok_or_else(|| self.needs("{", "a closing brace"))?;
-            let inner = variable.split_once(':').map_or(usual, |(_, inner)| inner);
+            let inner = variable
+                .split_once(':')
+                .map_or(default_regex, |(_, inner)| inner);
             regex += &format!("{}(?:{inner})", regex::escape(literal));
             text = rest;
         }
@@ -267,6 +278,35 @@ impl Translator<'_> {
     fn needs(&self, matcher: &str, what: &str) -> Failure {
         Failure::Invalid(invalid(&self.option, format!("{matcher} needs {what}")))
     }
+}
+
+/// True if the opening brace at `position` starts a variable such as `{name}`.
+fn starts_variable(text: &str, position: usize) -> bool {
+    let (before, after) = text.split_at(position);
+    let is_escape = [r"\", r"\p", r"\P", r"\x"]
+        .iter()
+        .any(|end| before.ends_with(end));
+    if is_escape {
+        return false;
+    }
+    let first = after.chars().nth(1);
+    first.is_some_and(|first| first.is_alphabetic() || "_:".contains(first))
+}
+
+/// Splits the text after an opening brace at the matching closing brace, skipping nested pairs.
+fn split_at_closing_brace(text: &str) -> Option<(&str, &str)> {
+    let mut depth = 1_usize;
+    for (position, character) in text.char_indices() {
+        match character {
+            '{' => depth += 1,
+            '}' => depth -= 1,
+            _ => {}
+        }
+        if depth == 0 {
+            return Some((text.get(..position)?, text.get(position + 1..)?));
+        }
+    }
+    None
 }
 
 fn any_of(

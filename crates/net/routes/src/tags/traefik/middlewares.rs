@@ -1,4 +1,5 @@
-//! Traefik's middlewares, and those among them that change paths or redirect.
+//! Reads Traefik's middlewares. Those that rewrite paths or redirect are handled here, and the
+//! others in the modules `headers` and `protection`.
 //!
 //! Source: Traefik 3.7, "HTTP Middlewares" and "TCP Middlewares".
 
@@ -11,7 +12,8 @@ use crate::model::{
 };
 use crate::tags::reader::{Reader, invalid, shortened};
 
-/// Reads one middleware. Its parts close its routes if it cannot be used.
+/// Reads one middleware. If the middleware cannot be used, the result contains a `Part::Closed`,
+/// which makes every route that uses it answer 503.
 pub(super) fn read(
     reader: &Reader<'_>,
     protocol: Protocol,
@@ -28,7 +30,7 @@ pub(super) fn read(
         };
     };
     let kind = kind.to_ascii_lowercase();
-    let outcome = of_kind(reader, protocol, name, &kind, options);
+    let outcome = read_parts(reader, protocol, name, &kind, options);
     let may_do_more = kind == "chain" || matches!(outcome, Err(Problem::Unsupported(_)));
     Middleware {
         parts: outcome.unwrap_or_else(|problem| vec![Part::Closed(problem)]),
@@ -47,44 +49,49 @@ pub(super) fn reference(protocol: Protocol, name: &str) -> Part {
     })
 }
 
-fn of_kind(
+fn read_parts(
     reader: &Reader<'_>,
     protocol: Protocol,
     name: &str,
     kind: &str,
     mut options: Options<'_>,
 ) -> Result<Vec<Part>, Problem> {
-    let own = &mut options;
     let steps = match (protocol, kind) {
-        (_, "ipallowlist" | "ipwhitelist") => vec![protection::allow_list(reader, name, own)?],
-        (Protocol::Tcp, "inflightconn") => vec![protection::connection_limit(own)?],
-        (Protocol::Tcp, _) => return Err(Problem::UnknownOption(own.name(""))),
+        (_, "ipallowlist" | "ipwhitelist") => {
+            vec![protection::allow_list(reader, name, &mut options)?]
+        }
+        (Protocol::Tcp, "inflightconn") => vec![protection::connection_limit(&mut options)?],
+        (Protocol::Tcp, _) => return Err(Problem::UnknownOption(options.name(""))),
         (_, "chain") => {
-            let names = own.list("middlewares")?;
+            let names = options.list("middlewares")?;
             options.finish()?;
             return Ok(names
                 .into_iter()
                 .map(|name| reference(protocol, name))
                 .collect());
         }
-        (_, "basicauth") => vec![protection::basic_auth(reader, name, own)?],
-        (_, "forwardauth") => vec![protection::forward_auth(reader, name, own)?],
-        (_, "ratelimit") => Vec::from_iter(protection::rate_limit(reader, name, own)?),
-        (_, "inflightreq") => vec![protection::request_limit(own)?],
-        (_, "buffering") => Vec::from_iter(protection::body_limit(reader, name, own)?),
-        (_, "headers") => headers::read(reader, name, own)?,
+        (_, "basicauth") => vec![protection::basic_auth(reader, name, &mut options)?],
+        (_, "forwardauth") => vec![protection::forward_auth(reader, name, &mut options)?],
+        (_, "ratelimit") => protection::rate_limit(reader, name, &mut options)?
+            .into_iter()
+            .collect(),
+        (_, "inflightreq") => vec![protection::request_limit(&mut options)?],
+        (_, "buffering") => protection::body_limit(reader, name, &mut options)?
+            .into_iter()
+            .collect(),
+        (_, "headers") => headers::read(reader, name, &mut options)?,
         (_, "redirectscheme" | "redirectregex") => {
-            vec![Step::Redirect(redirect(reader, kind, own)?)]
+            vec![Step::Redirect(redirect(reader, kind, &mut options)?)]
         }
-        // These keep nobody out.
+        // These unsupported middlewares do not restrict access, so a route is safe without them.
         (_, "circuitbreaker" | "compress" | "contenttype" | "errors" | "grpcweb" | "retry") => {
-            reader.warn(name, Problem::Unsupported(own.name("")), Effect::Served);
+            reader.warn(name, Problem::Unsupported(options.name("")), Effect::Served);
             return Ok(Vec::new());
         }
         (_, "digestauth" | "encodedcharacters" | "passtlsclientcert" | "plugin") => {
-            return Err(Problem::Unsupported(own.name("")));
+            return Err(Problem::Unsupported(options.name("")));
         }
-        _ => vec![Step::Rewrite(rewrite(reader, name, kind, own)?)],
+        _ => vec![Step::Rewrite(rewrite(reader, name, kind, &mut options)?)],
     };
     options.finish()?;
     Ok(steps.into_iter().map(Part::Step).collect())
@@ -121,7 +128,7 @@ fn rewrite(
                 .to_owned(),
         },
         "stripprefix" => {
-            // An empty path is sent as a slash either way.
+            // `forceSlash` is accepted but has no effect: an empty path is always sent as `/`.
             options.flag("forceslash")?;
             Rewrite::StripPrefix(
                 options

@@ -1,5 +1,6 @@
-//! Traefik's tags, such as `traefik.http.routers.web.rule=Host(...)`, in the syntax of its versions
-//! 2 and 3. A bad tag closes only its own route; the table decides what becomes of its instance.
+//! Reads Traefik's tags, such as `traefik.http.routers.web.rule=Host(...)`, in the syntax of
+//! Traefik 2 and 3. A bad tag closes only its own route, which then answers 503. The routing table
+//! decides later whether the whole instance is left out.
 //!
 //! Source: Traefik 2.11 and 3.7, "Consul Catalog"; the recordings in `testdata/tags`.
 
@@ -23,19 +24,21 @@ pub(super) use self::options::without_prefix;
 use super::reader::Reader;
 use crate::model::{Action, BackendKey, Declarations, Effect, Forward, Part, Problem, Subset};
 
-/// The tags below `http` or `tcp`, by the names that they define.
+/// The tags below `traefik.http` or `traefik.tcp`, grouped by the router, middleware or service
+/// that they define.
 struct Section<'a> {
     protocol: Protocol,
     routers: SortedMap<String, Options<'a>>,
     middlewares: SortedMap<String, Options<'a>>,
     services: SortedMap<String, Options<'a>>,
-    /// The names in misspelled tags such as `http.router.NAME.rule`, with their problems.
+    /// The tags in a misspelled section, such as `http.router.NAME.rule`. Each entry is the `NAME`
+    /// in the tag, and the problem to report.
     strays: Vec<(String, Problem)>,
 }
 
-/// What holds for all the routers and services of an instance.
+/// The options that apply to all Traefik routers and services of one instance.
 struct Instance {
-    /// The name of the router and the service that no tag names.
+    /// The name of the implicit router and Traefik service, which are used if the tags define none.
     default_name: String,
     is_mesh: bool,
 }
@@ -55,29 +58,33 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
     if !udp.is_empty() {
         reader.warn("", Problem::Unsupported(udp.name("")), Effect::Dropped);
     }
-    let is_only_other = http.is_empty() && !(tcp.is_empty() && udp.is_empty());
-    let is_version1 = http.routers.is_empty() && (all.has("frontend") || all.has("frontends"));
+
+    let has_tcp_or_udp = !tcp.is_empty() || !udp.is_empty();
+    let is_tcp_or_udp_only = http.is_empty() && has_tcp_or_udp;
+    let has_frontend = all.has("frontend") || all.has("frontends");
+    let is_version1 = http.routers.is_empty() && has_frontend;
     if is_version1 {
-        declared.routes.extend(version1::closed_route(
-            reader,
-            &instance.default_name,
-            &mut all,
-        ));
-    } else if !is_only_other && http.routers.is_empty() {
+        if let Some(route) = version1::closed_route(reader, &instance.default_name, &mut all) {
+            declared.routes.push(route);
+        }
+    } else if !is_tcp_or_udp_only && http.routers.is_empty() {
+        // The tags define no HTTP router, so the instance gets an implicit one without options.
         let name = &instance.default_name;
         let router = Options::of_tags(reader, &[]).take_below(&format!("http.routers.{name}"));
         http.routers.insert(name.clone(), router);
     }
+
     if !is_version1 {
-        // In a misspelled section, such as `https`, these were meant to protect a router.
+        // A `middlewares` tag in a misspelled section, such as `traefik.https`, was meant to
+        // protect a router. Recording it as a stray tag closes the routers that it may concern.
         let strays = all.take_unknown("middlewares");
         if !tcp.is_empty() {
             tcp.strays.extend(strays.iter().cloned());
         }
         http.strays.extend(strays);
         for (name, problem) in all.take_unknown("rule") {
-            // A misspelled section loses its router. A rule for Traefik 1 next to a newer router
-            // is harmless.
+            // A `rule` tag in a misspelled section means that its router is lost. A leftover
+            // `frontend.rule` for Traefik 1 next to a newer router is harmless.
             let is_leftover = name.eq_ignore_ascii_case("frontend");
             let effect = if is_leftover {
                 Effect::Served
@@ -86,10 +93,12 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
             };
             reader.warn(&name, problem, effect);
         }
-        all.problems()
-            .for_each(|problem| reader.warn("", problem, Effect::Served));
+        for problem in all.problems() {
+            reader.warn("", problem, Effect::Served);
+        }
     }
-    if !is_only_other {
+
+    if !is_tcp_or_udp_only {
         http.declare(reader, &instance, declared);
     }
     if !tcp.is_empty() {
@@ -98,7 +107,7 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
 }
 
 impl Instance {
-    /// None if the instance does not ask for routes.
+    /// Reads the instance-wide options. Returns `None` if the instance does not ask for routes.
     fn read(reader: &Reader<'_>, all: &mut Options<'_>) -> Result<Option<Instance>, Problem> {
         match all.optional_flag("enable")? {
             Some(true) => {}
@@ -125,7 +134,8 @@ impl Instance {
         }))
     }
 
-    /// The instances that define a Traefik service of this name.
+    /// Returns the backend for the instances of the catalog service `service` that define the
+    /// Traefik service `name`.
     fn backend(&self, service: &str, name: &str) -> BackendKey {
         let subset = Subset::Declared(name.to_owned());
         BackendKey {
@@ -179,14 +189,15 @@ impl<'a> Section<'a> {
                 .middlewares
                 .insert(protocol.qualified(&name), middleware);
         }
-        let mut own_services = Vec::new();
+
+        let mut instance_services = Vec::new();
         if services.is_empty() {
             let name = protocol.qualified(&instance.default_name);
             let backend = instance.backend(reader.service, &name);
             declared
                 .services
                 .insert(name.clone(), Action::Forward(Forward::to(backend)));
-            own_services.push(name);
+            instance_services.push(name);
         }
         for (name, options) in services {
             let qualified = protocol.qualified(&name);
@@ -195,27 +206,42 @@ impl<'a> Section<'a> {
             declared
                 .services
                 .insert(qualified.clone(), action.unwrap_or_else(Action::Closed));
-            own_services.push(qualified);
+            instance_services.push(qualified);
         }
+
         let names: Vec<_> = routers.keys().cloned().collect();
-        let mut read = Vec::new();
+        let mut parsed_routers = Vec::new();
         for (name, options) in routers {
-            // A stray tag that names no router may be meant for any of them.
-            let concerns = |stray: &str| {
-                stray.eq_ignore_ascii_case(&name)
-                    || !names.iter().any(|other| other.eq_ignore_ascii_case(stray))
+            let Some(mut router) =
+                routers::read(reader, protocol, &name, options, &instance_services)
+            else {
+                continue;
             };
-            let closing = strays.iter().find(|(stray, _)| concerns(stray));
-            let router = routers::read(reader, protocol, &name, options, &own_services);
-            read.extend(router.map(|mut router| {
-                let closed = closing.map(|(_, problem)| Part::Closed(problem.clone()));
-                router.route.parts.splice(..0, closed);
-                router
-            }));
+            let stray = strays
+                .iter()
+                .find(|(stray, _)| may_concern(stray, &name, &names));
+            if let Some((_, problem)) = stray {
+                router.route.parts.insert(0, Part::Closed(problem.clone()));
+            }
+            parsed_routers.push(router);
         }
-        declared.routes.extend(routers::routes(reader, read));
-        for (name, problem) in strays.into_iter().filter(|_| names.is_empty()) {
-            reader.warn(&name, problem, Effect::Dropped);
+        declared
+            .routes
+            .extend(routers::routes(reader, parsed_routers));
+
+        if names.is_empty() {
+            for (name, problem) in strays {
+                reader.warn(&name, problem, Effect::Dropped);
+            }
         }
     }
+}
+
+/// True if a misspelled tag that contains the name `stray_name` may have been meant for `router`.
+/// If that name belongs to none of the routers, the tag may have been meant for any of them.
+fn may_concern(stray_name: &str, router: &str, all_routers: &[String]) -> bool {
+    stray_name.eq_ignore_ascii_case(router)
+        || !all_routers
+            .iter()
+            .any(|other| other.eq_ignore_ascii_case(stray_name))
 }

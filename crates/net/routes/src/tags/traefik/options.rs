@@ -1,4 +1,5 @@
-//! The tags below one key, such as one router's tags. Keys ignore case.
+//! A set of Traefik tags that share a key prefix, such as all tags of one router. Keys are compared
+//! without regard to case.
 //! Invariant: reading an option removes it, so whatever remains can be reported.
 
 use std::num::NonZeroU16;
@@ -15,15 +16,15 @@ use crate::settings::TagSettings;
 use crate::tags::reader::{ROUTING_TAG_BYTES_MAX, Reader, invalid, shortened, too_long};
 
 pub(super) struct Options<'a> {
-    /// The key that all entries start with, for messages.
+    /// The key prefix that all entries share. It is needed only to show full keys in warnings.
     parent: String,
     entries: Vec<Entry<'a>>,
 }
 
 struct Entry<'a> {
-    /// The rest of the key; empty for the tag that has the parent's own key.
+    /// The part of the tag's key after `parent`. Empty if the tag's key is `parent` itself.
     key: &'a str,
-    /// None if the tag is too long.
+    /// The tag's value, or `None` if the tag exceeds the length limit.
     value: Option<&'a str>,
 }
 
@@ -37,7 +38,8 @@ impl<'a> Options<'a> {
             };
             let (key, value) = rest.split_once('=').unwrap_or((rest, ""));
             if !rest.contains('=') {
-                // A secret value may follow another separator, so the warning stops there.
+                // The tag may contain a secret value after a wrong separator, such as a colon or a
+                // space, so the warning quotes only the text before that.
                 let option = key.split([':', ' ']).next().unwrap_or_default();
                 let reason = "it has no value, so add an equals sign and the value";
                 reader.warn(
@@ -46,13 +48,10 @@ impl<'a> Options<'a> {
                     Effect::Served,
                 );
             }
-            let entry = Entry {
-                key,
-                value: Some(value).filter(|_| tag.len() <= ROUTING_TAG_BYTES_MAX),
-            };
-            let new_value = entry.value;
-            let earlier = by_key.insert(key.to_ascii_lowercase(), entry);
-            if earlier.is_some_and(|earlier| earlier.value != new_value) {
+            let is_too_long = tag.len() > ROUTING_TAG_BYTES_MAX;
+            let value = if is_too_long { None } else { Some(value) };
+            let earlier = by_key.insert(key.to_ascii_lowercase(), Entry { key, value });
+            if earlier.is_some_and(|earlier| earlier.value != value) {
                 let reason = "it is set more than once, and only the last value counts";
                 reader.warn(
                     "",
@@ -67,7 +66,7 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// The whole key of an option; the parent's key for an empty one.
+    /// Returns the full key of an option, for use in a warning. An empty `key` yields the prefix.
     pub fn name(&self, key: &str) -> String {
         shortened(format!("{}.{key}", self.parent).trim_end_matches('.'))
     }
@@ -76,23 +75,25 @@ impl<'a> Options<'a> {
         self.entries.is_empty()
     }
 
-    /// True if it has this key, or any below it.
+    /// True if an unread tag has this key, or a key below it.
     pub fn has(&self, key: &str) -> bool {
         self.entries
             .iter()
             .any(|entry| below(entry.key, key).is_some())
     }
 
-    /// Removes this key and all below it.
+    /// Removes the tags that have this key or a key below it, and returns them as a new set.
     pub fn take_below(&mut self, key: &str) -> Options<'a> {
         let mut entries = Vec::new();
-        self.entries.retain(|entry| {
-            let rest = below(entry.key, key);
-            entries.extend(rest.map(|key| Entry {
-                key,
-                value: entry.value,
-            }));
-            rest.is_none()
+        self.entries.retain(|entry| match below(entry.key, key) {
+            Some(rest) => {
+                entries.push(Entry {
+                    key: rest,
+                    value: entry.value,
+                });
+                false
+            }
+            None => true,
         });
         Options {
             parent: self.name(key),
@@ -100,8 +101,8 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// Groups the entries by the first word of their keys. Of several spellings of that word, the
-    /// first in the order of bytes counts.
+    /// Groups the entries by the first word of their keys, ignoring case. If tags spell that word
+    /// in several ways, the group is named after the spelling that sorts first.
     pub fn into_named(mut self) -> SortedMap<String, Options<'a>> {
         self.entries.order_by_key(|entry| entry.key);
         let mut groups = SortedMap::new();
@@ -122,15 +123,14 @@ impl<'a> Options<'a> {
         groups.into_values().collect()
     }
 
-    /// Removes the keys that end in `NAME.last`, and returns each name with its problem.
+    /// Removes the tags whose key ends in the word `last`, such as `https.routers.NAME.rule` for
+    /// `rule`. For each tag, returns the word before `last` and an "unknown option" problem.
     pub fn take_unknown(&mut self, last: &str) -> Vec<(String, Problem)> {
         let mut found = Vec::new();
         for entry in std::mem::take(&mut self.entries) {
             let mut words = entry.key.rsplit('.');
-            if words
-                .next()
-                .is_some_and(|word| word.trim().eq_ignore_ascii_case(last))
-            {
+            let last_word = words.next();
+            if last_word.is_some_and(|word| word.trim().eq_ignore_ascii_case(last)) {
                 let name = words.next().unwrap_or_default().to_owned();
                 found.push((name, Problem::UnknownOption(self.name(entry.key))));
             } else {
@@ -142,20 +142,24 @@ impl<'a> Options<'a> {
 
     /// Removes all entries, and returns their keys and values.
     pub fn pairs(&mut self) -> Result<Vec<(&'a str, &'a str)>, Problem> {
-        let pair = |entry: Entry<'a>| Ok((entry.key, entry.value.ok_or_else(too_long)?));
-        self.entries.drain(..).map(pair).collect()
+        self.entries
+            .drain(..)
+            .map(|entry| Ok((entry.key, entry.value.ok_or_else(too_long)?)))
+            .collect()
     }
 
-    /// An empty value counts as none.
+    /// Removes an option and returns its value. An empty value is treated as a missing option.
     pub fn text(&mut self, key: &str) -> Result<Option<&'a str>, Problem> {
         let position = self
             .entries
             .iter()
             .position(|entry| entry.key.eq_ignore_ascii_case(key));
-        let Some(entry) = position.map(|position| self.entries.remove(position)) else {
+        let Some(position) = position else {
             return Ok(None);
         };
-        Ok(Some(entry.value.ok_or_else(too_long)?).filter(|value| !value.is_empty()))
+        let entry = self.entries.remove(position);
+        let value = entry.value.ok_or_else(too_long)?;
+        Ok(if value.is_empty() { None } else { Some(value) })
     }
 
     pub fn required(&mut self, key: &str) -> Result<&'a str, Problem> {
@@ -163,7 +167,8 @@ impl<'a> Options<'a> {
             .ok_or_else(|| self.invalid(key, "it is missing, so add this tag"))
     }
 
-    /// `expected` describes the values that `parse` accepts.
+    /// Removes an option and converts its value with `parse`. `expected` describes the valid
+    /// values, for the problem that is returned if `parse` fails.
     pub fn parsed<T>(
         &mut self,
         key: &str,
@@ -182,7 +187,8 @@ impl<'a> Options<'a> {
         self.invalid(key, &format!("set it to {what}"))
     }
 
-    /// A missing or invalid option. The problem shows an unread tag that may be its misspelling.
+    /// Builds the problem for a missing or invalid option. If an unread tag looks like a
+    /// misspelling of the option, the problem mentions that tag.
     pub fn invalid(&self, key: &str, reason: &str) -> Problem {
         let option = self.name(key);
         match self.entries.iter().find(|entry| resembles(entry.key, key)) {
@@ -219,7 +225,7 @@ impl<'a> Options<'a> {
         self.parsed(key, "a port", |text| text.parse().ok().map(NonZeroU16::get))
     }
 
-    /// A number without a unit counts seconds.
+    /// Reads an option that is a Go duration. A number without a unit means seconds.
     pub fn duration(&mut self, key: &str) -> Result<Option<Duration>, Problem> {
         self.parsed(key, "a duration, such as 10s", |text| {
             let parsed = text.parse().or_else(|_| format!("{text}s").parse());
@@ -227,7 +233,7 @@ impl<'a> Options<'a> {
         })
     }
 
-    /// The items between commas.
+    /// Reads an option that is a comma-separated list. Items are trimmed, and empty ones dropped.
     pub fn list(&mut self, key: &str) -> Result<Vec<&'a str>, Problem> {
         let items = self.text(key)?.into_iter().flat_map(|text| text.split(','));
         Ok(items
@@ -236,7 +242,7 @@ impl<'a> Options<'a> {
             .collect())
     }
 
-    /// In lower case.
+    /// Reads an option that is the name of a header, and returns the name in lower case.
     pub fn header_name(&mut self, key: &str) -> Result<Option<String>, Problem> {
         self.parsed(key, "the name of a header", header_name)
     }
@@ -246,7 +252,8 @@ impl<'a> Options<'a> {
         names.ok_or_else(|| self.expected(key, "names of headers, with commas between them"))
     }
 
-    /// Warns about these options, which Traefik has and which protect nothing.
+    /// Removes the options `keys`, with a warning for each one that is present. Use this for
+    /// Traefik options that Tribune does not support and that are safe to ignore.
     pub fn skip(&mut self, reader: &Reader<'_>, subject: &str, keys: &[&str]) {
         for key in keys {
             if !self.take_below(key).is_empty() {
@@ -259,32 +266,41 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// Fails if it has one of these options, which Traefik has and which may protect something.
+    /// Fails if any of the options `keys` is present. Use this for Traefik options that Tribune
+    /// does not support and that may protect a route, so that ignoring them would be unsafe.
     pub fn refuse(&self, keys: &[&str]) -> Result<(), Problem> {
-        let found = keys.iter().find(|key| self.has(key));
-        found.map_or(Ok(()), |key| Err(Problem::Unsupported(self.name(key))))
+        match keys.iter().find(|key| self.has(key)) {
+            Some(key) => Err(Problem::Unsupported(self.name(key))),
+            None => Ok(()),
+        }
     }
 
-    /// One for each option that nothing has read.
+    /// Returns an "unknown option" problem for each option that has not been read.
     pub fn problems(&self) -> impl Iterator<Item = Problem> {
         self.entries
             .iter()
             .map(|entry| Problem::UnknownOption(self.name(entry.key)))
     }
 
-    /// Fails if an option remains, since an unknown one may protect something.
+    /// Fails if any option has not been read, since an unknown option may be meant as protection.
     pub fn finish(self) -> Result<(), Problem> {
-        self.problems().next().map_or(Ok(()), Err)
+        match self.problems().next() {
+            Some(problem) => Err(problem),
+            None => Ok(()),
+        }
     }
 }
 
 pub fn without_prefix<'a>(tag: &'a str, settings: &TagSettings) -> Option<&'a str> {
     let (prefix, rest) = tag.split_at_checked(settings.traefik_prefix.len())?;
-    rest.strip_prefix('.')
-        .filter(|_| prefix.eq_ignore_ascii_case(&settings.traefik_prefix))
+    let rest = rest.strip_prefix('.')?;
+    if !prefix.eq_ignore_ascii_case(&settings.traefik_prefix) {
+        return None;
+    }
+    Some(rest)
 }
 
-/// The rest of a key that is `parent` or below it.
+/// If `key` is `parent` or a key below it, returns the part of `key` after `parent` and its dot.
 fn below<'a>(key: &'a str, parent: &str) -> Option<&'a str> {
     let (start, rest) = key.split_at_checked(parent.len())?;
     let rest = if rest.is_empty() {

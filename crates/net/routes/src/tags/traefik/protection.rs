@@ -1,4 +1,4 @@
-//! The middlewares that keep clients or requests out: lists of addresses, authentication, limits.
+//! Reads the Traefik middlewares that restrict access: address lists, authentication and limits.
 //!
 //! Source: Traefik 3.7, the pages of these middlewares.
 
@@ -22,11 +22,11 @@ pub(super) fn allow_list(
     refuse_forwarded_address(options.take_below("ipstrategy"))?;
     options.skip(reader, name, &["rejectstatuscode"]);
     let ranges = options.list("sourcerange")?;
-    match ranges
+    let networks: Option<Vec<_>> = ranges
         .into_iter()
         .map(|range| parse_network(range).ok())
-        .collect::<Option<Vec<_>>>()
-    {
+        .collect();
+    match networks {
         Some(networks) if !networks.is_empty() => Ok(Step::Allow(networks)),
         _ => Err(options.expected("sourcerange", "addresses or networks, such as 10.0.0.0/8")),
     }
@@ -43,11 +43,9 @@ pub(super) fn basic_auth(
         .map(User::parse)
         .collect();
     let no_users = options.expected("users", "lines from htpasswd, with commas between them");
-    let is_realm = |text: &str| !text.contains(|letter: char| letter.is_control() || letter == '"');
-    let realm = |text: &str| is_realm(text).then(|| text.to_owned());
     let auth = BasicAuth {
         realm: options
-            .parsed("realm", "a name without quotes", realm)?
+            .parsed("realm", "a name without quotes", parse_realm)?
             .unwrap_or("traefik".into()),
         users: last_of_each_name(users.ok_or_else(|| no_users.clone())?),
         users_file: options.text("usersfile")?.map(String::from),
@@ -57,12 +55,7 @@ pub(super) fn basic_auth(
     if auth.users.is_empty() && auth.users_file.is_none() {
         return Err(no_users);
     }
-    let is_known = |user: &User| {
-        HASHES
-            .iter()
-            .any(|start| user.hash.expose().starts_with(start))
-    };
-    if !auth.users.iter().all(is_known) {
+    if !auth.users.iter().all(has_known_hash) {
         let reason = "a user cannot sign in; use a hash from htpasswd, with single dollar signs";
         reader.warn(
             name,
@@ -71,6 +64,19 @@ pub(super) fn basic_auth(
         );
     }
     Ok(Step::BasicAuth(auth))
+}
+
+fn parse_realm(text: &str) -> Option<String> {
+    if text.contains(|character: char| character.is_control() || character == '"') {
+        return None;
+    }
+    Some(text.to_owned())
+}
+
+fn has_known_hash(user: &User) -> bool {
+    HASH_PREFIXES
+        .iter()
+        .any(|prefix| user.hash.expose().starts_with(prefix))
 }
 
 pub(super) fn forward_auth(
@@ -83,7 +89,8 @@ pub(super) fn forward_auth(
     if !has_scheme || !url.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(options.expected("address", "a URL that starts with http:// or https://"));
     }
-    // Traefik's entry points drop these headers from untrusted clients before this option applies.
+    // `trustForwardHeader` is accepted but ignored. Even in Traefik, the entry point removes the
+    // `X-Forwarded-*` headers of untrusted clients before this option applies.
     options.flag("trustforwardheader")?;
     let skips_verify = options.flag("tls.insecureskipverify")?;
     options.refuse(&["tls"])?;
@@ -107,7 +114,7 @@ pub(super) fn forward_auth(
     }))
 }
 
-/// None for an average of zero, which means no limit.
+/// Reads the middleware `rateLimit`. Returns `None` if `average` is zero, which means no limit.
 pub(super) fn rate_limit(
     reader: &Reader<'_>,
     name: &str,
@@ -139,7 +146,8 @@ pub(super) fn connection_limit(options: &mut Options<'_>) -> Result<Step, Proble
     }))
 }
 
-/// Bodies are streamed, so of `buffering` only the limit remains.
+/// Reads the middleware `buffering`. Tribune streams bodies instead of buffering them, so only the
+/// limit on the size of a request's body has an effect.
 pub(super) fn body_limit(
     reader: &Reader<'_>,
     name: &str,
@@ -158,7 +166,7 @@ pub(super) fn body_limit(
     Ok(bytes_max.map(|bytes_max| Step::BodyLimit { bytes_max }))
 }
 
-/// Traefik accepts only the last password of a user who is listed twice.
+/// Removes duplicate users. As in Traefik, the last password counts for a user who is listed twice.
 fn last_of_each_name(users: Vec<User>) -> Vec<User> {
     let by_name: SortedMap<String, User> = users
         .into_iter()
@@ -172,25 +180,32 @@ fn amount(options: &mut Options<'_>) -> Result<u64, Problem> {
     amount.ok_or_else(|| options.expected("amount", "a number above zero"))
 }
 
-fn limit_key(options: &mut Options<'_>, usual: LimitKey) -> Result<LimitKey, Problem> {
+/// Reads `sourceCriterion`, which says how requests are grouped for a limit.
+fn limit_key(options: &mut Options<'_>, default: LimitKey) -> Result<LimitKey, Problem> {
     let mut source = options.take_below("sourcecriterion");
-    let by_client = source.has("ipstrategy").then_some(LimitKey::Client);
+    let is_by_client = source.has("ipstrategy");
     refuse_forwarded_address(source.take_below("ipstrategy"))?;
-    let by_header = source
-        .header_name("requestheadername")?
-        .map(LimitKey::Header);
-    let by_host = source.flag("requesthost")?.then_some(LimitKey::Host);
+    let header = source.header_name("requestheadername")?;
+    let is_by_host = source.flag("requesthost")?;
     source.finish()?;
-    Ok(by_client.or(by_header).or(by_host).unwrap_or(usual))
+
+    if is_by_client {
+        Ok(LimitKey::Client)
+    } else if let Some(name) = header {
+        Ok(LimitKey::Header(name))
+    } else if is_by_host {
+        Ok(LimitKey::Host)
+    } else {
+        Ok(default)
+    }
 }
 
-/// Any client can write `X-Forwarded-For`, so a tag cannot make the balancer believe it.
+/// Refuses an `ipStrategy` that takes the client's address from `X-Forwarded-For`. Any client can
+/// forge that header, so a tag must not be able to make the balancer trust it.
 fn refuse_forwarded_address(mut strategy: Options<'_>) -> Result<(), Problem> {
     strategy.flag("")?;
-    if strategy
-        .number::<i64>("depth")?
-        .is_some_and(|depth| depth > 0)
-    {
+    let depth = strategy.number::<i64>("depth")?;
+    if depth.is_some_and(|depth| depth > 0) {
         let reason = "remove it, and name the proxies in the balancer's trusted_proxies";
         return Err(invalid(&strategy.name("depth"), reason));
     }
@@ -198,8 +213,8 @@ fn refuse_forwarded_address(mut strategy: Options<'_>) -> Result<(), Problem> {
     strategy.finish()
 }
 
-/// How the hashes of `htpasswd` start.
-const HASHES: [&str; 5] = ["$apr1$", "$2a$", "$2b$", "$2y$", "{SHA}"];
+/// The prefixes of the `htpasswd` hash formats that Tribune can verify.
+const HASH_PREFIXES: [&str; 5] = ["$apr1$", "$2a$", "$2b$", "$2y$", "{SHA}"];
 const UNSUPPORTED_FOR_AUTH: [&str; 6] = [
     "addauthcookiestoresponse",
     "authsigninurl",

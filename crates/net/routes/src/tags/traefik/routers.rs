@@ -1,4 +1,4 @@
-//! Traefik's routers for HTTP and TCP. Each is one route.
+//! Reads Traefik's routers for HTTP and TCP. Each router becomes one route.
 
 use tribune_ordering::Order as _;
 use tribune_sorted::SortedMap;
@@ -15,35 +15,45 @@ use crate::tags::reader::{Reader, invalid, shortened};
 
 pub(super) struct Router {
     pub route: DeclaredRoute,
-    /// Set if it may be for any request, because a matcher cannot be tested.
+    /// Set if the rule has a matcher that Tribune cannot evaluate, and nothing else in the rule
+    /// narrows it down, so that the router might be meant for any request.
     untested: Option<Problem>,
 }
 
-/// `own_services` are the Traefik services of the same instance and protocol. There is no router if
-/// it is unclear which requests it is for, unless it may protect them.
+/// Reads one router. `instance_services` are the Traefik services of the same instance and
+/// protocol. Returns `None`, after a warning, if it is unclear which requests the router is for. If
+/// the rule is valid and the router has middlewares that may protect it, it is closed instead.
 pub(super) fn read(
     reader: &Reader<'_>,
     protocol: Protocol,
     name: &str,
     mut options: Options<'_>,
-    own_services: &[String],
+    instance_services: &[String],
 ) -> Option<Router> {
-    let router = matching(reader, protocol, name, &mut options);
-    let mut router = router
-        .map_err(|problem| reader.warn(name, problem, Effect::Dropped))
-        .ok()?;
+    let mut router = match read_matching(reader, protocol, name, &mut options) {
+        Ok(router) => router,
+        Err(problem) => {
+            reader.warn(name, problem, Effect::Dropped);
+            return None;
+        }
+    };
     options.skip(reader, name, &["observability"]);
-    if let Err(problem) = complete(&mut router.route, protocol, options, own_services) {
+    if let Err(problem) = complete(&mut router.route, protocol, options, instance_services) {
         router.route.target = Target::Action(Action::Closed(problem));
     }
     Some(router)
 }
 
-/// The routes of an instance's routers. One that may be for any request would hide the routes of
-/// every other service, so it closes only what the instance's other routers match. The highest
-/// priority does that for all of a transport, since each copy of the conditions takes memory.
+/// Converts the routers of one instance to routes.
+///
+/// A closed router that might be meant for any request would hide the routes of every other
+/// service. Such a router is therefore narrowed to the requests that the instance's other routers
+/// match. Copying their conditions takes memory, so for each transport only the router with the
+/// highest priority is kept for this purpose, and the others are dropped with a warning.
 pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<DeclaredRoute> {
-    let mut untested = Vec::from_iter(routers.extract_if(.., |router| router.untested.is_some()));
+    let mut untested: Vec<_> = routers
+        .extract_if(.., |router| router.untested.is_some())
+        .collect();
     untested.order_by_key(|router| router.route.priority);
     let mut routes: Vec<_> = routers.into_iter().map(|router| router.route).collect();
     let mut closing = SortedMap::<Transport, DeclaredRoute>::new();
@@ -53,9 +63,11 @@ pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<Decla
     } in untested
     {
         match closing.get_mut(&route.transport) {
+            // The router that is kept must also cover this one's listeners. An empty list is all.
             Some(first) if first.listeners != route.listeners => first.listeners.clear(),
             None if !routes.is_empty() => {
-                route.condition = Condition::any(routes.iter().map(|own| own.condition.clone()));
+                route.condition =
+                    Condition::any(routes.iter().map(|other| other.condition.clone()));
                 closing.insert(route.transport, route);
                 continue;
             }
@@ -69,7 +81,8 @@ pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<Decla
     routes
 }
 
-/// The rule of an HTTP router that has none.
+/// Returns the rule for an HTTP router whose tags give none, by filling the service's name into the
+/// setting `traefik_default_rule`.
 pub(super) fn default_rule(reader: &Reader<'_>) -> Result<String, Problem> {
     let mut rule = String::new();
     let mut rest = reader.settings.traefik_default_rule.as_str();
@@ -91,8 +104,9 @@ pub(super) fn default_rule(reader: &Reader<'_>) -> Result<String, Problem> {
     Ok(rule + rest)
 }
 
-/// A route that knows its requests, but not yet what to do with them.
-fn matching(
+/// Reads the options that decide which requests a router matches: its rule, priority, entry points
+/// and `tls`. The route's middlewares and target are filled in later, by `complete`.
+fn read_matching(
     reader: &Reader<'_>,
     protocol: Protocol,
     name: &str,
@@ -105,60 +119,62 @@ fn matching(
             None => default_rule(reader)?,
         },
     };
-    let syntax = options.parsed("rulesyntax", "v2 or v3", |text| match text {
-        "v2" => Some(Some(Syntax::V2)),
-        "v3" => Some(Some(Syntax::V3)),
-        other => (other == "default").then_some(None),
-    });
+
+    // A problem that is pushed to `parts` closes the route instead of dropping it.
     let mut parts = Vec::new();
-    let mut or_close = |problem| parts.push(Part::Closed(problem));
-    let syntax = syntax.map_err(&mut or_close).ok().flatten().flatten();
+    let syntax = match read_syntax(options) {
+        Ok(syntax) => syntax,
+        Err(problem) => {
+            parts.push(Part::Closed(problem));
+            None
+        }
+    };
+
     let option = options.name("rule");
     let mut translator = Translator {
         reader,
         option,
         protocol,
         syntax,
-        oddities: Vec::new(),
+        warnings: Vec::new(),
         untested: None,
     };
     let condition = translator.translate(&rule)?;
-    let untested = translator
-        .untested
-        .clone()
-        .filter(|_| condition == Condition::ALWAYS);
-    match translator.untested {
-        Some(problem) if untested.is_some() && !options.has("middlewares") => return Err(problem),
-        Some(problem) => or_close(problem),
-        None => {}
-    }
-    translator
-        .oddities
-        .into_iter()
-        .for_each(|problem| reader.warn(name, problem, Effect::Served));
-    let priority = match options.number("priority").map_err(&mut or_close) {
-        Ok(Some(priority)) if priority != 0 => priority,
-        _ if protocol == Protocol::Tcp && condition == Condition::ALWAYS && untested.is_none() => {
-            -1
+    let mut untested = None;
+    if let Some(problem) = translator.untested {
+        if condition == Condition::ALWAYS {
+            if !options.has("middlewares") {
+                return Err(problem);
+            }
+            untested = Some(problem.clone());
         }
+        parts.push(Part::Closed(problem));
+    }
+    for problem in translator.warnings {
+        reader.warn(name, problem, Effect::Served);
+    }
+
+    let explicit_priority = match options.number("priority") {
+        Ok(priority) => priority,
+        Err(problem) => {
+            parts.push(Part::Closed(problem));
+            None
+        }
+    };
+    let is_tcp_catch_all =
+        protocol == Protocol::Tcp && condition == Condition::ALWAYS && untested.is_none();
+    let priority = match explicit_priority {
+        Some(priority) if priority != 0 => priority,
+        _ if is_tcp_catch_all => -1,
         _ => i64::try_from(rule.len()).unwrap_or(i64::MAX),
     };
+
     let listeners = options
         .list("entrypoints")?
         .into_iter()
         .map(shortened)
         .collect();
-    let has_tls = options.has("tls");
-    let has_tls = options.optional_flag("tls").map_err(&mut or_close) != Ok(Some(false)) && has_tls;
-    let transport = match protocol {
-        Protocol::Http if has_tls => Transport::Https,
-        Protocol::Http => Transport::HttpOrHttps,
-        Protocol::Tcp => match options.flag("tls.passthrough").map_err(&mut or_close) {
-            _ if !has_tls => Transport::Tcp,
-            Ok(true) => Transport::TlsPassthrough,
-            _ => Transport::TlsTerminated,
-        },
-    };
+    let transport = read_transport(protocol, options, &mut parts);
     if transport == Transport::Tcp && tests_host(&condition) {
         let reason = "a server name needs TLS, so add the option tls, or use HostSNI(`*`)";
         return Err(invalid(&options.name("rule"), reason));
@@ -182,18 +198,65 @@ fn matching(
     Ok(Router { route, untested })
 }
 
+/// Reads the option `ruleSyntax`. Returns `None` if the router does not choose a version.
+fn read_syntax(options: &mut Options<'_>) -> Result<Option<Syntax>, Problem> {
+    match options.text("rulesyntax")? {
+        None | Some("default") => Ok(None),
+        Some("v2") => Ok(Some(Syntax::V2)),
+        Some("v3") => Ok(Some(Syntax::V3)),
+        Some(_) => Err(options.expected("rulesyntax", "v2 or v3")),
+    }
+}
+
+/// Derives a router's transport from its `tls` options. An invalid option adds a part to `parts`
+/// that closes the route.
+fn read_transport(
+    protocol: Protocol,
+    options: &mut Options<'_>,
+    parts: &mut Vec<Part>,
+) -> Transport {
+    // Any option below `tls` turns TLS on, unless the router also has `tls=false`.
+    let mut has_tls = options.has("tls");
+    match options.optional_flag("tls") {
+        Ok(Some(false)) => has_tls = false,
+        Ok(_) => {}
+        Err(problem) => parts.push(Part::Closed(problem)),
+    }
+    if protocol == Protocol::Http {
+        return if has_tls {
+            Transport::Https
+        } else {
+            Transport::HttpOrHttps
+        };
+    }
+
+    let is_passthrough = match options.flag("tls.passthrough") {
+        Ok(is_passthrough) => is_passthrough,
+        Err(problem) => {
+            parts.push(Part::Closed(problem));
+            false
+        }
+    };
+    if !has_tls {
+        Transport::Tcp
+    } else if is_passthrough {
+        Transport::TlsPassthrough
+    } else {
+        Transport::TlsTerminated
+    }
+}
+
+/// Reads the remaining options of a router into its route: TLS domains, middlewares and service.
 fn complete(
     route: &mut DeclaredRoute,
     protocol: Protocol,
     mut options: Options<'_>,
-    own_services: &[String],
+    instance_services: &[String],
 ) -> Result<(), Problem> {
-    // The balancer has one CA, which stands in for all resolvers.
+    // The name of the certificate resolver is ignored, because the balancer has only one ACME CA.
     options.text("tls.certresolver")?;
-    if options
-        .text("tls.options")?
-        .is_some_and(|name| name_and_provider(name).0 != "default")
-    {
+    let tls_options = options.text("tls.options")?;
+    if tls_options.is_some_and(|name| name_and_provider(name).0 != "default") {
         return Err(Problem::Unsupported(options.name("tls.options")));
     }
     for (key, mut domain) in options.take_below("tls").into_named() {
@@ -203,16 +266,13 @@ fn complete(
         }
         domain.finish()?;
     }
-    let names = options.list("middlewares")?;
-    route.parts.extend(
-        names
-            .into_iter()
-            .map(|name| middlewares::reference(protocol, name)),
-    );
-    route.target = match (
-        options.text("service")?.map(name_and_provider),
-        own_services,
-    ) {
+
+    for name in options.list("middlewares")? {
+        route.parts.push(middlewares::reference(protocol, name));
+    }
+
+    let service = options.text("service")?.map(name_and_provider);
+    route.target = match (service, instance_services) {
         (Some((name, None)), _) => Target::Service(protocol.qualified(&shortened(name))),
         (Some(("noop", Some("internal"))), _) if protocol == Protocol::Http => {
             Target::Action(Action::Respond {

@@ -1,4 +1,5 @@
-//! The grammar of a rule: calls such as ``Host(`a`)``, with `!`, `&&`, `||` and parentheses.
+//! Parses a Traefik rule: calls such as ``Host(`a`)``, combined with `!`, `&&`, `||` and
+//! parentheses.
 //!
 //! Source: Traefik 3.7, "Rules & Priority".
 
@@ -15,11 +16,12 @@ pub(super) enum Rule {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Call {
     pub matcher: String,
-    /// At least one.
+    /// The arguments of the matcher. There is always at least one.
     pub values: Vec<String>,
 }
 
-/// It names no value of the rule, since a rule may compare a header with a secret.
+/// Why a rule cannot be parsed. The error never quotes a value from the rule, since a rule may
+/// compare a header with a secret.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum SyntaxError {
     #[error("expected {what} at character {position}")]
@@ -134,7 +136,7 @@ impl Parser<'_> {
         Err(self.expected(r#"a closing quote, and no escapes but \\ and \""#))
     }
 
-    /// Skips spaces, and then the token if it is next.
+    /// Skips whitespace, and consumes `token` if it comes next. Returns true if it was consumed.
     fn eat(&mut self, token: &str) -> bool {
         self.rest = self.rest.trim_start();
         let after = self.rest.strip_prefix(token);
@@ -148,5 +150,6 @@ impl Parser<'_> {
     }
 }
 
-/// It bounds the recursion, here and wherever a condition is used.
+/// Limits the nesting of a rule. This bounds the recursion in the parser, and in all code that
+/// walks the resulting condition.
 const RULE_DEPTH_MAX: usize = 16;

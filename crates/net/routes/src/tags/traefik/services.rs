@@ -1,4 +1,5 @@
-//! Traefik's services: how to talk to the instances that have these tags.
+//! Reads the tags below `traefik.http.services` and `traefik.tcp.services`, which say how to call
+//! the instances that have those tags.
 //!
 //! Source: Traefik 3.7, "Service" for HTTP and for TCP.
 
@@ -12,8 +13,10 @@ use crate::model::{
 };
 use crate::tags::reader::{Reader, is_host_name};
 
+/// Reads one Traefik service, and returns the action that forwards to it.
+///
 /// # Errors
-/// The problem that closes the routes to this service.
+/// Fails if an option is invalid or cannot be ignored. The caller then closes the service's routes.
 pub(super) fn read(
     reader: &Reader<'_>,
     protocol: Protocol,
@@ -30,11 +33,13 @@ pub(super) fn read(
     ])?;
     let mut balancer = options.take_below("loadbalancer");
     options.finish()?;
-    // A tag must not lead to an address outside the catalog, and a transport has TLS options.
+    // A tag must not send traffic to an address outside the catalog. `serversTransport` cannot be
+    // ignored either, because it may contain TLS options.
     balancer.refuse(&["server.url", "server.address", "serverstransport"])?;
     balancer.skip(reader, name, &UNSUPPORTED);
-    // A sidecar has a port of its own.
-    backend.port = balancer.port("server.port")?.filter(|_| !backend.is_mesh);
+    let port = balancer.port("server.port")?;
+    // An instance in the mesh is reached at its sidecar's port, so the tag's port does not apply.
+    backend.port = if backend.is_mesh { None } else { port };
     let sticky = match protocol {
         Protocol::Http => {
             read_http(&mut balancer, &mut backend)?;
@@ -70,62 +75,71 @@ fn read_tcp(balancer: &mut Options<'_>, backend: &mut BackendKey) -> Result<(), 
     if balancer.flag("server.tls")? {
         backend.protocol = InstanceProtocol::Https;
     }
-    let usual = balancer.flag("proxyprotocol")?.then_some(ProxyProtocol::V2);
+    let default_version = balancer.flag("proxyprotocol")?.then_some(ProxyProtocol::V2);
     let version = balancer.parsed("proxyprotocol.version", "1 or 2", |text| match text {
         "1" => Some(ProxyProtocol::V1),
         "2" => Some(ProxyProtocol::V2),
         _ => None,
     })?;
-    backend.proxy_protocol = version.or(usual);
+    backend.proxy_protocol = version.or(default_version);
     Ok(())
 }
 
 fn sticky_cookie(service: &str, mut sticky: Options<'_>) -> Result<Option<StickyCookie>, Problem> {
     let mut cookie = sticky.take_below("cookie");
     let has_cookie = !cookie.is_empty();
-    let switches = [sticky.optional_flag("")?, cookie.optional_flag("")?];
+    let sticky_flag = sticky.optional_flag("")?;
+    let cookie_flag = cookie.optional_flag("")?;
     sticky.finish()?;
-    if !has_cookie || switches.contains(&Some(false)) {
+    if !has_cookie || sticky_flag == Some(false) || cookie_flag == Some(false) {
         return Ok(None);
     }
-    let text =
-        |is_valid: fn(&str) -> bool| move |text: &str| is_valid(text).then(|| text.to_owned());
-    let is_path = |path: &str| {
-        path.starts_with('/')
-            && path
-                .bytes()
-                .all(|byte| byte.is_ascii_graphic() && byte != b';')
-    };
-    let same_site = |text: &str| match text.to_ascii_lowercase().as_str() {
-        "none" => Some(SameSite::None),
-        "lax" => Some(SameSite::Lax),
-        "strict" => Some(SameSite::Strict),
-        _ => None,
-    };
-    let usual_name = || {
-        format!(
-            "_{}",
-            normalized(service).replace(|letter: char| !letter.is_ascii(), "")
-        )
-    };
-    let read = StickyCookie {
+
+    let sticky_cookie = StickyCookie {
         name: cookie
-            .parsed("name", "one word", text(is_token))?
-            .unwrap_or_else(usual_name),
+            .parsed("name", "one word", |text| owned_if(text, is_token))?
+            .unwrap_or_else(|| default_cookie_name(service)),
         is_secure: cookie.flag("secure")?,
         is_http_only: cookie.flag("httponly")?,
-        same_site: cookie.parsed("samesite", "none, lax or strict", same_site)?,
+        same_site: cookie.parsed("samesite", "none, lax or strict", parse_same_site)?,
         max_age: cookie
             .number("maxage")?
             .filter(|seconds| *seconds > 0)
             .map(Duration::from_secs),
-        path: cookie.parsed("path", "a path", text(is_path))?,
-        domain: cookie.parsed("domain", "a host name", text(is_host_name))?,
+        path: cookie.parsed("path", "a path", |text| owned_if(text, is_cookie_path))?,
+        domain: cookie.parsed("domain", "a host name", |text| owned_if(text, is_host_name))?,
     };
-    cookie.finish().map(|()| Some(read))
+    cookie.finish()?;
+    Ok(Some(sticky_cookie))
 }
 
-/// The catalog's checks and the balancer's own settings do these jobs.
+fn owned_if(text: &str, is_valid: fn(&str) -> bool) -> Option<String> {
+    is_valid(text).then(|| text.to_owned())
+}
+
+fn is_cookie_path(path: &str) -> bool {
+    path.starts_with('/')
+        && path
+            .bytes()
+            .all(|byte| byte.is_ascii_graphic() && byte != b';')
+}
+
+fn parse_same_site(text: &str) -> Option<SameSite> {
+    match text.to_ascii_lowercase().as_str() {
+        "none" => Some(SameSite::None),
+        "lax" => Some(SameSite::Lax),
+        "strict" => Some(SameSite::Strict),
+        _ => None,
+    }
+}
+
+fn default_cookie_name(service: &str) -> String {
+    let name = normalized(service).replace(|character: char| !character.is_ascii(), "");
+    format!("_{name}")
+}
+
+/// Options of `loadBalancer` that are ignored with a warning. In Tribune, the catalog's health
+/// checks and the balancer's own settings control these things.
 const UNSUPPORTED: [&str; 7] = [
     "healthcheck",
     "passivehealthcheck",

@@ -1,5 +1,5 @@
 //! Warns about mistakes that Traefik silently accepts, although they can leave a route without its
-//! protection. The routes stay as they are in Traefik.
+//! protection. These checks only warn, so the routes still behave as they do in Traefik.
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,8 @@ use super::options::Options;
 use crate::model::{Effect, Problem};
 use crate::tags::reader::{Reader, shortened};
 
-/// Warns about the tags that would be Traefik's if their prefix were spelled correctly. A prefix
-/// that has its own `enable` tag belongs to another proxy.
+/// Warns about tags whose prefix looks like a misspelling of Traefik's prefix. A prefix that has
+/// its own `enable` tag is assumed to be meant for another proxy, and gets no warning.
 pub(super) fn check_prefixes(reader: &Reader<'_>, tags: &[String]) {
     let expected = &reader.settings.traefik_prefix;
     let mut prefixes = BTreeSet::new();
@@ -35,8 +35,8 @@ pub(super) fn check_prefixes(reader: &Reader<'_>, tags: &[String]) {
     }
 }
 
-/// Warns about middlewares on a router without a rule, next to a router that has one. That is what
-/// a misspelled name of a router looks like.
+/// Warns about a router that has middlewares but no rule, if another router does have a rule. This
+/// usually means that the router's name is misspelled in the `middlewares` tag.
 pub(super) fn check_routers(reader: &Reader<'_>, routers: &SortedMap<String, Options<'_>>) {
     if !routers.values().any(|router| router.has("rule")) {
         return;
@@ -56,7 +56,8 @@ pub(super) fn resembles(word: &str, expected: &str) -> bool {
         && edit_distance(&word.to_lowercase(), &expected.to_lowercase()) <= typos_max
 }
 
-/// More typos would make the names of different options resemble each other.
+/// The largest edit distance at which a word counts as a misspelling. With a larger one, the names
+/// of different options would resemble each other.
 const TYPOS_MAX: usize = 2;
-/// A short word such as `rule` may have only one typo.
+/// One typo is tolerated for this many bytes, so a short word such as `rule` may have only one.
 const BYTES_PER_TYPO: usize = 3;

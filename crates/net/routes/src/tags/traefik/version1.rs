@@ -1,5 +1,5 @@
-//! The tags of Traefik 1, such as `traefik.frontend.rule=Host:example.org`. Their route stays
-//! closed, since any of the other tags may protect it.
+//! Recognizes the tags of Traefik 1, such as `traefik.frontend.rule=Host:example.org`, which are
+//! not supported. Their route answers 503, since any of the other tags may be meant to protect it.
 //!
 //! Source: Traefik 1.7, "Basics" and "Consul Catalog Provider".
 
@@ -9,7 +9,8 @@ use crate::model::{
 };
 use crate::tags::reader::{Reader, invalid, is_host_name};
 
-/// None unless the rule names hosts or a path, so that the route hides nothing else.
+/// Returns a route that answers 503 for the hosts and paths in the Traefik 1 rule. If the rule has
+/// neither, there is only a warning, because a route for all requests would hide other routes.
 pub(super) fn closed_route(
     reader: &Reader<'_>,
     router: &str,
@@ -39,17 +40,16 @@ pub(super) fn closed_route(
 
 fn matcher(text: &str) -> Option<Condition> {
     let (name, values) = text.split_once(':')?;
-    let each = |value: &str| match name.trim() {
-        "Host" if is_host_name(value) => Some(Condition::host(value)),
-        _ if !value.starts_with('/') => None,
-        "Path" | "PathStrip" => Some(Condition::path_exact(value)),
-        "PathPrefix" | "PathPrefixStrip" => Some(Condition::path_prefix(value)),
-        _ => None,
-    };
-    values
-        .split(',')
-        .map(str::trim)
-        .map(each)
-        .collect::<Option<Vec<_>>>()
-        .map(Condition::any)
+    let mut alternatives = Vec::new();
+    for value in values.split(',').map(str::trim) {
+        let is_path = value.starts_with('/');
+        let condition = match name.trim() {
+            "Host" if is_host_name(value) => Condition::host(value),
+            "Path" | "PathStrip" if is_path => Condition::path_exact(value),
+            "PathPrefix" | "PathPrefixStrip" if is_path => Condition::path_prefix(value),
+            _ => return None,
+        };
+        alternatives.push(condition);
+    }
+    Some(Condition::any(alternatives))
 }
