@@ -15,51 +15,53 @@ use tribune_client::tls::Credentials;
 use crate::error::{CallError, CloudError};
 use crate::refusal::{Refusal, RefusalKind};
 
-/// A page of 1,000 machines has about 10 MB.
+/// The limits for one response. A page of 1,000 machines is about 10 MB.
 const LIMITS: Limits = Limits {
     time: Duration::from_secs(60),
     bytes: 64 << 20,
 };
-/// Outside a cloud, nothing answers at the metadata address.
+/// The timeout for a metadata service. It is short because outside a cloud, nothing answers at the
+/// metadata address.
 pub(crate) const METADATA_TIME_MAX: Duration = Duration::from_secs(10);
-/// After these pauses, the search fails and starts again later.
+/// The pauses between the attempts of a throttled request. If the last attempt is throttled too,
+/// the search fails and is started again later.
 const THROTTLE_PAUSES_MS: [u64; 4] = [500, 1000, 2000, 4000];
-/// Ends a list whose pages never end.
+/// Limits the pages of one list, in case a server keeps returning a link to another page.
 pub(crate) const PAGES_MAX: usize = 1000;
 pub(crate) const FORM: &str = "application/x-www-form-urlencoded";
-/// The action of every request for a page of machines.
+/// The value of `Call::action` for every request that fetches a page of machines.
 pub(crate) const LIST_ACTION: &str = "list the machines";
 pub(crate) const LOGIN_ACTION: &str = "log in";
 
 #[derive(Default)]
 pub(crate) struct Call {
-    /// Completes "cannot ..." in errors.
+    /// What the request is for, in words that complete the error message "cannot ...".
     pub action: &'static str,
-    /// What the cloud calls the permission for it, if it needs one.
+    /// The cloud's name for the permission that the request needs, if it needs one.
     pub permission: Option<&'static str>,
     pub method: Method,
     pub url: String,
     pub headers: Vec<Header>,
     pub body: String,
-    /// A metadata service is never reached through a proxy.
+    /// True for a request to a metadata service, which is never sent through a proxy.
     pub is_metadata: bool,
-    /// Replaces the default of a minute.
+    /// The timeout for one attempt. The default is one minute.
     pub time_max: Option<Duration>,
-    /// The roots for the server's certificate.
+    /// The root certificates that the server's certificate is verified against.
     pub trusted: Arc<Credentials>,
-    /// Clouds quote parts of a request in their errors. These parts are hidden there.
+    /// Strings to hide in error messages, because clouds quote parts of a request in their errors.
     pub secrets: Vec<String>,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Header {
-    /// In lower case, as a signature needs it.
+    /// The header's name in lower case, which is the form that an AWS signature needs.
     pub name: String,
     pub value: String,
 }
 
 impl Call {
-    /// Reads from the metadata service of a machine or a container.
+    /// Builds a request to the metadata service of a machine or a container.
     pub fn metadata(action: &'static str, url: String) -> Call {
         Call {
             action,
@@ -70,7 +72,7 @@ impl Call {
         }
     }
 
-    /// Posts a form. Fields with an empty value are left out.
+    /// Builds a login request that posts a form. Fields with an empty value are left out.
     pub fn login(url: String, fields: &[(&str, &str)]) -> Call {
         let body = query(fields);
         let call = Call {
@@ -83,7 +85,7 @@ impl Call {
         call.with_header("content-type", FORM)
     }
 
-    /// Reads a page of machines with an access token.
+    /// Builds a request for a page of machines, authorized by a bearer token.
     pub fn list(permission: &'static str, url: String, token: &str) -> Call {
         let permission = Some(permission);
         let call = Call {
@@ -112,8 +114,8 @@ impl Call {
         self
     }
 
-    /// Sends the request, and returns the body of a successful response. The future is boxed, so
-    /// that its many callers' futures stay small.
+    /// Sends the request, and returns the body of a successful response. A throttled request is
+    /// retried. The future is boxed, so that the futures of its many callers stay small.
     pub fn text(&self) -> Pin<Box<dyn Future<Output = Result<String, CloudError>> + Send + '_>> {
         Box::pin(async move {
             for pause in THROTTLE_PAUSES_MS.map(Duration::from_millis) {
@@ -128,32 +130,35 @@ impl Call {
         })
     }
 
-    /// Like [`Call::text`], with the body decoded by [`decode_json`].
+    /// Sends the request, and decodes the body of a successful response with `decode_json`.
     pub async fn json<T: DeserializeOwned + Default>(&self) -> Result<T, CloudError> {
-        decode_json(&self.text().await?).map_err(|why| self.failed(why))
+        decode_json(&self.text().await?).map_err(|cause| self.failed(cause))
     }
 
-    pub fn failed(&self, why: CallError) -> CloudError {
+    pub fn failed(&self, cause: CallError) -> CloudError {
         CloudError::Failed {
             action: self.action,
-            why,
+            cause,
         }
     }
 
     async fn attempt(&self) -> Result<String, CloudError> {
-        let response = self.send().await.map_err(|why| self.failed(why))?;
+        let response = self.send().await.map_err(|cause| self.failed(cause))?;
         let body = String::from_utf8_lossy(response.body());
         if response.status().is_success() {
             return Ok(body.into_owned());
         }
-        let why = Refusal::new(response.status().as_u16(), &body, &self.secrets);
-        Err(match (why.kind, self.permission) {
+        let refusal = Refusal::new(response.status().as_u16(), &body, &self.secrets);
+        Err(match (refusal.kind, self.permission) {
             (RefusalKind::Throttled, _) => CloudError::Throttled {
-                why,
+                cause: refusal,
                 retry_after: outside::retry_after(response.headers()),
             },
-            (RefusalKind::Denied, Some(permission)) => CloudError::Denied { permission, why },
-            _ => self.failed(CallError::Refused(why)),
+            (RefusalKind::Denied, Some(permission)) => CloudError::Denied {
+                permission,
+                cause: refusal,
+            },
+            _ => self.failed(CallError::Refused(refusal)),
         })
     }
 
@@ -178,8 +183,8 @@ impl Call {
     }
 }
 
-/// A field that is null or missing has its default, and an unknown field is ignored. The error
-/// quotes no string, which might be a secret.
+/// Decodes JSON leniently: a field that is null or missing gets its default, and an unknown field
+/// is ignored. The error never quotes a string from the input, since that might be a secret.
 pub(crate) fn decode_json<T: DeserializeOwned + Default>(text: &str) -> Result<T, CallError> {
     let tree = serde_json::from_slice(text.as_bytes()).map_err(|_| CallError::NotJson)?;
     decode::from_value(tree, Unknown::Ignore).map_err(CallError::WrongType)

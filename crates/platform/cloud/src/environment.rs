@@ -1,4 +1,5 @@
-//! The environment variables of one search. Tests have their own, instead of the process's.
+//! The environment variables that one search sees. This is a copy of the process's environment, so
+//! that tests can supply their own variables.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -13,10 +14,11 @@ impl Environment {
     pub fn of_process() -> Environment {
         let mut environment = Environment::default();
         for (name, value) in env::vars_os() {
-            // A value that is not UTF-8 must fail where it is used, and not select a default.
+            // A value that is not UTF-8 is converted instead of dropped, so that it causes an error
+            // where it is used. Dropping it would silently select a default.
             environment.set(&name.to_string_lossy(), &value.to_string_lossy());
         }
-        // A service may have no `HOME`, although its user has a home directory.
+        // A system service may run without `HOME`, although its user has a home directory.
         if let Some(home) = env::home_dir() {
             environment.set("HOME", &home.to_string_lossy());
         }
@@ -28,7 +30,7 @@ impl Environment {
             .insert(name.to_owned(), value.trim().to_owned());
     }
 
-    /// None if the variable is missing or blank.
+    /// Returns the value of a variable, or `None` if the variable is missing or blank.
     pub fn value(&self, name: &str) -> Option<&str> {
         self.variables
             .get(name)
@@ -36,17 +38,18 @@ impl Environment {
             .filter(|value| !value.is_empty())
     }
 
-    /// The value of the first of these variables that has one.
+    /// Returns the value of the first of these variables that is set and not blank.
     pub fn first(&self, names: &[&str]) -> Option<&str> {
         names.iter().find_map(|name| self.value(name))
     }
 
-    /// The path in a variable.
+    /// Returns the value of a variable as a path, with a leading `~/` expanded.
     pub fn path(&self, name: &str) -> Option<PathBuf> {
         self.value(name).map(|path| self.expand(path))
     }
 
-    /// Replaces a leading `~/`, which systemd and configuration files leave as it is.
+    /// Replaces a leading `~/` with the home directory. Unlike a shell, systemd and configuration
+    /// files do not expand it.
     pub fn expand(&self, path: &str) -> PathBuf {
         let in_home = path.strip_prefix("~/").and_then(|rest| self.in_home(rest));
         in_home.unwrap_or_else(|| PathBuf::from(path))

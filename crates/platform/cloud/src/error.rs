@@ -1,4 +1,4 @@
-//! Why a search has found no address. No message contains a secret.
+//! The reasons why a search of a cloud finds no address. No error message contains a secret.
 
 use std::error::Error;
 use std::io;
@@ -16,28 +16,32 @@ use crate::refusal::Refusal;
 pub enum CloudError {
     #[error(transparent)]
     Settings(#[from] SettingsError),
-    #[error("cannot {action}: {why}")]
+    #[error("cannot {action}: {cause}")]
     Failed {
         action: &'static str,
-        why: CallError,
+        cause: CallError,
     },
-    #[error("the credentials are invalid or lack the permission {permission}: {why}")]
+    #[error("the credentials are invalid or lack the permission {permission}: {cause}")]
     Denied {
         permission: &'static str,
-        why: Refusal,
+        cause: Refusal,
     },
-    #[error("the cloud throttles the requests: {why}. If this continues, raise retry_interval")]
-    Throttled { why: Refusal, retry_after: Duration },
+    #[error("the cloud throttles the requests: {cause}. If this continues, raise retry_interval")]
+    Throttled {
+        cause: Refusal,
+        retry_after: Duration,
+    },
     #[error("no running machine with such an address matches: check the tags and the location")]
     NoMatch,
-    /// A list from Azure may omit what the caller cannot read.
+    /// No Azure network interface matches. The message also mentions the permission, because Azure
+    /// may silently omit from a list whatever the caller is not allowed to read.
     #[error("no network interface matches: check its tags and the permission {permission}")]
     NoInterface { permission: &'static str },
-    /// `origin` says where the credentials come from.
-    #[error("with {origin}: {why}")]
+    /// Adds to another error where the credentials came from, such as the path of a key file.
+    #[error("with {origin}: {cause}")]
     WithCredentials {
         origin: String,
-        why: Box<CloudError>,
+        cause: Box<CloudError>,
     },
     #[error(transparent)]
     Kubernetes(#[from] KubernetesError),
@@ -49,23 +53,24 @@ impl CloudError {
         match self {
             Self::Throttled { retry_after, .. } => *retry_after,
             Self::Kubernetes(error) => error.retry_after(),
-            Self::WithCredentials { why, .. } => why.retry_after(),
+            Self::WithCredentials { cause, .. } => cause.retry_after(),
             _ => Duration::ZERO,
         }
     }
 
-    /// True if the same request may succeed later, so that it says nothing about the credentials.
+    /// True if the failure is temporary, so that the same request may succeed later. Such a failure
+    /// says nothing about whether the credentials are right.
     pub(crate) fn is_outage(&self) -> bool {
         match self {
             Self::Throttled { .. } => true,
             Self::Failed {
-                why: CallError::Refused(refusal),
+                cause: CallError::Refused(refusal),
                 ..
             } => refusal.status >= 500,
-            Self::Failed { why, .. } => {
-                matches!(why, CallError::Connection(_) | CallError::Timeout(_))
+            Self::Failed { cause, .. } => {
+                matches!(cause, CallError::Connection(_) | CallError::Timeout(_))
             }
-            Self::WithCredentials { why, .. } => why.is_outage(),
+            Self::WithCredentials { cause, .. } => cause.is_outage(),
             _ => false,
         }
     }
@@ -73,12 +78,12 @@ impl CloudError {
     pub(crate) fn with_credentials(self, origin: &str) -> CloudError {
         CloudError::WithCredentials {
             origin: origin.to_owned(),
-            why: Box::new(self),
+            cause: Box::new(self),
         }
     }
 }
 
-/// The entry, the environment or a file needs a change.
+/// An error that the operator must fix in the `retry_join` entry, the environment or a file.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
     #[error(transparent)]
@@ -93,8 +98,8 @@ pub enum SettingsError {
     UnsupportedProfile { key: &'static str },
     #[error("source_profile leads through more than {0} roles, or in a circle")]
     TooManyRoles(usize),
-    #[error("credential_process of the AWS profile {profile:?} failed: {why}")]
-    CredentialProcess { profile: String, why: io::Error },
+    #[error("credential_process of the AWS profile {profile:?} failed: {cause}")]
+    CredentialProcess { profile: String, cause: io::Error },
     #[error("the URI of the container's credentials must use HTTPS or a local address")]
     UnsafeContainerUri,
     #[error("it needs {0}")]

@@ -7,7 +7,8 @@ use ring::rand::SystemRandom;
 use ring::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use serde::Serialize;
 
-/// Google accepts up to an hour, and Azure recommends at most ten minutes.
+/// How long a signed token is valid. Google accepts up to an hour, and Azure recommends at most ten
+/// minutes.
 pub(crate) const LIFETIME_S: i64 = 600;
 
 /// The first unencrypted RSA key in a PEM file, in the form PKCS #8 or PKCS #1.
@@ -20,7 +21,7 @@ pub(crate) fn rsa_key(pem: &str) -> Option<RsaKeyPair> {
     })
 }
 
-/// The header must name the algorithm `RS256`.
+/// Returns a JWT that is signed with `RS256`. The `header` must declare that algorithm.
 pub(crate) fn sign(
     key: &RsaKeyPair,
     header: &impl Serialize,

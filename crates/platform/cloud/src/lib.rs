@@ -1,7 +1,7 @@
 //! Cloud auto-join: asks a cloud's API for the addresses of agents. See ADR 32.
 //!
-//! Invariants: it only reads, no error contains a secret, and it keeps no credentials between two
-//! searches, so their rotation needs no restart.
+//! Invariants: this crate only reads from a cloud, and no error contains a secret. No credentials
+//! are kept between two searches, so rotating them needs no restart.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
@@ -34,10 +34,11 @@ pub use self::error::{CallError, CloudError, SettingsError};
 pub use self::log::SearchLog;
 pub use self::refusal::Refusal;
 
-/// All searches for one entry share a `log`.
+/// Searches a cloud for the addresses of the agents that one `retry_join` entry describes. Pass the
+/// same `log` to every search for that entry, so that each message is logged only once.
 ///
 /// # Errors
-/// If the cloud does not answer or refuses, or no machine matches.
+/// Fails if the cloud does not answer or refuses the request, or if no machine matches.
 pub fn discover<'a>(
     join: &'a CloudJoin,
     log: &'a mut SearchLog,
@@ -45,7 +46,8 @@ pub fn discover<'a>(
     Box::pin(async move { search(join, &Environment::of_process(), log).await })
 }
 
-/// Credentials that only some tools read, so they may be meant for another program.
+/// Returns the credential variables that only some of a provider's tools read. If one of them is
+/// set, it may be meant for another program on this machine, and not for the agent.
 fn shared_variables(provider: Provider) -> &'static [&'static str] {
     match provider {
         Provider::Aws => &["AWS_DEFAULT_PROFILE", "AWS_ACCESS_KEY", "AWS_SECRET_KEY"],
@@ -58,8 +60,8 @@ fn shared_variables(provider: Provider) -> &'static [&'static str] {
     }
 }
 
-/// Searches again without the shared variables if they are refused or find nothing. An outage is
-/// no reason for that.
+/// Searches the cloud. If that fails while one of the `shared_variables` is set, the search is
+/// repeated without them. An outage says nothing about the credentials, so it causes no repetition.
 async fn search(
     join: &CloudJoin,
     environment: &Environment,
@@ -73,10 +75,13 @@ async fn search(
         Err(error) if !names.is_empty() && !error.is_outage() => error,
         result => return result,
     };
-    let mut without = environment.clone();
-    names.iter().for_each(|name| without.set(name, ""));
+
+    let mut reduced_environment = environment.clone();
+    for name in &names {
+        reduced_environment.set(name, "");
+    }
     let location = log.location.clone();
-    let Ok(found) = search_once(join, &without, log).await else {
+    let Ok(found) = search_once(join, &reduced_environment, log).await else {
         log.location = location;
         return Err(error);
     };
@@ -98,7 +103,7 @@ async fn search_once(
         Provider::Azure => azure::discover(join, environment, log).await,
         Provider::Kubernetes => pods::discover(join, log).await,
     }?;
-    // A machine that is still starting has no address.
+    // A machine that is still starting has no address yet, and yields an empty string.
     found.remove("");
     if found.is_empty() {
         Err(CloudError::NoMatch)

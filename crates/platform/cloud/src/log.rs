@@ -1,4 +1,4 @@
-//! What the searches for one entry tell the operator: where they look, and which settings they
+//! Tells the operator where the searches for one `retry_join` entry look, and which settings they
 //! ignore. Each line is logged once, however often the search is repeated.
 
 use std::collections::BTreeSet;
@@ -9,13 +9,14 @@ use tribune_kubernetes::KubeconfigLog;
 
 use crate::environment::Environment;
 
-/// Pods come and go, and each may cause a warning of its own.
+/// Limits the distinct warnings that are logged and remembered. Without a limit they could grow
+/// forever, since Kubernetes pods come and go and each can cause its own warning.
 const WARNINGS_MAX: usize = 100;
 
 pub struct SearchLog {
-    /// Without its secrets.
+    /// The `retry_join` entry, with its secrets hidden.
     entry: String,
-    /// The latest one that a search has determined.
+    /// The region, project, subscription or namespace that was searched most recently.
     pub(crate) location: Option<String>,
     pub(crate) warnings: BTreeSet<String>,
     pub(crate) kubeconfig: KubeconfigLog,
@@ -39,7 +40,8 @@ impl SearchLog {
         }
     }
 
-    /// `location` completes "in ...".
+    /// Records where the search looks, and logs it the first time. `location` follows the word "in"
+    /// in messages, so it is a phrase such as "the region eu-west-1".
     pub(crate) fn set_location(&mut self, location: String) {
         if self.location.is_none() {
             tracing::info!(cloud = %self.entry, "searching for agents to join in {location}");
@@ -54,11 +56,12 @@ impl SearchLog {
         }
     }
 
-    pub(crate) fn ignore(&mut self, setting: impl Display, why: impl Display) {
-        self.warn(format!("the search for agents ignores {setting}: {why}"));
+    pub(crate) fn ignore(&mut self, setting: impl Display, reason: impl Display) {
+        self.warn(format!("the search for agents ignores {setting}: {reason}"));
     }
 
-    /// Names the variables that are set, but never their values.
+    /// Warns about each unsupported variable that is set to anything but `false`. The warning shows
+    /// the variable's name, but never its value.
     pub(crate) fn ignore_variables(&mut self, environment: &Environment, all: &[Unsupported]) {
         for Unsupported { variables, advice } in all {
             for name in *variables {
@@ -71,7 +74,8 @@ impl SearchLog {
     }
 }
 
-/// Variables that could change the result of a search with the provider's own tools.
+/// Environment variables that the provider's own tools honour but Tribune ignores, and the advice
+/// to log if one of them is set.
 pub(crate) struct Unsupported {
     pub variables: &'static [&'static str],
     pub advice: &'static str,

@@ -1,4 +1,4 @@
-//! A cloud for tests: a loopback port, on which a test answers each request itself.
+//! A fake cloud for tests: an HTTP server on a loopback port, whose responses the test supplies.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! A machine for tests, with its own home directory. Its variables send every request to a mock.
+//! A fake machine for tests, with a temporary home directory. Its environment variables direct
+//! every request to a `MockCloud`.
 
 use std::path::PathBuf;
 
@@ -18,14 +19,14 @@ pub(crate) struct Machine {
 
 /// The outcome of one search.
 pub(crate) struct Attempt {
-    /// The addresses with spaces between them, or the error.
+    /// The addresses that were found, separated by spaces, or else the error message.
     pub result: String,
     pub warnings: String,
     pub requests: Vec<MockRequest>,
 }
 
 impl Machine {
-    /// The entry gets the mock as its `endpoint`.
+    /// Starts a mock cloud, and adds its URL to the `retry_join` entry as the key `endpoint`.
     pub async fn start(entry: &str) -> Machine {
         let cloud = MockCloud::start().await;
         let home = tempfile::tempdir().unwrap();
@@ -49,7 +50,7 @@ impl Machine {
         }
     }
 
-    /// Takes `NAME=VALUE` pairs with spaces between them.
+    /// Sets environment variables from a string of `NAME=VALUE` pairs that are separated by spaces.
     pub fn export(&mut self, variables: &str) {
         for pair in variables.split_whitespace() {
             let (name, value) = pair.split_once('=').unwrap();
@@ -68,16 +69,14 @@ impl Machine {
         SearchLog::new(&self.join)
     }
 
-    /// The search must send one request for each response. A number stands for that error status.
+    /// Runs a search, which must send exactly one request for each of the `responses`. A response
+    /// that is a number is sent with that HTTP status, and any other with the status 200.
     pub async fn search(&self, responses: &[&str]) -> Attempt {
         let serving = async {
             let mut requests = Vec::new();
             for response in responses {
-                requests.push(
-                    self.cloud
-                        .respond(response.parse().unwrap_or(200), response)
-                        .await,
-                );
+                let status = response.parse().unwrap_or(200);
+                requests.push(self.cloud.respond(status, response).await);
             }
             requests
         };
@@ -85,19 +84,20 @@ impl Machine {
         let searching = search(&self.join, &self.environment, &mut log);
         let (result, requests) = tokio::join!(searching, serving);
         let result = match result {
-            Ok(found) => Vec::from_iter(found).join(" "),
+            Ok(found) => found.into_iter().collect::<Vec<_>>().join(" "),
             Err(error) => log.explain(error),
         };
         Attempt {
             result,
-            warnings: Vec::from_iter(log.warnings).join("\n"),
+            warnings: log.warnings.into_iter().collect::<Vec<_>>().join("\n"),
             requests,
         }
     }
 }
 
 impl Attempt {
-    /// Expects the address 10.0.0.1, and a warning with this text, or none if it is empty.
+    /// Asserts that the search found the address 10.0.0.1, and logged a warning that contains
+    /// `warning`. If `warning` is empty, asserts that there was no warning.
     #[track_caller]
     pub fn assert_found(&self, warning: &str) {
         assert_eq!(self.result, "10.0.0.1", "{}", self.warnings);

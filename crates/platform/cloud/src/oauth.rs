@@ -1,4 +1,4 @@
-//! The access tokens of Google and Azure, from their login and metadata services.
+//! Fetches OAuth access tokens from the login and metadata services of Google and Azure.
 //!
 //! Source: RFC 6749, section 5.1.
 

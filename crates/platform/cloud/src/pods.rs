@@ -1,4 +1,4 @@
-//! `provider=k8s`: the running pods that match selectors.
+//! `provider=k8s`: finds the running Kubernetes pods that match label and field selectors.
 //!
 //! Source: Consul 1.21 documentation, "Automatically join clusters to a cloud provider".
 
@@ -10,10 +10,10 @@ use tribune_kubernetes::{Kubernetes, Selection};
 
 use crate::{Addresses, CloudError, SearchLog};
 
-/// The number or the name of a pod's gossip port.
+/// The pod annotation that gives the agent's gossip port, as a number or as the name of a port.
 const PORT_ANNOTATION: &str = "auto-join-port";
 
-/// Whose address an agent in a pod listens on.
+/// Whether an agent in a pod is reached at the pod's address or at the address of its host.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Network {
     Pod,
@@ -26,7 +26,8 @@ pub(crate) async fn discover(
 ) -> Result<Addresses, CloudError> {
     let field_selector = running_pods(join.value("field_selector"));
     let selection = Selection {
-        // Consul documents all namespaces, but that could merge clusters with the same labels.
+        // Without `namespace`, Consul's documentation says that all namespaces are searched. We
+        // search only `default`, so that two clusters with the same labels are not merged.
         namespace: join.value("namespace").unwrap_or("default"),
         label_selector: join.value("label_selector").unwrap_or_default(),
         field_selector: &field_selector,
@@ -44,13 +45,16 @@ pub(crate) async fn discover(
     let mut found = Addresses::new();
     kubernetes
         .list(selection, |pod: Pod| {
-            found.extend(address(&pod, network, log))
+            if let Some(address) = address(&pod, network, log) {
+                found.insert(address);
+            }
         })
         .await?;
     Ok(found)
 }
 
-/// A namespace may keep thousands of finished pods.
+/// Extends a field selector so that only running pods are listed, since a namespace may contain
+/// thousands of finished pods.
 fn running_pods(field_selector: Option<&str>) -> String {
     match field_selector {
         Some(selector) => format!("{selector},status.phase=Running"),
@@ -58,7 +62,8 @@ fn running_pods(field_selector: Option<&str>) -> String {
     }
 }
 
-/// A pod need not be ready: servers become ready only after they have found each other.
+/// Returns the gossip address of a running pod. The pod does not have to be ready, because servers
+/// become ready only after they have found each other.
 fn address(pod: &Pod, network: Network, log: &mut SearchLog) -> Option<String> {
     if pod.status.phase != PodPhase::Running {
         return None;
@@ -72,8 +77,8 @@ fn address(pod: &Pod, network: Network, log: &mut SearchLog) -> Option<String> {
         return Some(ip.clone());
     };
     let Some(port) = port(pod, name_or_number, network) else {
-        let why = format!("its annotation {PORT_ANNOTATION} is not a port: {name_or_number:?}");
-        log.ignore(format!("the pod {:?}", pod.metadata.name), why);
+        let reason = format!("its annotation {PORT_ANNOTATION} is not a port: {name_or_number:?}");
+        log.ignore(format!("the pod {:?}", pod.metadata.name), reason);
         return None;
     };
     Some(SocketAddr::new(ip.parse().ok()?, port).to_string())

@@ -9,9 +9,11 @@ use serde::de::IgnoredAny;
 use crate::call::decode_json;
 use crate::xml;
 
-/// A shorter string is not a credential, and hiding it would garble a message.
+/// Secrets shorter than this are not hidden in messages. Such a short string cannot be a real
+/// credential, and replacing it everywhere would garble the message.
 const SECRET_BYTES_MIN: usize = 6;
-/// Parts of error codes. Google's are `rateLimitExceeded` and `userRateLimitExceeded`.
+/// Substrings of the error codes that mean throttling. The last two match Google's codes
+/// `rateLimitExceeded` and `userRateLimitExceeded`.
 const THROTTLING_CODES: [&str; 4] = [
     "RequestLimitExceeded",
     "Throttling",
@@ -26,7 +28,7 @@ const DENIAL_CODES: [&str; 2] = ["AccessDenied", "Unauthorized"];
 pub struct Refusal {
     pub(crate) kind: RefusalKind,
     pub(crate) status: u16,
-    /// The code and the first line of the message, without secrets.
+    /// The cloud's error code and the first line of its message, with secrets hidden.
     reason: String,
 }
 
@@ -39,7 +41,7 @@ pub(crate) enum RefusalKind {
 
 impl Refusal {
     pub(crate) fn new(status: u16, body: &str, secrets: &[String]) -> Refusal {
-        // The status is not enough: AWS throttles with 400, and Google with 403.
+        // The HTTP status alone does not identify throttling: AWS uses 400 for it, and Google 403.
         let mentions = |codes: &[&str]| codes.iter().any(|code| body.contains(code));
         let kind = if matches!(status, 429 | 503) || mentions(&THROTTLING_CODES) {
             RefusalKind::Throttled
@@ -82,16 +84,16 @@ fn reason(body: &str) -> String {
     first_lines.join(": ")
 }
 
-/// The fields of all error formats in JSON.
+/// The union of the fields in the JSON error responses of AWS, Azure, Google and OAuth 2.0.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct JsonError {
     error: Option<ErrorField>,
-    /// From OAuth 2.0.
+    /// The message of an OAuth 2.0 error.
     error_description: Option<String>,
     #[serde(rename = "__type")]
     aws_code: Option<String>,
-    /// From AWS, which also spells it `Message`.
+    /// The message of an AWS error. AWS also spells this key `Message`, which is accepted too.
     message: Option<String>,
 }
 
@@ -99,7 +101,7 @@ struct JsonError {
 #[serde(untagged)]
 enum ErrorField {
     OAuthCode(String),
-    /// From the APIs of Azure and Google.
+    /// The error object that the APIs of Azure and Google return.
     Details {
         code: Option<Code>,
         message: Option<String>,
@@ -110,12 +112,12 @@ enum ErrorField {
 #[serde(untagged)]
 enum Code {
     Name(String),
-    /// Google repeats the HTTP status.
+    /// Google's `code` is a number that only repeats the HTTP status, so it is ignored.
     Status(IgnoredAny),
 }
 
 impl JsonError {
-    /// Codes come before messages.
+    /// Returns the parts of the error in the order in which they are shown: codes, then messages.
     fn into_parts(self) -> Vec<Option<String>> {
         let (code, details) = match self.error {
             Some(ErrorField::OAuthCode(code)) => (Some(code), None),

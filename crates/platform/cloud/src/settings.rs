@@ -6,7 +6,8 @@ use tribune_client::outside::read_text;
 
 use crate::error::SettingsError;
 
-/// Completes an endpoint as people write it: the result has a scheme, and no slash at its end.
+/// Normalizes an endpoint from the configuration: adds `https://` if it has no scheme, and removes
+/// trailing slashes.
 pub(crate) fn base_url(endpoint: &str) -> String {
     let scheme = if endpoint.contains("://") {
         ""

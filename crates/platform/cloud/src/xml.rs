@@ -1,4 +1,4 @@
-//! Finds elements in the XML of EC2 and STS, whatever their namespace.
+//! Finds elements in the XML responses of AWS EC2 and STS, ignoring XML namespaces.
 
 use roxmltree::{Document, Node};
 
@@ -9,7 +9,8 @@ pub(crate) fn parse(text: &str) -> Result<Document<'_>, CallError> {
     Document::parse(text.trim_start()).map_err(|_| CallError::NotXml)
 }
 
-/// All elements that are reached from `start` through children with these names.
+/// Returns all elements that are reached from `start` by following `path`, which has the name of a
+/// child element for each level.
 pub(crate) fn elements<'a, 'x>(start: Node<'a, 'x>, path: &[&str]) -> Vec<Node<'a, 'x>> {
     let mut nodes = vec![start];
     for name in path {
@@ -22,7 +23,7 @@ pub(crate) fn elements<'a, 'x>(start: Node<'a, 'x>, path: &[&str]) -> Vec<Node<'
     nodes
 }
 
-/// The texts of those elements, without surrounding white space.
+/// Returns the trimmed text of each element that is reached from `start` by following `path`.
 pub(crate) fn texts(start: Node<'_, '_>, path: &[&str]) -> Vec<String> {
     let nodes = elements(start, path);
     nodes

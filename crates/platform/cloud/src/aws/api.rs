@@ -21,7 +21,7 @@ pub(super) enum Service {
 }
 
 impl Service {
-    /// As host names and signatures spell it.
+    /// Returns the service's name as it appears in host names and signatures.
     pub fn name(self) -> &'static str {
         match self {
             Service::Ec2 => "ec2",
@@ -30,7 +30,8 @@ impl Service {
         }
     }
 
-    /// The URL that the settings name, or else the public one. It ends with a slash.
+    /// Returns the service's URL from the settings, or else its public URL in the region. The URL
+    /// always ends with a slash.
     pub fn endpoint(self, settings: &AwsSettings<'_>, region: &str) -> String {
         match settings.endpoint_url(self.name()) {
             Some(url) => base_url(url) + "/",
@@ -40,7 +41,8 @@ impl Service {
 
     fn host(self, settings: &AwsSettings<'_>, region: &str) -> String {
         let is_dual_stack = settings.is_true("use_dualstack_endpoint");
-        // In GovCloud, the ordinary endpoints of EC2 and STS are the ones for FIPS.
+        // In GovCloud, the ordinary endpoints of EC2 and STS already comply with FIPS, so their
+        // host names get no `-fips` suffix.
         let is_always_fips =
             region.starts_with("us-gov-") && self != Service::Ecs && !is_dual_stack;
         let needs_suffix = settings.is_true("use_fips_endpoint") && !is_always_fips;
@@ -62,8 +64,9 @@ impl Service {
     }
 }
 
+/// A group of AWS regions that has its own domain names, such as the regions in China.
 struct Partition {
-    /// Of the names of its regions.
+    /// The prefix that the names of the partition's regions share.
     prefix: &'static str,
     domain: &'static str,
     dual_stack_domain: &'static str,
@@ -107,7 +110,7 @@ const PARTITIONS: [Partition; 6] = [
     },
 ];
 
-/// The endpoint of EC2 or ECS, with the keys for it.
+/// The endpoint of EC2 or ECS, and the credentials for calling it.
 pub(super) struct Api {
     pub url: String,
     pub signer: Signer,

@@ -1,7 +1,7 @@
-//! Finds the keys where AWS's own libraries look for them, in the same order.
+//! Finds AWS access keys in the places where AWS's own libraries look, and in the same order.
 //!
 //! A source that is incomplete or unsupported is skipped with a warning. An error from AWS or from
-//! `credential_process` ends the search, so that an outage never changes the account that is
+//! `credential_process` stops the search, so that an outage never changes which account is
 //! searched. The one exception is a process in the profile that `AWS_DEFAULT_PROFILE` chooses.
 //! Source: AWS SDKs and Tools Reference Guide, "Standardized credential providers"; botocore 1.45.
 
@@ -17,9 +17,9 @@ use crate::error::{CloudError, SettingsError};
 use crate::log::SearchLog;
 use crate::settings::read_file;
 
-/// Ends a chain of roles whose profiles name each other.
+/// Limits a chain of roles, which would be endless if profiles name each other as `source_profile`.
 const ROLES_MAX: usize = 8;
-/// These logins need a person.
+/// Profile keys of login methods that need a person to sign in, which an agent cannot use.
 const INTERACTIVE_KEYS: [&str; 4] = [
     "sso_session",
     "sso_account_id",
@@ -54,9 +54,10 @@ pub(super) async fn find(
     match sources.of_web_identity().await {
         Ok(Some(keys)) => return Ok(keys),
         Ok(None) => {}
-        // A token file that cannot be read may be about to appear.
-        Err(CloudError::Settings(why @ SettingsError::Incomplete(_))) => {
-            log.ignore("the web identity", why)
+        // Only an incomplete configuration is skipped. An unreadable token file is an error,
+        // because the file may be about to appear.
+        Err(CloudError::Settings(cause @ SettingsError::Incomplete(_))) => {
+            log.ignore("the web identity", cause)
         }
         Err(error) => return Err(error),
     }
@@ -84,13 +85,14 @@ fn of_environment(environment: &Environment, log: &mut SearchLog) -> Option<Keys
         session_token: value(["AWS_SESSION_TOKEN", "AWS_SECURITY_TOKEN"]),
     };
     if keys.id.is_some() != keys.secret.is_some() {
-        let why = SettingsError::Incomplete("both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
-        log.ignore("the key in the environment", why);
+        let cause = SettingsError::Incomplete("both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
+        log.ignore("the key in the environment", cause);
     }
     keys.complete()
 }
 
-/// The sources that may need a request to STS. Each returns None if it is not configured.
+/// The sources of credentials that may need a request to STS. Each method returns `None` if its
+/// source is not configured.
 struct Sources<'a> {
     settings: &'a AwsSettings<'a>,
     region: &'a str,
@@ -103,10 +105,9 @@ impl Sources<'_> {
             profile,
             ..
         } = self.settings;
-        match (
-            environment.value("AWS_ROLE_ARN"),
-            environment.path("AWS_WEB_IDENTITY_TOKEN_FILE"),
-        ) {
+        let role_arn = environment.value("AWS_ROLE_ARN");
+        let token_file = environment.path("AWS_WEB_IDENTITY_TOKEN_FILE");
+        match (role_arn, token_file) {
             (Some(arn), Some(path)) => {
                 let token = read_file(path)?;
                 self.role(arn, profile)
@@ -129,17 +130,12 @@ impl Sources<'_> {
             profile,
             ..
         } = self.settings;
-        let ignore = |log: &mut SearchLog, profile: &Profile, why: SettingsError| {
-            log.ignore(
-                format!("the credentials of the AWS profile {:?}", profile.name),
-                why,
-            );
-        };
         let mut profile = profile;
-        // Only some tools read `AWS_DEFAULT_PROFILE`, so it may be meant for another program.
+        // Only some tools read `AWS_DEFAULT_PROFILE`, so it may be meant for another program. If
+        // the profile that it selects is unusable, the profile `default` is tried next.
         if environment.value("AWS_PROFILE").is_none() && profile.name != "default" {
             match self.of_profile(profile, log).await {
-                Err(CloudError::Settings(why)) => ignore(log, profile, why),
+                Err(CloudError::Settings(cause)) => warn_about_profile(log, profile, cause),
                 Ok(None) => {}
                 result => return result,
             }
@@ -149,20 +145,21 @@ impl Sources<'_> {
             profile = default;
         }
         match self.of_profile(profile, log).await {
-            Err(CloudError::Settings(why))
+            Err(CloudError::Settings(cause))
                 if !matches!(
-                    why,
+                    cause,
                     SettingsError::CredentialProcess { .. } | SettingsError::Unreadable(_)
                 ) =>
             {
-                ignore(log, profile, why);
+                warn_about_profile(log, profile, cause);
                 Ok(None)
             }
             result => result,
         }
     }
 
-    /// Follows `source_profile` to credentials, and assumes the roles on the way back.
+    /// Follows the chain of `source_profile` keys until it reaches credentials, and then assumes
+    /// the roles along that chain in reverse order.
     async fn of_profile(
         &self,
         first: &Profile,
@@ -171,9 +168,15 @@ impl Sources<'_> {
         let mut profile = first;
         let mut roles = Vec::new();
         let source_keys = loop {
-            // The keys of a source come before its role, so a profile can be its own source.
+            // In a profile that is used as a source, static keys take precedence over `role_arn`.
+            // This allows a profile to name itself as its `source_profile`.
             let is_source_with_keys = !roles.is_empty() && profile.keys().is_some();
-            let Some(arn) = profile.value("role_arn").filter(|_| !is_source_with_keys) else {
+            let role_arn = if is_source_with_keys {
+                None
+            } else {
+                profile.value("role_arn")
+            };
+            let Some(arn) = role_arn else {
                 break without_role(profile).await?;
             };
             let role = self.role(arn, profile);
@@ -200,6 +203,7 @@ impl Sources<'_> {
                 None => return Err(SettingsError::NoProfile(name.to_owned()).into()),
             }
         };
+
         let mut keys = match source_keys {
             Some(keys) => keys,
             None if roles.is_empty() => return Ok(None),
@@ -211,7 +215,8 @@ impl Sources<'_> {
         Ok(Some(keys))
     }
 
-    /// None stands for the role of the container, or else of the instance.
+    /// Returns the keys that a profile's `credential_source` refers to. `None` tells the caller to
+    /// use the role of the container, or else that of the instance.
     async fn of_credential_source(
         &self,
         profile: &Profile,
@@ -222,7 +227,8 @@ impl Sources<'_> {
                 return metadata::instance_keys(self.settings).await.map(Some);
             }
             Some("EcsContainer") | None => {}
-            // The keys of the environment would have ended the search for credentials.
+            // The remaining valid value is `Environment`. If the environment had keys, `find` would
+            // have returned them before it looked at any profile.
             Some(_) => log.ignore(
                 "credential_source in the AWS profile",
                 "it provides no keys",
@@ -247,6 +253,13 @@ impl Sources<'_> {
     }
 }
 
+fn warn_about_profile(log: &mut SearchLog, profile: &Profile, error: SettingsError) {
+    let setting = format!("the credentials of the AWS profile {:?}", profile.name);
+    log.ignore(setting, error);
+}
+
+/// Returns the keys of a profile without assuming a role: its static keys, or those from its
+/// `credential_process`. Fails if the profile has credentials that are incomplete or unsupported.
 async fn without_role(profile: &Profile) -> Result<Option<Keys>, SettingsError> {
     if let Some(keys) = profile.keys() {
         return Ok(Some(keys));
@@ -254,26 +267,24 @@ async fn without_role(profile: &Profile) -> Result<Option<Keys>, SettingsError> 
     if let Some(command) = profile.value("credential_process") {
         return process::keys(&profile.name, command).await.map(Some);
     }
-    let has = |key: &&str| profile.value(key).is_some();
-    if let Some(key) = INTERACTIVE_KEYS.into_iter().find(has) {
-        Err(SettingsError::UnsupportedProfile { key })
-    } else if ["aws_access_key_id", "aws_secret_access_key"]
-        .iter()
-        .any(has)
-    {
-        Err(SettingsError::Incomplete(
+
+    let is_set = |key: &&str| profile.value(key).is_some();
+    if let Some(key) = INTERACTIVE_KEYS.into_iter().find(is_set) {
+        return Err(SettingsError::UnsupportedProfile { key });
+    }
+    let key_pair = ["aws_access_key_id", "aws_secret_access_key"];
+    if key_pair.iter().any(is_set) {
+        return Err(SettingsError::Incomplete(
             "both aws_access_key_id and aws_secret_access_key",
-        ))
-    } else if [
+        ));
+    }
+    let role_sources = [
         "source_profile",
         "credential_source",
         "web_identity_token_file",
-    ]
-    .iter()
-    .any(has)
-    {
-        Err(SettingsError::Incomplete("role_arn"))
-    } else {
-        Ok(None)
+    ];
+    if role_sources.iter().any(is_set) {
+        return Err(SettingsError::Incomplete("role_arn"));
     }
+    Ok(None)
 }

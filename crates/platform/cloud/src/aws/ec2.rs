@@ -1,4 +1,4 @@
-//! The running EC2 instances with a tag.
+//! Finds the addresses of the running EC2 instances that have a given tag.
 //!
 //! Source: the model of EC2 2016-11-15 in botocore 1.45, "DescribeInstances".
 
@@ -10,7 +10,7 @@ use super::api::Api;
 use crate::call::{Call, FORM, PAGES_MAX};
 use crate::{Addresses, CallError, CloudError, SettingsError, xml};
 
-/// The most that EC2 allows.
+/// The default number of instances per page, which is the most that EC2 allows.
 const PAGE_INSTANCES: &str = "1000";
 
 pub(super) async fn discover(api: &Api, join: &CloudJoin) -> Result<Addresses, CloudError> {
@@ -23,7 +23,7 @@ pub(super) async fn discover(api: &Api, join: &CloudJoin) -> Result<Addresses, C
     let mut next_token = String::new();
     for _ in 0..PAGES_MAX {
         let call = api.post(describe_instances(join, &next_token))?;
-        let page = Page::decode(&call.text().await?).map_err(|why| call.failed(why))?;
+        let page = Page::decode(&call.text().await?).map_err(|cause| call.failed(cause))?;
         for instance in page.instances {
             found.extend(instance.into_addresses(address_type));
         }
@@ -55,7 +55,8 @@ fn describe_instances(join: &CloudJoin, next_token: &str) -> Call {
     if tag_value.is_empty() {
         form += "&Filter.1.Value.1=";
     }
-    // As botocore encodes it: moto encodes the form again before it checks the signature.
+    // Spaces are encoded as `+`, as botocore does. The AWS mock server moto encodes the form again
+    // in that way before it checks the signature.
     let body = form.replace("%20", "+");
     Call {
         permission: Some("ec2:DescribeInstances"),
@@ -74,7 +75,7 @@ enum AddressType {
 
 struct Page {
     instances: Vec<Instance>,
-    /// Empty on the last page.
+    /// The token with which to request the next page. Empty on the last page.
     next_token: String,
 }
 
@@ -93,7 +94,7 @@ impl Page {
 struct Instance {
     private_v4: Option<String>,
     public_v4: Option<String>,
-    /// Of all its network interfaces.
+    /// The IPv6 addresses of all network interfaces of the instance.
     public_v6: Vec<String>,
 }
 
@@ -115,8 +116,8 @@ impl Instance {
 
     fn into_addresses(self, address_type: AddressType) -> Vec<String> {
         match address_type {
-            AddressType::PrivateV4 => Vec::from_iter(self.private_v4),
-            AddressType::PublicV4 => Vec::from_iter(self.public_v4),
+            AddressType::PrivateV4 => self.private_v4.into_iter().collect(),
+            AddressType::PublicV4 => self.public_v4.into_iter().collect(),
             AddressType::PublicV6 => self.public_v6,
         }
     }

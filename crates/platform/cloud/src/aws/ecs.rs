@@ -1,4 +1,4 @@
-//! The running ECS tasks with a tag.
+//! Finds the addresses of the running ECS tasks that have a given tag.
 //!
 //! Source: the model of ECS 2014-11-13 in botocore 1.45: "ListClusters", "ListTasks" and
 //! "DescribeTasks".
@@ -11,7 +11,7 @@ use super::api::Api;
 use crate::call::{Call, PAGES_MAX};
 use crate::{Addresses, CloudError, SettingsError};
 
-/// The most that one call of DescribeTasks takes.
+/// The most tasks that ECS accepts in one `DescribeTasks` request.
 const DESCRIBED_TASKS_MAX: usize = 100;
 
 pub(super) async fn discover(api: &Api, join: &CloudJoin) -> Result<Addresses, CloudError> {
@@ -33,12 +33,10 @@ pub(super) async fn discover(api: &Api, join: &CloudJoin) -> Result<Addresses, C
                 include: &["TAGS"],
             };
             let described: DescribedTasks = send(api, "ecs:DescribeTasks", &request).await?;
-            for task in described
-                .tasks
-                .into_iter()
-                .filter(|task| task.tags.contains(&tag))
-            {
-                found.extend(task.into_addresses());
+            for task in described.tasks {
+                if task.tags.contains(&tag) {
+                    found.extend(task.into_addresses());
+                }
             }
         }
     }
@@ -84,7 +82,8 @@ async fn list_tasks(
     Err(SettingsError::TooManyPages.into())
 }
 
-/// Each operation has the name of its permission.
+/// Calls an ECS operation. The operation's name is derived from the IAM permission that it needs,
+/// so `ecs:ListTasks` calls `ListTasks`.
 async fn send<T: DeserializeOwned + Default>(
     api: &Api,
     permission: &'static str,

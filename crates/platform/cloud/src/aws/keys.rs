@@ -1,15 +1,15 @@
 //! The access keys that sign a request.
 
-/// It has no `Debug`, so that no log can show it.
+/// AWS access keys. This type does not implement `Debug`, so that no log line can show them.
 #[derive(Clone)]
 pub(super) struct Keys {
     pub id: String,
     pub secret: String,
-    /// None for permanent keys.
+    /// The session token of temporary keys. Permanent keys have none.
     pub session_token: Option<String>,
 }
 
-/// What one source of credentials has provided.
+/// The parts of the access keys that one source of credentials provides. Any may be missing.
 pub(super) struct PartialKeys {
     pub id: Option<String>,
     pub secret: Option<String>,
@@ -17,7 +17,7 @@ pub(super) struct PartialKeys {
 }
 
 impl PartialKeys {
-    /// None if the id or the secret is missing.
+    /// Returns the complete keys, or `None` if the id or the secret is missing.
     pub fn complete(self) -> Option<Keys> {
         Some(Keys {
             id: self.id.filter(|id| !id.is_empty())?,

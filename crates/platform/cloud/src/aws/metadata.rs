@@ -27,7 +27,7 @@ const REGION_ACTION: &str = "get the region from the instance, as region is not 
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct TaskMetadata {
-    /// `arn:PARTITION:ecs:REGION:ACCOUNT:task/...`
+    /// The task's ARN, which has the form `arn:PARTITION:ecs:REGION:ACCOUNT:task/...`.
     #[serde(rename = "TaskARN")]
     task_arn: String,
 }
@@ -46,7 +46,8 @@ struct RoleCredentials {
     token: Option<String>,
 }
 
-/// The region of this task, or else of this instance. `time_max` limits each request.
+/// Returns the region of the ECS task that this process runs in, or else of the EC2 instance.
+/// `time_max` is the timeout for each request.
 pub(super) async fn region(
     settings: &AwsSettings<'_>,
     time_max: Duration,
@@ -56,13 +57,9 @@ pub(super) async fn region(
         "ECS_CONTAINER_METADATA_URI",
     ];
     let region = if let Some(url) = settings.environment.first(&task_variables) {
-        let call = Call::metadata(REGION_ACTION, format!("{url}/task"));
-        let task: TaskMetadata = Call {
-            time_max: Some(time_max),
-            ..call
-        }
-        .json()
-        .await?;
+        let mut call = Call::metadata(REGION_ACTION, format!("{url}/task"));
+        call.time_max = Some(time_max);
+        let task: TaskMetadata = call.json().await?;
         task.task_arn
             .split(':')
             .nth(3)
@@ -71,19 +68,20 @@ pub(super) async fn region(
     } else {
         let session = InstanceSession::open(settings, REGION_ACTION, time_max).await?;
         let call = session.call("dynamic/instance-identity/document");
-        let document: IdentityDocument = call.json().await.map_err(|why| session.explain(why))?;
+        let document: IdentityDocument =
+            call.json().await.map_err(|cause| session.explain(cause))?;
         document.region
     };
     if region.is_empty() {
         return Err(CloudError::Failed {
             action: REGION_ACTION,
-            why: CallError::NoRegion,
+            cause: CallError::NoRegion,
         });
     }
     Ok(region)
 }
 
-/// The keys of the container's role, or else of the instance's.
+/// Returns the keys of the container's IAM role, or else those of the EC2 instance's role.
 pub(super) async fn keys(settings: &AwsSettings<'_>) -> Result<Keys, CloudError> {
     let environment = settings.environment;
     if let Some(path) = environment.value("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") {
@@ -98,7 +96,7 @@ pub(super) async fn keys(settings: &AwsSettings<'_>) -> Result<Keys, CloudError>
 pub(super) async fn instance_keys(settings: &AwsSettings<'_>) -> Result<Keys, CloudError> {
     let action = "use the instance's IAM role, and there are no other AWS credentials";
     let session = InstanceSession::open(settings, action, METADATA_TIME_MAX).await?;
-    session.keys().await.map_err(|why| session.explain(why))
+    session.keys().await.map_err(|cause| session.explain(cause))
 }
 
 async fn container_keys(settings: &AwsSettings<'_>, url: String) -> Result<Keys, CloudError> {
@@ -124,12 +122,13 @@ struct InstanceSession {
     action: &'static str,
     endpoint: String,
     time_max: Duration,
-    /// The token for IMDSv2, or why there is none.
+    /// The session token for IMDSv2, or the error that the request for it ended with.
     token: Result<String, CallError>,
 }
 
 impl InstanceSession {
-    /// In a container the token may not arrive, so the session then continues with IMDSv1.
+    /// Requests a session token for IMDSv2. Inside a container the response may never arrive, so
+    /// after a failure the session continues with IMDSv1, unless that is disabled.
     async fn open(
         settings: &AwsSettings<'_>,
         action: &'static str,
@@ -138,7 +137,7 @@ impl InstanceSession {
         if settings.is_true("ec2_metadata_disabled") {
             return Err(CloudError::Failed {
                 action,
-                why: CallError::MetadataDisabled,
+                cause: CallError::MetadataDisabled,
             });
         }
         let endpoint = instance_endpoint(settings);
@@ -151,12 +150,12 @@ impl InstanceSession {
         };
         let token = match call.text().await {
             Ok(token) => Ok(token),
-            Err(CloudError::Failed { why, .. }) => Err(why),
+            Err(CloudError::Failed { cause, .. }) => Err(cause),
             Err(other) => Err(CallError::Connection(other.into())),
         };
         match token {
-            Err(why) if settings.is_true("ec2_metadata_v1_disabled") => {
-                Err(call.failed(CallError::NoSessionToken(why.into())))
+            Err(cause) if settings.is_true("ec2_metadata_v1_disabled") => {
+                Err(call.failed(CallError::NoSessionToken(cause.into())))
             }
             token => Ok(InstanceSession {
                 action,
@@ -175,29 +174,28 @@ impl InstanceSession {
     }
 
     fn call(&self, path: &str) -> Call {
+        let token = self.token.as_deref().unwrap_or("").trim();
         let call = Call::metadata(self.action, format!("{}/latest/{path}", self.endpoint))
-            .with_header(
-                "x-aws-ec2-metadata-token",
-                self.token.as_deref().unwrap_or("").trim(),
-            );
+            .with_header("x-aws-ec2-metadata-token", token);
         Call {
             time_max: Some(self.time_max),
             ..call
         }
     }
 
-    /// The status 401 only says that the token is missing. The cause is why it is missing.
+    /// Replaces a 401 error with its real cause. That status only says that the session token is
+    /// missing, so the error from the request for the token is more useful.
     fn explain(self, error: CloudError) -> CloudError {
         match (error, self.token) {
             (
                 CloudError::Failed {
                     action,
-                    why: CallError::Refused(refusal),
+                    cause: CallError::Refused(refusal),
                 },
-                Err(why),
+                Err(cause),
             ) if refusal.status == 401 => CloudError::Failed {
                 action,
-                why: CallError::NoSessionToken(why.into()),
+                cause: CallError::NoSessionToken(cause.into()),
             },
             (error, _) => error,
         }
@@ -205,11 +203,10 @@ impl InstanceSession {
 }
 
 fn instance_endpoint(settings: &AwsSettings<'_>) -> String {
-    let mode = settings.value("ec2_metadata_service_endpoint_mode");
-    let uses_ipv6 = mode.map_or_else(
-        || settings.is_true("imds_use_ipv6"),
-        |mode| mode.eq_ignore_ascii_case("ipv6"),
-    );
+    let uses_ipv6 = match settings.value("ec2_metadata_service_endpoint_mode") {
+        Some(mode) => mode.eq_ignore_ascii_case("ipv6"),
+        None => settings.is_true("imds_use_ipv6"),
+    };
     let default = if uses_ipv6 {
         "http://[fd00:ec2::254]"
     } else {
@@ -233,7 +230,8 @@ async fn read_keys(call: &Call) -> Result<Keys, CloudError> {
         .ok_or_else(|| call.failed(CallError::NoKeys))
 }
 
-/// Keys and tokens must not leave the machine in plain text.
+/// True if a URL uses HTTPS or a local address. Keys and tokens must not leave the machine
+/// unencrypted.
 fn is_safe_for_credentials(url: &str) -> bool {
     let Ok(url) = url.parse::<Uri>() else {
         return false;

@@ -1,4 +1,4 @@
-//! `provider=aws`: the running EC2 instances or ECS tasks with a tag.
+//! `provider=aws`: finds the running EC2 instances or ECS tasks that have a given tag.
 
 mod api;
 mod credentials;
@@ -27,6 +27,8 @@ use crate::environment::Environment;
 use crate::settings::base_url;
 use crate::{Addresses, CloudError, SearchLog};
 
+/// Searches the configured region. If that region comes from the environment or the profile and
+/// yields no agents, the region of this machine is searched as well.
 pub(crate) async fn discover(
     join: &CloudJoin,
     environment: &Environment,
@@ -36,14 +38,16 @@ pub(crate) async fn discover(
     let region = Region::find(join, &settings).await?;
     log.set_location(region.to_string());
     let (keys, result) = match credentials::find(join, &settings, &region.name, log).await {
-        Ok(keys) => (
-            Some(keys.clone()),
-            list(join, &settings, &region, keys).await,
-        ),
+        Ok(keys) => {
+            let result = list(join, &settings, &region, keys.clone()).await;
+            (Some(keys), result)
+        }
         Err(error) if is_from_sts(&error) => (None, Err(error)),
         Err(error) => return Err(error),
     };
-    // Unlike the other sources of a region, this variable is usually set for the agent itself.
+
+    // Unlike the other sources of a region, `AWS_REGION` is usually set for the agent itself. An
+    // outage in that region is therefore no reason to search another one.
     let has_outage = result.as_ref().is_err_and(CloudError::is_outage);
     if has_outage
         && environment
@@ -52,45 +56,52 @@ pub(crate) async fn discover(
     {
         return result;
     }
-    // After any other error, the agents may be elsewhere. A policy often allows only the regions in
-    // use, and a region that is meant for another store, such as `auto`, does not exist.
     if result.as_ref().is_ok_and(|found| !found.is_empty()) {
         return result;
     }
-    let Some(own_region) = region.fallback(&settings).await else {
+
+    // After an empty result or any other error, the agents may be in this machine's region. An IAM
+    // policy often allows only the regions in use, and a region name that is meant for an
+    // S3-compatible store, such as `auto`, does not exist in AWS.
+    let Some(machine_region) = region.fallback(&settings).await else {
         return result;
     };
     log.warn(format!(
-        "the search found no agents in {region}, so it also tries {own_region}: set region in the \
-         entry to search only one"
+        "the search found no agents in {region}, so it also tries {machine_region}: set region in \
+         the entry to search only one"
     ));
     let keys = match keys {
         Some(keys) => keys,
-        None => {
-            let found = credentials::find(join, &settings, &own_region.name, log).await;
-            found.inspect_err(|_| log.set_location(own_region.to_string()))?
-        }
+        None => match credentials::find(join, &settings, &machine_region.name, log).await {
+            Ok(keys) => keys,
+            Err(error) => {
+                log.set_location(machine_region.to_string());
+                return Err(error);
+            }
+        },
     };
-    match list(join, &settings, &own_region, keys).await {
+    match list(join, &settings, &machine_region, keys).await {
         Ok(found) if found.is_empty() && result.is_err() => result,
         Ok(found) if found.is_empty() => {
-            log.set_location(format!("{region} and {own_region}"));
+            log.set_location(format!("{region} and {machine_region}"));
             Ok(found)
         }
-        own_result => {
-            log.set_location(own_region.to_string());
-            own_result
+        second_result => {
+            log.set_location(machine_region.to_string());
+            second_result
         }
     }
 }
 
-/// True for `eu-west-1`, and false for `auto`, which other stores ask for.
+/// True for a name such as `eu-west-1`. False for one such as `auto`, which S3-compatible stores of
+/// other vendors ask for.
 fn looks_like_aws_region(name: &str) -> bool {
     name.rsplit_once('-')
         .is_some_and(|(_, number)| number.parse::<u8>().is_ok())
 }
 
-/// Of the sources of credentials, only STS depends on the region. A 503 counts as throttling.
+/// True if an error from the search for credentials came from STS, which is the only source of
+/// credentials that depends on the region. A 503 from STS is reported as `Throttled`.
 fn is_from_sts(error: &CloudError) -> bool {
     matches!(
         error,

@@ -12,9 +12,9 @@ use super::keys::{Keys, PartialKeys};
 use crate::call::decode_json;
 use crate::error::SettingsError;
 
-/// Such a program asks a server, which takes a few seconds.
+/// The timeout for a `credential_process`, which usually needs a few seconds to ask a server.
 const PROCESS_TIME_MAX: Duration = Duration::from_secs(60);
-/// Keys have about 2 kB.
+/// Limits how much output of the process is kept. A set of keys takes only about 2 kB.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
 const SHELL: &str = "/bin/sh";
 
@@ -26,28 +26,29 @@ struct Output {
     session_token: Option<String>,
 }
 
-/// No error quotes the command or its output, because both may contain secrets.
+/// Runs a profile's `credential_process` and returns the keys that it prints. No error quotes the
+/// command or its output, because both may contain secrets.
 pub(super) async fn keys(profile: &str, command: &str) -> Result<Keys, SettingsError> {
     let result = run(SHELL, command, PROCESS_TIME_MAX).await;
-    result.map_err(|why| SettingsError::CredentialProcess {
+    result.map_err(|cause| SettingsError::CredentialProcess {
         profile: profile.to_owned(),
-        why,
+        cause,
     })
 }
 
 async fn run(shell: &str, command: &str, time_max: Duration) -> io::Result<Keys> {
     let mut program = Command::new(shell);
-    // Otherwise its messages would be mixed with the keys.
+    // Standard error is discarded, because it would otherwise be mixed into the JSON with the keys.
     program
         .arg("-c")
         .arg(format!("exec 2>/dev/null\n{command}"));
     let mut bytes = Vec::new();
-    let take = |part: &[u8]| {
+    let collect_output = |part: &[u8]| {
         if bytes.len() < OUTPUT_BYTES_MAX {
             bytes.extend_from_slice(part);
         }
     };
-    match tribune_subprocess::run(program, &[], time_max, take).await {
+    match tribune_subprocess::run(program, &[], time_max, collect_output).await {
         Ok(Some(status)) if status.success() => decode_keys(&bytes),
         Ok(Some(status)) => Err(io::Error::other(status.to_string())),
         Ok(None) => Err(io::Error::other(format!(
@@ -61,6 +62,8 @@ async fn run(shell: &str, command: &str, time_max: Duration) -> io::Result<Keys>
 }
 
 fn decode_keys(bytes: &[u8]) -> io::Result<Keys> {
+    // Output that cannot be decoded yields no keys, and so ends in the error below. The decoder's
+    // own error is dropped, so that nothing from the output can appear in a message.
     let text = tribune_api::text::read(bytes).unwrap_or_default();
     let output: Output = decode_json(&text).unwrap_or_default();
     let keys = PartialKeys {
@@ -125,7 +128,7 @@ mod tests {
             result.err().unwrap().to_string(),
             "it did not finish within 60s"
         );
-        // The pipe ends when no process has it open.
+        // Reading reaches the end of the pipe only when no process has it open any more.
         timeout(Duration::from_secs(30), pipe.read_to_end(&mut Vec::new()))
             .await
             .unwrap()

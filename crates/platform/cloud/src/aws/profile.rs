@@ -11,14 +11,16 @@ use crate::error::SettingsError;
 use crate::log::SearchLog;
 use crate::settings::read_file;
 
-/// The sections of both files, by titles such as `default`, `join` or `services local`.
+/// The merged sections of `~/.aws/config` and `~/.aws/credentials`, keyed by titles such as
+/// `default`, `my-profile` or `services local`.
 #[derive(Default)]
 pub(super) struct SharedFiles {
     sections: HashMap<String, Profile>,
 }
 
 impl SharedFiles {
-    /// A file that cannot be read is only a warning, because the search may not need it.
+    /// Reads both files. One that cannot be read causes only a warning, because the search may not
+    /// need it.
     pub fn read(environment: &Environment, log: &mut SearchLog) -> SharedFiles {
         let mut files = SharedFiles::default();
         for (variable, default) in [
@@ -31,8 +33,8 @@ impl SharedFiles {
             };
             match read_file(path) {
                 Ok(text) => files.add(&text),
-                Err(why) if environment.value(variable).is_some() => log.ignore(variable, why),
-                Err(why) => log.ignore(format!("~/{default}"), why),
+                Err(cause) if environment.value(variable).is_some() => log.ignore(variable, cause),
+                Err(cause) => log.ignore(format!("~/{default}"), cause),
             }
         }
         files
@@ -54,7 +56,8 @@ impl SharedFiles {
             if name != "default" {
                 log.ignore(variable, SettingsError::NoProfile(name.to_owned()));
             }
-            // Only some tools read the second variable, and the others use the default profile.
+            // A missing `AWS_PROFILE` profile leaves no profile at all. `AWS_DEFAULT_PROFILE` falls
+            // back to `default`, which is what the tools that do not read that variable use.
             if variable == "AWS_PROFILE" {
                 return Profile::default();
             }
@@ -62,11 +65,11 @@ impl SharedFiles {
         self.section("default").cloned().unwrap_or_default()
     }
 
-    /// Its values override the values from an earlier file.
+    /// Parses one file and merges in its sections. Its values override those of earlier files.
     fn add(&mut self, text: &str) {
         let mut profile = &mut Profile::default();
         let mut group: Option<Group> = None;
-        // Files that were joined have a byte-order mark each.
+        // A file that was concatenated from several files can have a byte-order mark on any line.
         for whole_line in text.lines().map(|line| line.trim_start_matches('\u{feff}')) {
             let line = whole_line.trim();
             if line.starts_with(COMMENT_MARKS) {
@@ -97,7 +100,7 @@ impl SharedFiles {
                 }
                 _ => group = None,
             }
-            // A command has quotes and comments of its own.
+            // The value of `credential_process` is a shell command, so quotes and `#` are kept.
             let value = if key == "credential_process" {
                 value
             } else {
@@ -110,11 +113,12 @@ impl SharedFiles {
     }
 }
 
-/// It has no `Debug`, so that no log can show its keys.
+/// One section of the AWS configuration files. This type does not implement `Debug`, so that no log
+/// line can show the access keys in it.
 #[derive(Clone, Default)]
 pub(super) struct Profile {
     pub name: String,
-    /// By keys in lower case. A nested key has the form `s3.region`.
+    /// The settings, with keys in lower case. A nested key has the form `s3.region`.
     values: BTreeMap<String, String>,
 }
 
@@ -140,7 +144,7 @@ struct Group {
     indent: usize,
 }
 
-/// `[NAME]` and `[profile NAME]` have the same title.
+/// Returns the title if the line starts a section. `[NAME]` and `[profile NAME]` both yield `NAME`.
 fn section_title(line: &str) -> Option<String> {
     let (title, _) = line.strip_prefix('[')?.split_once(']')?;
     let words: Vec<&str> = title
@@ -153,7 +157,7 @@ fn section_title(line: &str) -> Option<String> {
     })
 }
 
-/// Without quotes, and without a comment after it.
+/// Removes a trailing comment and surrounding quotes from a value.
 fn plain_value(text: &str) -> &str {
     let mut marks = text
         .match_indices(COMMENT_MARKS)

@@ -1,4 +1,5 @@
-//! Finds the region: in the entry, the environment, the profile, or the metadata of this machine.
+//! Finds the AWS region to search. It comes from the `retry_join` entry, the environment, the AWS
+//! profile, or the metadata service of this machine, in that order.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,7 +11,8 @@ use super::settings::AwsSettings;
 use crate::call::METADATA_TIME_MAX;
 use crate::error::CloudError;
 
-/// For a request that outside AWS only delays the next search.
+/// The timeout for asking the metadata service for a fallback region. It is short because outside
+/// AWS nothing answers, and waiting would only delay the next search.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Region {
@@ -20,7 +22,8 @@ pub(super) struct Region {
 
 enum RegionSource {
     Entry,
-    /// A variable or a key of the profile, which may be meant for other programs.
+    /// The environment variable or profile key with this name. Such a setting may be meant for
+    /// other programs.
     Setting(String),
     Machine,
 }
@@ -33,19 +36,20 @@ impl Region {
                 source: RegionSource::Entry,
             });
         }
-        let default = settings.environment.value("AWS_DEFAULT_REGION");
-        let (name, setting) = match (settings.value("region"), default) {
-            (_, Some(name)) if settings.environment.value("AWS_REGION").is_none() => {
-                (name, "AWS_DEFAULT_REGION".to_owned())
-            }
-            (Some(name), _) => (name, settings.name("region")),
-            (None, _) => {
-                let name = metadata::region(settings, METADATA_TIME_MAX).await?;
-                return Ok(Region {
-                    name,
-                    source: RegionSource::Machine,
-                });
-            }
+
+        let default_region = settings.environment.value("AWS_DEFAULT_REGION");
+        let (name, setting) = if let Some(name) = default_region
+            && settings.environment.value("AWS_REGION").is_none()
+        {
+            (name, "AWS_DEFAULT_REGION".to_owned())
+        } else if let Some(name) = settings.value("region") {
+            (name, settings.name("region"))
+        } else {
+            let name = metadata::region(settings, METADATA_TIME_MAX).await?;
+            return Ok(Region {
+                name,
+                source: RegionSource::Machine,
+            });
         };
         Ok(Region {
             name: name.to_owned(),
@@ -53,13 +57,17 @@ impl Region {
         })
     }
 
-    /// The region of this machine, if a setting has chosen another one. Consul searches only there.
+    /// Returns the region of this machine, if a variable or the profile has selected a different
+    /// one. The machine's region is worth a second search, because it is where Consul would look.
     pub async fn fallback(&self, settings: &AwsSettings<'_>) -> Option<Region> {
         let RegionSource::Setting(_) = self.source else {
             return None;
         };
         let name = metadata::region(settings, PROBE_TIME_MAX).await.ok()?;
-        (name != self.name).then_some(Region {
+        if name == self.name {
+            return None;
+        }
+        Some(Region {
             name,
             source: RegionSource::Machine,
         })

@@ -1,4 +1,5 @@
-//! The settings of AWS's libraries, each from its variable or else from the profile.
+//! The settings that AWS's libraries define. Each is taken from its environment variable, or else
+//! from the current AWS profile.
 //!
 //! Source: AWS SDKs and Tools Reference Guide, "Settings reference".
 
@@ -25,12 +26,12 @@ pub(super) struct AwsSettings<'a> {
     pub environment: &'a Environment,
     pub files: SharedFiles,
     pub profile: Profile,
-    /// The roots for the certificates of AWS's endpoints.
+    /// The root certificates that AWS's endpoints are verified against.
     pub trusted: Arc<Credentials>,
 }
 
 impl<'a> AwsSettings<'a> {
-    /// Warns about the settings that have no effect.
+    /// Loads the settings, and warns about those that Tribune ignores.
     pub fn read(environment: &'a Environment, log: &mut SearchLog) -> AwsSettings<'a> {
         let files = SharedFiles::read(environment, log);
         let profile = files.current(environment, log);
@@ -47,7 +48,7 @@ impl<'a> AwsSettings<'a> {
             };
             match Credentials::load(&files) {
                 Ok(trusted) => settings.trusted = Arc::new(trusted),
-                Err(why) => log.ignore(settings.name("ca_bundle"), why),
+                Err(cause) => log.ignore(settings.name("ca_bundle"), cause),
             }
         }
         log.ignore_variables(environment, &UNSUPPORTED);
@@ -62,7 +63,8 @@ impl<'a> AwsSettings<'a> {
                 log.ignore(settings.name(key), "it has its own time limits and retries");
             }
         }
-        // This key is usually meant for a store like S3, which cannot list instances.
+        // A profile's `endpoint_url` usually points to an S3-compatible store, which cannot list
+        // instances.
         if settings.profile.value("endpoint_url").is_some() {
             log.ignore(
                 "endpoint_url in the AWS profile",
@@ -72,7 +74,8 @@ impl<'a> AwsSettings<'a> {
         settings
     }
 
-    /// `key` is the name in a profile, which is the variable's name without `AWS_`.
+    /// Returns a setting from the environment, or else from the profile. `key` is the name in a
+    /// profile, such as `region`; the variable for it is `AWS_REGION`.
     pub fn value(&self, key: &str) -> Option<&str> {
         self.environment
             .value(&variable_name(key))
@@ -84,7 +87,7 @@ impl<'a> AwsSettings<'a> {
             .is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
-    /// Where the value of a setting comes from, for messages.
+    /// Returns the name of the variable or profile key that a setting comes from, for messages.
     pub fn name(&self, key: &str) -> String {
         let variable = variable_name(key);
         match self.environment.value(&variable) {
@@ -98,15 +101,16 @@ impl<'a> AwsSettings<'a> {
         if self.is_true("ignore_configured_endpoint_urls") {
             return None;
         }
-        let own_variable = variable_name(&format!("endpoint_url_{service}"));
-        self.environment
-            .first(&[&own_variable, "AWS_ENDPOINT_URL"])
-            .or_else(|| {
-                let title = format!("services {}", self.profile.value("services")?);
-                self.files
-                    .section(&title)?
-                    .value(&format!("{service}.endpoint_url"))
-            })
+        let service_variable = variable_name(&format!("endpoint_url_{service}"));
+        if let Some(url) = self
+            .environment
+            .first(&[&service_variable, "AWS_ENDPOINT_URL"])
+        {
+            return Some(url);
+        }
+        let title = format!("services {}", self.profile.value("services")?);
+        let section = self.files.section(&title)?;
+        section.value(&format!("{service}.endpoint_url"))
     }
 }
 

@@ -1,4 +1,5 @@
-//! Signature Version 4, for requests without a query. ring does the cryptography.
+//! Signs requests with AWS Signature Version 4. Only URLs without a query are supported. The `ring`
+//! crate does the cryptography.
 //!
 //! Source: `SigV4Auth` in botocore 1.45, which verifies the signatures in the `cloud` suite.
 
@@ -21,7 +22,8 @@ pub(super) struct Signer {
 }
 
 impl Signer {
-    /// Adds the headers that prove the keys. The signature covers the body and all headers.
+    /// Adds the headers that authenticate the request. The signature covers the body and all
+    /// headers.
     pub fn sign(&self, call: Call, now: Timestamp) -> Result<Call, CloudError> {
         let url: Uri = call
             .url
@@ -65,7 +67,8 @@ impl Signer {
     }
 }
 
-/// The headers of the call must be sorted.
+/// Builds the canonical form of a request, which is what gets signed. The call's headers must
+/// already be sorted by name.
 fn canonical_request(call: &Call, path: &str) -> String {
     let query = "";
     let headers: String = call
@@ -107,7 +110,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// botocore 1.43.11 has computed the expected signatures.
+/// The expected signatures in these tests were computed with botocore 1.43.11.
 #[cfg(test)]
 mod tests {
     use hyper::Method;

@@ -13,14 +13,15 @@ use crate::xml;
 pub(super) struct Role<'a> {
     pub arn: &'a str,
     pub session_name: &'a str,
-    /// Empty if the role needs none.
+    /// The external id that the role's trust policy requires. Empty if it requires none.
     pub external_id: &'a str,
     pub region: &'a str,
     pub settings: &'a AwsSettings<'a>,
 }
 
 impl Role<'_> {
-    /// Needs no keys: the token, such as that of a pod's service account, is the proof.
+    /// Assumes the role with an identity token, such as that of a pod's service account. The
+    /// request is not signed, so it needs no access keys.
     pub async fn assume_with_web_identity(&self, token: &str) -> Result<Keys, CloudError> {
         let fields = [
             ("Action", "AssumeRoleWithWebIdentity"),
@@ -45,13 +46,13 @@ impl Role<'_> {
         send(&signer.sign(call, jiff::Timestamp::now())?).await
     }
 
-    fn call(&self, permission: &'static str, own_fields: &[(&str, &str)]) -> Call {
+    fn call(&self, permission: &'static str, action_fields: &[(&str, &str)]) -> Call {
         let common_fields = [
             ("Version", "2011-06-15"),
             ("RoleArn", self.arn),
             ("RoleSessionName", self.session_name),
         ];
-        let fields = [own_fields, &common_fields].concat();
+        let fields = [action_fields, &common_fields].concat();
         let call = Call::login(Service::Sts.endpoint(self.settings, self.region), &fields);
         Call {
             permission: Some(permission),

@@ -3,6 +3,8 @@
 //! A login that is incomplete or unsupported is skipped with a warning.
 //! Source: azure-identity 1.27.
 
+use std::path::Path;
+
 use jiff::Timestamp;
 use tribune_client::outside::{encoded, query};
 use tribune_config::CloudJoin;
@@ -70,12 +72,13 @@ pub(super) struct Account<'a> {
     pub environment: &'a Environment,
     /// The URL of the login service.
     pub authority: &'a str,
-    /// The URL of the API, with a slash at its end.
+    /// The URL of the management API that the token is for. It always ends with a slash.
     pub resource: &'a str,
 }
 
 impl Account<'_> {
-    /// The request for an access token.
+    /// Builds the request for an access token. The credentials of an application are preferred;
+    /// without any, the machine's managed identity is used.
     pub fn login(&self, log: &mut SearchLog) -> Call {
         log.ignore_variables(self.environment, &UNSUPPORTED);
         let Some(call) = self.application_login(log) else {
@@ -91,20 +94,17 @@ impl Account<'_> {
             .value("secret_access_key")
             .or(self.variable("CLIENT_SECRET"));
         if let Some(secret) = secret {
-            // Consul's documentation puts this value in single quotes.
+            // Consul's documentation shows the secret in single quotes, which are not a part of it.
             let secret = secret.trim_matches('\'');
             match self.application() {
                 Ok(application) => return Some(application.login("client_secret", secret)),
-                Err(why) => log.ignore("the client secret", why),
+                Err(cause) => log.ignore("the client secret", cause),
             }
         }
         if let Some(path) = self.environment.path("AZURE_FEDERATED_TOKEN_FILE") {
-            let log_in = |application: Application| {
-                Ok(application.login("client_assertion", &read_file(path)?))
-            };
-            match self.application().and_then(log_in) {
+            match self.workload_identity_login(&path) {
                 Ok(call) => return Some(call),
-                Err(why) => log.ignore("AZURE_FEDERATED_TOKEN_FILE", why),
+                Err(cause) => log.ignore("AZURE_FEDERATED_TOKEN_FILE", cause),
             }
         }
         for name in [
@@ -114,7 +114,7 @@ impl Account<'_> {
             match self.certificate_login(name) {
                 Ok(Some(call)) => return Some(call),
                 Ok(None) => {}
-                Err(why) => log.ignore(name, why),
+                Err(cause) => log.ignore(name, cause),
             }
         }
         None
@@ -133,6 +133,12 @@ impl Account<'_> {
         self.metadata(action, path).text().await
     }
 
+    fn workload_identity_login(&self, token_file: &Path) -> Result<Call, SettingsError> {
+        let application = self.application()?;
+        let token = read_file(token_file)?;
+        Ok(application.login("client_assertion", &token))
+    }
+
     fn certificate_login(&self, variable: &str) -> Result<Option<Call>, SettingsError> {
         let Some(path) = self.environment.path(variable) else {
             return Ok(None);
@@ -148,29 +154,21 @@ impl Account<'_> {
             client_id: &application.client_id,
             token_url: &application.token_url,
         };
-        Ok(Some(application.login(
-            "client_assertion",
-            &login.assertion(Timestamp::now())?,
-        )))
+        let assertion = login.assertion(Timestamp::now())?;
+        Ok(Some(application.login("client_assertion", &assertion)))
     }
 
     fn managed_identity_login(&self, log: &mut SearchLog) -> Call {
         let action = "use the managed identity, and no client secret is set";
-        let query = |version| {
-            let client_id = self.client_id().unwrap_or_default();
-            query(&[
-                ("api-version", version),
-                ("resource", self.resource),
-                ("client_id", client_id),
-            ])
-        };
         let environment = self.environment;
-        // Service Fabric sets the same two variables for another protocol.
+        // App Service and Container Apps set `IDENTITY_ENDPOINT` and `IDENTITY_HEADER`. Service
+        // Fabric sets both too, plus a thumbprint, but uses a protocol that is not supported.
         if let Some(url) = environment.value("IDENTITY_ENDPOINT")
             && let Some(secret) = environment.value("IDENTITY_HEADER")
             && environment.value("IDENTITY_SERVER_THUMBPRINT").is_none()
         {
-            let call = Call::metadata(action, format!("{url}?{}", query("2019-08-01")));
+            let query = self.managed_identity_query("2019-08-01");
+            let call = Call::metadata(action, format!("{url}?{query}"));
             return call
                 .with_header("x-identity-header", secret)
                 .with_secret(secret);
@@ -180,10 +178,18 @@ impl Account<'_> {
                 log.ignore(name, "it asks the metadata service of the VM instead");
             }
         }
-        self.metadata(
-            action,
-            &format!("identity/oauth2/token?{}", query("2018-02-01")),
-        )
+        let query = self.managed_identity_query("2018-02-01");
+        self.metadata(action, &format!("identity/oauth2/token?{query}"))
+    }
+
+    fn managed_identity_query(&self, api_version: &str) -> String {
+        // An empty `client_id` is left out of the query, which selects the default identity.
+        let client_id = self.client_id().unwrap_or_default();
+        query(&[
+            ("api-version", api_version),
+            ("resource", self.resource),
+            ("client_id", client_id),
+        ])
     }
 
     fn application(&self) -> Result<Application, SettingsError> {
@@ -206,7 +212,8 @@ impl Account<'_> {
         self.join.value("client_id").or(self.variable("CLIENT_ID"))
     }
 
-    /// A variable with Consul's prefix, or else with that of Azure's libraries.
+    /// Returns the variable `ARM_{name}`, which Consul reads, or else `AZURE_{name}`, which Azure's
+    /// libraries read.
     fn variable(&self, name: &str) -> Option<&str> {
         self.environment
             .first(&[&format!("ARM_{name}"), &format!("AZURE_{name}")])
@@ -227,20 +234,20 @@ struct Application {
 }
 
 impl Application {
-    /// `field` is `client_secret` or `client_assertion`.
+    /// Builds the application's token request. `field` is the form field that carries `proof`:
+    /// either `client_secret` or `client_assertion`.
     fn login(&self, field: &str, proof: &str) -> Call {
+        // A field with an empty value is left out of the form.
+        let assertion_type = if field == "client_assertion" {
+            ASSERTION_TYPE
+        } else {
+            ""
+        };
         let fields = [
             ("grant_type", "client_credentials"),
             ("client_id", &self.client_id),
             ("scope", &self.scope),
-            (
-                "client_assertion_type",
-                if field == "client_assertion" {
-                    ASSERTION_TYPE
-                } else {
-                    ""
-                },
-            ),
+            ("client_assertion_type", assertion_type),
             (field, proof),
         ];
         Call::login(self.token_url.clone(), &fields).with_secret(proof)

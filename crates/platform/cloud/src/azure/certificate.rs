@@ -1,4 +1,5 @@
-//! The assertion with which an application proves that it has the key of its certificate.
+//! Builds the signed JWT with which an Azure application proves that it has the private key of its
+//! certificate.
 //!
 //! Source: "Microsoft identity platform application authentication certificate credentials".
 
@@ -34,14 +35,17 @@ impl CertificateLogin<'_> {
         let mut chain = pem::parse_many(text).ok()?;
         chain.retain(|block| block.tag() == "CERTIFICATE");
         let thumbprint = digest(&SHA1_FOR_LEGACY_USE_ONLY, chain.first()?.contents());
-        let sent = chain.iter().filter(|_| self.sends_chain);
+        let mut encoded_chain = Vec::new();
+        if self.sends_chain {
+            for block in &chain {
+                encoded_chain.push(BASE64_STANDARD.encode(block.contents()));
+            }
+        }
         let header = Header {
             alg: "RS256",
             typ: "JWT",
             x5t: BASE64_URL_SAFE_NO_PAD.encode(thumbprint),
-            x5c: sent
-                .map(|block| BASE64_STANDARD.encode(block.contents()))
-                .collect(),
+            x5c: encoded_chain,
         };
         let id: [u8; 16] = rand::generate(&SystemRandom::new()).ok()?.expose();
         let claims = Claims {

@@ -1,4 +1,4 @@
-//! Azure's public cloud and its sovereign ones, each with its own hosts.
+//! The endpoints of Azure's public cloud and of its national clouds, such as Azure China.
 //!
 //! Source: Microsoft Entra documentation, "National clouds".
 
@@ -9,7 +9,7 @@ use crate::log::SearchLog;
 use crate::settings::base_url;
 
 struct Cloud {
-    /// As Azure's tools and Terraform spell it, in lower case.
+    /// The names that Azure's tools and Terraform use for this cloud, in lower case.
     names: &'static [&'static str],
     management: &'static str,
     authority: &'static str,
@@ -43,14 +43,16 @@ const CLOUDS: [Cloud; 4] = [
     },
 ];
 
-/// URLs without a slash at their end.
+/// The URLs of Azure's management API and of its login service, without trailing slashes.
 pub(super) struct Endpoints {
     pub management: String,
     pub authority: String,
 }
 
 impl Endpoints {
-    /// A URL that is not given comes from the cloud of the other one, or else from the named cloud.
+    /// Reads the URLs from `endpoint` and `AZURE_AUTHORITY_HOST`. A missing one is taken from the
+    /// cloud that the other belongs to, or else from the cloud that a variable such as
+    /// `ARM_ENVIRONMENT` names, or else from the public cloud.
     pub fn find(join: &CloudJoin, environment: &Environment, log: &mut SearchLog) -> Endpoints {
         let management = join.value("endpoint").map(base_url);
         let authority = environment.value("AZURE_AUTHORITY_HOST").map(base_url);
@@ -72,21 +74,23 @@ impl Endpoints {
 }
 
 fn named_cloud(environment: &Environment, log: &mut SearchLog) -> Option<&'static Cloud> {
-    ["ARM_ENVIRONMENT", "AZURE_ENVIRONMENT", "AZURE_CLOUD_NAME"]
-        .into_iter()
-        .find_map(|variable| {
-            let name = environment.value(variable)?.to_lowercase();
-            let cloud = CLOUDS
-                .iter()
-                .find(|cloud| cloud.names.contains(&name.as_str()));
-            if cloud.is_none() {
-                log.ignore(
-                    variable,
-                    "for an unknown cloud, set endpoint and AZURE_AUTHORITY_HOST",
-                );
-            }
-            cloud
-        })
+    for variable in ["ARM_ENVIRONMENT", "AZURE_ENVIRONMENT", "AZURE_CLOUD_NAME"] {
+        let Some(name) = environment.value(variable) else {
+            continue;
+        };
+        let name = name.to_lowercase();
+        if let Some(cloud) = CLOUDS
+            .iter()
+            .find(|cloud| cloud.names.contains(&name.as_str()))
+        {
+            return Some(cloud);
+        }
+        log.ignore(
+            variable,
+            "for an unknown cloud, set endpoint and AZURE_AUTHORITY_HOST",
+        );
+    }
+    None
 }
 
 #[cfg(test)]

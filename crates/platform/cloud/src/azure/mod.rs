@@ -1,6 +1,7 @@
-//! `provider=azure`: the private addresses of tagged network interfaces, or of a scale set.
+//! `provider=azure`: finds the private addresses of the network interfaces that have a given tag,
+//! or that belong to a scale set.
 //!
-//! These lists have no parameter for a filter, for fields or for the size of a page.
+//! Azure's list requests accept no filter, field selection or page size, so tags are compared here.
 //! Source: Azure REST specification, Microsoft.Network 2024-05-01, "NetworkInterfaceListAll";
 //! azure-mgmt-network 33.2 for scale sets.
 
@@ -40,13 +41,12 @@ pub(crate) async fn discover(
     let token = oauth::access_token(&account.login(log)).await?;
     let subscription = account.subscription().await?;
     log.set_location(format!("the subscription {}", subscription.trim()));
-    Api {
+    let api = Api {
         endpoint,
         subscription,
         token,
-    }
-    .list(&Search::of(join))
-    .await
+    };
+    api.list(&Search::of(join)).await
 }
 
 enum Search<'a> {
@@ -74,7 +74,7 @@ impl Search<'_> {
         }
     }
 
-    /// The first page, relative to the subscription.
+    /// Returns the path and query of the first page, relative to the subscription's URL.
     fn path(&self) -> String {
         match self {
             Search::Tag { .. } => {
@@ -114,7 +114,7 @@ impl Search<'_> {
 }
 
 struct Api {
-    /// Ends with a slash.
+    /// The URL of Azure's management API, which always ends with a slash.
     endpoint: String,
     subscription: String,
     token: String,
@@ -133,11 +133,11 @@ impl Api {
         for _ in 0..PAGES_MAX {
             let call = Call::list(permission, url, &self.token);
             let page: Page = call.json().await?;
-            let chosen = page
+            let matching = page
                 .value
                 .iter()
                 .filter(|interface| search.matches(interface));
-            found.extend(chosen.filter_map(NetworkInterface::primary_address));
+            found.extend(matching.filter_map(NetworkInterface::primary_address));
             if page.next_link.is_empty() {
                 if found.is_empty() {
                     return Err(CloudError::NoInterface { permission });
@@ -153,7 +153,8 @@ impl Api {
     }
 }
 
-/// Links to further pages may or may not name the default port.
+/// Removes the port 443 from a URL. Azure's links to further pages may or may not include it, and
+/// they must be comparable with the endpoint.
 fn without_default_port(url: &str) -> String {
     url.replacen(":443/", "/", 1)
 }
@@ -172,7 +173,8 @@ struct NetworkInterface {
     properties: InterfaceProperties,
 }
 
-/// The list has the interfaces of others too, so no tag may fail the search.
+/// The value of a tag, of any JSON type. The list also contains unrelated network interfaces, and
+/// an unexpected value in one of their tags must not make the search fail.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum TagValue {
@@ -181,19 +183,15 @@ enum TagValue {
 }
 
 impl NetworkInterface {
-    /// The other addresses of an interface may belong to hundreds of pods.
+    /// Returns only the interface's primary address, since its other addresses may belong to
+    /// hundreds of pods. If none is marked as primary, the first one is used.
     fn primary_address(&self) -> Option<String> {
         let all = &self.properties.ip_configurations;
         let primary = all
             .iter()
             .find(|configuration| configuration.properties.primary);
-        Some(
-            primary
-                .or(all.first())?
-                .properties
-                .private_ip_address
-                .clone(),
-        )
+        let configuration = primary.or(all.first())?;
+        Some(configuration.properties.private_ip_address.clone())
     }
 }
 

@@ -73,12 +73,13 @@ pub(super) const UNSUPPORTED: [Unsupported; 7] = [
 
 pub(super) struct Account {
     pub token: String,
-    /// The project in the key file.
+    /// The project that the key file names, if the credentials come from a file that names one.
     project_id: Option<String>,
 }
 
 impl Account {
-    /// `endpoint` is where the token will go.
+    /// Logs in with a credentials file. `endpoint` is the API that the token will be sent to, which
+    /// must not be the public Google Cloud if the credentials belong to a separate installation.
     pub async fn of_file(
         path: &Path,
         endpoint: &str,
@@ -107,13 +108,16 @@ impl Account {
         );
         let token = oauth::access_token(&call).await?;
         if universe::is_public(endpoint) {
-            // In the public universe, a metadata server need not know this path.
+            // A metadata server in the public Google Cloud may not know the path `universe/`, so an
+            // error or a response that is not a domain name is ignored.
             let answer = metadata(environment, action, "universe/universe-domain")
                 .text()
                 .await;
-            if let Some(domain) = answer.ok().filter(|text| universe::is_domain(text.trim())) {
+            if let Ok(domain) = answer
+                && universe::is_domain(domain.trim())
+            {
                 universe::check(domain.trim(), endpoint)
-                    .map_err(|why| CloudError::from(why).with_credentials(INSTANCE_ORIGIN))?;
+                    .map_err(|cause| CloudError::from(cause).with_credentials(INSTANCE_ORIGIN))?;
             }
         }
         Ok(Account {
@@ -122,7 +126,8 @@ impl Account {
         })
     }
 
-    /// The project of the entry, this instance, the key file or the environment, in this order.
+    /// Returns the project to search. It comes from `project_name` in the `retry_join` entry, this
+    /// instance's metadata, the key file or the environment, in that order.
     pub async fn project(
         &self,
         join: &CloudJoin,
@@ -133,17 +138,16 @@ impl Account {
             return Ok(name.to_owned());
         }
         let action = "get the project from the instance, as project_name is not set";
-        let of_environment = || environment.first(&PROJECT_VARIABLES).map(str::to_owned);
-        let project = match metadata(environment, action, "project/project-id")
-            .text()
-            .await
-        {
+        let call = metadata(environment, action, "project/project-id");
+        let project = match call.text().await {
             Ok(project) => project.trim().to_owned(),
-            Err(error) => self
-                .project_id
-                .clone()
-                .or_else(of_environment)
-                .ok_or(error)?,
+            Err(error) => {
+                let fallback = self
+                    .project_id
+                    .as_deref()
+                    .or_else(|| environment.first(&PROJECT_VARIABLES));
+                fallback.ok_or(error)?.to_owned()
+            }
         };
         for name in PROJECT_VARIABLES {
             if environment
@@ -160,7 +164,8 @@ impl Account {
     }
 }
 
-/// The file that the entry or the environment names.
+/// Returns the credentials file that the operator has chosen, either with `credentials_file` or
+/// with `GOOGLE_APPLICATION_CREDENTIALS`.
 pub(super) fn chosen_file(join: &CloudJoin, environment: &Environment) -> Option<PathBuf> {
     let of_entry = join
         .value("credentials_file")
@@ -174,9 +179,12 @@ pub(super) fn gcloud_files(environment: &Environment) -> Vec<PathBuf> {
         environment.path("CLOUDSDK_CONFIG"),
         environment.in_home(".config/gcloud"),
     ];
-    let directories = directories.into_iter().flatten();
-    let paths = directories.map(|path| path.join("application_default_credentials.json"));
-    let mut paths: Vec<_> = paths.filter(|path| path.exists()).collect();
+    let mut paths: Vec<_> = directories
+        .into_iter()
+        .flatten()
+        .map(|directory| directory.join("application_default_credentials.json"))
+        .filter(|path| path.exists())
+        .collect();
     paths.dedup();
     paths
 }

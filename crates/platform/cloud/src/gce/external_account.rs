@@ -1,4 +1,5 @@
-//! The token that workload identity federation exchanges for one of Google's.
+//! Reads the token of another identity provider, which Google's workload identity federation then
+//! exchanges for a Google access token.
 //!
 //! Source: Google's AIP-4117, "External Account Credentials".
 
@@ -12,7 +13,7 @@ use crate::call::{Call, decode_json};
 use crate::error::{CloudError, SettingsError};
 use crate::settings::read_file;
 
-/// `credential_source` in the file.
+/// The field `credential_source` of a credentials file, which says where the external token is.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct TokenSource {
@@ -20,7 +21,7 @@ pub(super) struct TokenSource {
     url: Option<String>,
     headers: BTreeMap<String, String>,
     format: TokenFormat,
-    // These mark the sources that are not supported.
+    // The next two fields are read only to detect kinds of token source that are not supported.
     environment_id: Option<IgnoredAny>,
     executable: Option<IgnoredAny>,
 }
@@ -28,16 +29,21 @@ pub(super) struct TokenSource {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct TokenFormat {
-    /// Only for a token in JSON.
+    /// The JSON field that contains the token. Empty if the token is plain text.
     subject_token_field_name: String,
 }
 
 impl TokenSource {
     pub async fn read(&self) -> Result<String, CloudError> {
         let unsupported = |field| Err(SettingsError::UnsupportedTokenSource(field).into());
+        if self.environment_id.is_some() {
+            return unsupported("environment_id");
+        }
+        if self.executable.is_some() {
+            return unsupported("executable");
+        }
+
         let text = match (&self.file, &self.url) {
-            _ if self.environment_id.is_some() => return unsupported("environment_id"),
-            _ if self.executable.is_some() => return unsupported("executable"),
             (Some(path), _) => read_file(path)?,
             (None, Some(url)) => self.call(url).text().await?,
             (None, None) => return unsupported("credential_source"),
@@ -54,15 +60,13 @@ impl TokenSource {
     }
 
     fn call(&self, url: &str) -> Call {
-        let call = Call::metadata("get the token of the external account", url.to_owned());
-        // Only a service on this machine hands out tokens without TLS.
-        let call = Call {
-            is_metadata: url.starts_with("http://"),
-            ..call
-        };
-        let headers = self.headers.iter();
-        headers.fold(call, |call, (name, value)| {
-            call.with_header(name, value).with_secret(value)
-        })
+        let mut call = Call::metadata("get the token of the external account", url.to_owned());
+        // Only a service on this machine hands out tokens without TLS, so an `http://` URL is
+        // treated as a metadata service and bypasses the proxy.
+        call.is_metadata = url.starts_with("http://");
+        for (name, value) in &self.headers {
+            call = call.with_header(name, value).with_secret(value);
+        }
+        call
     }
 }

@@ -31,27 +31,28 @@ pub(super) struct KeyFile {
     pub quota_project_id: Option<String>,
     universe_domain: String,
     token_uri: Option<String>,
-    // A service account has these.
+    // The fields of the type `service_account`.
     client_email: String,
     private_key: String,
     private_key_id: String,
-    // A user has these.
+    // The fields of the type `authorized_user`.
     client_id: String,
     client_secret: String,
     refresh_token: String,
-    // An external account has these.
+    // The fields of the type `external_account`.
     audience: String,
     subject_token_type: String,
     token_url: String,
     credential_source: TokenSource,
     workforce_pool_user_project: Option<String>,
-    // These are for acting as a service account.
+    // The fields for impersonating a service account.
     service_account_impersonation_url: String,
     source_credentials: Option<Box<KeyFile>>,
     delegates: Vec<String>,
 }
 
-// `field_identifier` reads the enum from a bare string, and keeps an unknown one.
+// `field_identifier` makes serde read the enum from a plain string, and store an unknown type in
+// `Other`.
 #[derive(Deserialize)]
 #[serde(field_identifier, rename_all = "snake_case")]
 enum KeyKind {
@@ -75,7 +76,8 @@ impl KeyFile {
         }
     }
 
-    /// Fails if `url`, or a URL that the login uses, must not get these credentials.
+    /// Fails if the credentials belong to a separate installation of Google Cloud (a "universe"),
+    /// but `url` or one of the login URLs belongs to the public Google Cloud.
     pub fn check_universe(&self, url: &str) -> Result<(), SettingsError> {
         let source = self.source_credentials.as_deref().unwrap_or(self);
         for url in [
@@ -95,7 +97,8 @@ impl KeyFile {
         if url.is_empty() {
             return oauth::access_token(&self.login(SCOPE, now).await?).await;
         }
-        // The type `impersonated_service_account` contains the credentials that log in.
+        // A file of the type `impersonated_service_account` logs in with its `source_credentials`.
+        // Any other file logs in with its own credentials.
         let source = self.source_credentials.as_deref().unwrap_or(self);
         let token = oauth::access_token(&source.login(IMPERSONATION_SCOPE, now).await?).await?;
         let call = Call {
@@ -118,7 +121,7 @@ impl KeyFile {
         }
     }
 
-    /// The request for an access token.
+    /// Builds the request that exchanges these credentials for an access token.
     async fn login(&self, scope: &'static str, now: Timestamp) -> Result<Call, CloudError> {
         let url = self.login_url();
         match &self.kind {
@@ -179,7 +182,8 @@ impl KeyFile {
         Ok(Call::login(self.token_url.clone(), &fields).with_secret(&token))
     }
 
-    /// A JWT that the service account has signed. None if its key is invalid.
+    /// Returns a JWT that is signed with the service account's key, or `None` if the key is
+    /// invalid.
     fn assertion(&self, audience: &str, scope: &'static str, now: Timestamp) -> Option<String> {
         let header = JwtHeader {
             alg: "RS256",
@@ -196,7 +200,8 @@ impl KeyFile {
         jwt::sign(&self.rsa_key()?, &header, &claims)
     }
 
-    /// A template that has written the file may have escaped the line breaks twice.
+    /// Parses the service account's private key. A template that generated the file may have
+    /// escaped the key's line breaks twice, so a literal `\n` is accepted too.
     fn rsa_key(&self) -> Option<RsaKeyPair> {
         jwt::rsa_key(&self.private_key.replace("\\n", "\n"))
     }

@@ -1,4 +1,5 @@
-//! `provider=gce`: the private addresses of the instances with a network tag or a label.
+//! `provider=gce`: finds the private addresses of the Compute Engine instances that have a given
+//! network tag or label.
 //!
 //! Source: the discovery document of Compute Engine v1, revision 20261130,
 //! "instances.aggregatedList".
@@ -20,7 +21,8 @@ use crate::environment::Environment;
 use crate::settings::base_url;
 use crate::{Addresses, CloudError, SearchLog, SettingsError};
 
-/// The metadata of a whole instance may have 512 kB, and a page has 500 instances.
+/// The only fields that are requested. Complete instances could make a page too large, since the
+/// metadata of one can be 512 kB and a page contains 500 instances.
 const FIELDS: &str =
     "items/*/instances(status,tags/items,labels,networkInterfaces/networkIP),nextPageToken";
 
@@ -44,16 +46,18 @@ pub(crate) async fn discover(
         };
         return result.map_err(|error| error.with_credentials(&origin));
     }
-    // Nobody has chosen these files for the agent, so one that is refused is skipped.
+
+    // The operator has not chosen gcloud's login files for the agent, so a file whose credentials
+    // are refused is skipped instead of failing the search.
     for path in account::gcloud_files(environment) {
         let origin = format!("the login of gcloud in {path:?}");
         match Account::of_file(&path, &endpoint, log).await {
             Ok(account) => match search.run(&account, log).await {
-                Err(why @ CloudError::Denied { .. }) => log.ignore(origin, why),
+                Err(cause @ CloudError::Denied { .. }) => log.ignore(origin, cause),
                 result => return result.map_err(|error| error.with_credentials(&origin)),
             },
-            Err(why) if why.is_outage() => return Err(why.with_credentials(&origin)),
-            Err(why) => log.ignore(origin, why),
+            Err(cause) if cause.is_outage() => return Err(cause.with_credentials(&origin)),
+            Err(cause) => log.ignore(origin, cause),
         }
     }
     let account = Account::of_instance(environment, &endpoint).await?;
@@ -102,11 +106,11 @@ async fn list(join: &CloudJoin, url: String, token: &str) -> Result<Addresses, C
         let page: Page = call.json().await?;
         for (scope, zone) in page.items {
             if zone_pattern.is_match(scope.trim_start_matches("zones/")) {
-                let chosen = zone
+                let matching = zone
                     .instances
                     .into_iter()
                     .filter(|instance| instance.matches(join));
-                found.extend(chosen.filter_map(Instance::into_private_address));
+                found.extend(matching.filter_map(Instance::into_private_address));
             }
         }
         page_token = page.next_page_token;
@@ -117,24 +121,28 @@ async fn list(join: &CloudJoin, url: String, token: &str) -> Result<Addresses, C
     Err(SettingsError::TooManyPages.into())
 }
 
-/// It cannot name the network tag: the API refuses a filter on `tags.items` with the status 400.
+/// Builds the `filter` parameter of the list request. The filter cannot include the network tag,
+/// because the API refuses a filter on `tags.items` with the status 400.
 fn filter(join: &CloudJoin) -> String {
-    // A value in a filter is a regular expression. Other labels are only compared here.
-    let is_plain = |text: &&str| {
-        text.bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
-    };
-    let plain = |key| join.value(key).filter(is_plain);
-    match (plain("label_key"), plain("label_value")) {
-        (Some(key), Some(value)) => format!("(status ne TERMINATED) (labels.{key} eq {value})"),
+    // The API reads a filter's value as a regular expression, so a label with special characters
+    // is left out of the filter. `Instance::matches` compares the label in either case.
+    match (join.value("label_key"), join.value("label_value")) {
+        (Some(key), Some(value)) if is_plain(key) && is_plain(value) => {
+            format!("(status ne TERMINATED) (labels.{key} eq {value})")
+        }
         _ => "status ne TERMINATED".to_owned(),
     }
+}
+
+fn is_plain(text: &str) -> bool {
+    text.bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Page {
-    /// By scopes such as `zones/us-east1-b`.
+    /// The instances of each zone, keyed by a scope such as `zones/us-east1-b`.
     items: HashMap<String, Zone>,
     next_page_token: String,
 }
@@ -156,16 +164,21 @@ struct Instance {
 
 impl Instance {
     fn matches(&self, join: &CloudJoin) -> bool {
-        let has_tag = |wanted| self.tags.items.iter().any(|tag| tag == wanted);
-        let label_value = join.value("label_value").unwrap_or_default();
-        let has_label = |key| {
-            self.labels
-                .get(key)
-                .is_some_and(|value| value == label_value)
+        if self.status != InstanceStatus::MayBeRunning {
+            return false;
+        }
+        if let Some(wanted) = join.value("tag_value")
+            && !self.tags.items.iter().any(|tag| tag == wanted)
+        {
+            return false;
+        }
+        let Some(label_key) = join.value("label_key") else {
+            return true;
         };
-        self.status == InstanceStatus::MayBeRunning
-            && join.value("tag_value").is_none_or(has_tag)
-            && join.value("label_key").is_none_or(has_label)
+        let label_value = join.value("label_value").unwrap_or_default();
+        self.labels
+            .get(label_key)
+            .is_some_and(|value| value == label_value)
     }
 
     fn into_private_address(self) -> Option<String> {
@@ -176,7 +189,8 @@ impl Instance {
     }
 }
 
-// `field_identifier` reads the enum from a bare string, which is all that the decoder offers.
+// `field_identifier` makes serde read the enum from a plain string. The lenient decoder that
+// `decode_json` uses does not support serde's usual representation of enums.
 #[derive(Default, PartialEq, Eq, Deserialize)]
 #[serde(field_identifier, rename_all = "UPPERCASE")]
 enum InstanceStatus {

@@ -1,5 +1,5 @@
-//! Keeps the credentials of a separate installation of Google Cloud, a universe, away from the
-//! public one.
+//! Google calls a separate installation of Google Cloud a "universe". This module makes sure that
+//! the credentials of such a universe are never sent to the public Google Cloud.
 //!
 //! Source: google-auth 2.63.
 
@@ -9,7 +9,8 @@ use crate::error::SettingsError;
 
 const PUBLIC_DOMAIN: &str = "googleapis.com";
 
-/// Whether credentials of the universe `domain` may go to `url`. An empty domain is the public one.
+/// Fails if credentials of the universe `domain` must not be sent to `url`. An empty `domain` means
+/// the public Google Cloud.
 pub(super) fn check(domain: &str, url: &str) -> Result<(), SettingsError> {
     if domain.is_empty() || domain == PUBLIC_DOMAIN || !is_public(url) {
         Ok(())
