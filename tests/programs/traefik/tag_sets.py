@@ -18,7 +18,7 @@ from urllib.parse import urlsplit
 
 from harness import DEADLINE_SECONDS, Sandbox
 
-SETS = Path(__file__).parents[3] / "crates/net/routes/testdata/tags"
+SETS = Path(__file__).parents[3] / "crates/core/routes/testdata/tags"
 SERVICE_PORT = 8000
 OTHER_PORT = 8080
 AUTH_PORT = 9091

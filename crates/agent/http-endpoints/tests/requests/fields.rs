@@ -2,7 +2,7 @@
 //! refused with the field's name, or can be read afterwards, and the next request is served.
 //! The fields come from the types, so that new ones are included without a change here.
 
-#[path = "../../../../core/api/tests/json_types/schema/parts.rs"]
+#[path = "../../../../libs/api/tests/json_types/schema/parts.rs"]
 mod parts;
 
 use std::sync::LazyLock;

@@ -1,4 +1,4 @@
-//! Stores the configuration entries of the mesh, which include its intentions. The `mesh/rules`
+//! Stores the configuration entries of the mesh, which include its intentions. The `core/mesh-rules`
 //! crate interprets the entries, and validates them before they enter the log. See ADR 30.
 
 pub(crate) mod gateways;

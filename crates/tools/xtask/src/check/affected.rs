@@ -152,7 +152,7 @@ const READERS: &[(&str, &str, &str)] = &[
     ),
     ("crates/", "tribune-config", "tests::used::"),
     (
-        "crates/core/api/tests/json_types/schema/",
+        "crates/libs/api/tests/json_types/schema/",
         "tribune-http-endpoints",
         "fields::",
     ),

@@ -8,7 +8,10 @@ fn read(path: &str) -> String {
 
 #[test]
 fn the_libraries_require_one_version_of_the_seam() {
-    for path in ["crates/client/Cargo.toml", "crates/net/balancer/Cargo.toml"] {
+    for path in [
+        "crates/client/Cargo.toml",
+        "crates/libs/balancer/Cargo.toml",
+    ] {
         let manifest = read(path);
         let line = manifest
             .lines()
@@ -21,7 +24,7 @@ fn the_libraries_require_one_version_of_the_seam() {
 /// The fuzzer's workspace has only the balancer with its proxy.
 #[test]
 fn the_proxy_builds_without_what_only_the_agent_needs() {
-    let locked = read("crates/net/balancer/fuzz/Cargo.lock");
+    let locked = read("crates/libs/balancer/fuzz/Cargo.lock");
     let has = |name: &str| locked.contains(&format!("name = {name:?}\n"));
     assert!(has("tribune-os"));
     for name in ["elf", "nix", "rustc-demangle", "uuid"] {

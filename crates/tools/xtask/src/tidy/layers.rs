@@ -6,25 +6,39 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::complaint::Complaint;
 use super::source::Source;
 
-/// A crate imports only crates of its own layer and of earlier ones.
+/// A folder in `crates/`. A crate imports only crates of its own layer and of earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Layer {
-    /// Published for other programs.
-    Library,
+    /// Libraries that are published for other programs.
+    Libraries,
+    /// The Rust client, which is published too.
+    Client,
     /// Pure state machines.
     Core,
     Node,
+    Proxy,
     Agent,
     CommandLine,
-    /// Not part of the program.
+    Program,
+    /// Tools for development, which are not part of the program.
     Tools,
 }
 
 impl Layer {
-    /// The layer of a crate, by its folder below `crates/`.
+    /// Returns the layer of a crate, given its folder below `crates/`.
     pub fn of(folder: &str) -> Option<Layer> {
-        let row = LAYERS.iter().find(|(start, _)| folder.starts_with(start));
-        row.map(|(_, layer)| *layer)
+        match folder.split('/').next()? {
+            "libs" => Some(Layer::Libraries),
+            "client" => Some(Layer::Client),
+            "core" => Some(Layer::Core),
+            "node" => Some(Layer::Node),
+            "proxy" => Some(Layer::Proxy),
+            "agent" => Some(Layer::Agent),
+            "cli" => Some(Layer::CommandLine),
+            "tribune" => Some(Layer::Program),
+            "tools" => Some(Layer::Tools),
+            _ => None,
+        }
     }
 }
 
@@ -154,54 +168,27 @@ impl<'a> Manifest<'a> {
 
 const MOVE_IT: &str = "move what needs it to where it is allowed, or write an ADR and allow it";
 
-/// These crates are not in the folder of a layer: users name two of them, and all layers use `os`.
-const TOP_CRATES: [&str; 3] = ["client", "os", "tribune"];
+/// Each of these layers is a single crate, whose path users name in manifests or `cargo install`.
+const TOP_CRATES: [&str; 2] = ["client", "tribune"];
 
 /// These crates are both published libraries and parts of the core.
-const PURE_LIBRARIES: [&str; 2] = ["core/api", "net/balancer-core"];
-
-/// The start of a crate's folder, and its layer. The first match counts.
-const LAYERS: &[(&str, Layer)] = &[
-    ("core/api", Layer::Library),
-    ("net/routes", Layer::Core),
-    ("net/acme", Layer::Node),
-    ("net/cert-store", Layer::Node),
-    ("net/edge", Layer::Node),
-    ("net/request-log", Layer::Node),
-    ("net/", Layer::Library),
-    ("client", Layer::Library),
-    ("os", Layer::Library),
-    ("core/", Layer::Core),
-    ("mesh/model", Layer::Core),
-    ("mesh/rules", Layer::Core),
-    ("mesh/xds", Layer::Core),
-    ("mesh/ca-core", Layer::Core),
-    ("mesh/control-core", Layer::Core),
-    ("mesh/control", Layer::Agent),
-    ("mesh/", Layer::Node),
-    ("node/", Layer::Node),
-    ("agent/", Layer::Agent),
-    ("platform/", Layer::Agent),
-    ("cli/", Layer::CommandLine),
-    ("tribune", Layer::CommandLine),
-    ("tools/", Layer::Tools),
-];
+const PURE_LIBRARIES: [&str; 2] = ["libs/api", "libs/balancer-core"];
 
 /// The first crate must not depend on the second, although their layers would allow it.
 const NEVER: &[(&str, &str)] = &[
-    ("mesh/sidecar", "core/replica"),
-    ("mesh/control", "agent/http-api"),
+    ("proxy/sidecar", "core/replica"),
+    ("agent/mesh-control", "agent/http-api"),
     ("agent/front-door", "node/server"),
-    ("platform/cloud", "mesh/model"),
-    ("platform/cloud", "mesh/rules"),
-    ("platform/kubernetes", "mesh/model"),
-    ("platform/kubernetes", "mesh/rules"),
+    ("agent/cloud", "core/mesh-model"),
+    ("agent/cloud", "core/mesh-rules"),
+    ("agent/kubernetes", "core/mesh-model"),
+    ("agent/kubernetes", "core/mesh-rules"),
     // The two largest crates of the agent compile side by side.
-    ("platform/consul-rpc", "agent/http-endpoints"),
-    ("agent/http-endpoints", "platform/consul-rpc"),
+    ("agent/consul-rpc", "agent/http-endpoints"),
+    ("agent/http-endpoints", "agent/consul-rpc"),
     // A change in the proxy rebuilds only the crates that run one. These two depend on most others.
-    ("agent/http-endpoints", "net/balancer"),
-    ("platform/consul-rpc", "net/balancer"),
+    ("agent/http-endpoints", "libs/balancer"),
+    ("agent/consul-rpc", "libs/balancer"),
     // Only the commands that start an agent wait for its build.
     ("cli/acl", "agent/agent"),
     ("cli/catalog", "agent/agent"),
@@ -214,7 +201,7 @@ const NEVER: &[(&str, &str)] = &[
 /// The external crates that each crate of the core may import.
 const CORE_LIBRARIES: &[(&str, &[&str])] = &[
     (
-        "core/api",
+        "libs/api",
         &[
             "memchr",
             "serde",
@@ -248,7 +235,7 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "mesh/model",
+        "core/mesh-model",
         &[
             "serde",
             "serde_json",
@@ -258,12 +245,12 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "net/balancer-core",
+        "libs/balancer-core",
         &["ipnet", "serde", "serde_json", "thiserror"],
     ),
-    ("mesh/rules", &["serde", "sha2", "thiserror"]),
+    ("core/mesh-rules", &["serde", "sha2", "thiserror"]),
     (
-        "net/routes",
+        "core/routes",
         &[
             "imbl",
             "ipnet",
@@ -274,8 +261,8 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
             "thiserror",
         ],
     ),
-    ("mesh/ca-core", &["serde", "thiserror"]),
-    ("mesh/control-core", &["serde", "thiserror"]),
+    ("core/mesh-ca-core", &["serde", "thiserror"]),
+    ("core/mesh-control-core", &["serde", "thiserror"]),
     ("core/diagnosis", &["serde", "serde_json"]),
     ("core/federation", &["serde", "thiserror"]),
     ("core/positional", &["serde"]),
@@ -283,7 +270,7 @@ const CORE_LIBRARIES: &[(&str, &[&str])] = &[
     ("core/send-sync", &["proc-macro2", "quote", "syn"]),
     ("core/sorted", &["serde"]),
     (
-        "mesh/xds",
+        "core/xds",
         &[
             "bytes",
             "prost",

@@ -1,4 +1,4 @@
-//! Only `crates/os` knows which operating system it runs on (ADR 37).
+//! Only `crates/libs/os` knows which operating system it runs on (ADR 37).
 //! These rules read lines of Rust and of manifests, tests included. Comments may name anything.
 
 use std::sync::LazyLock;
@@ -9,10 +9,13 @@ use super::complaint::Complaint;
 use super::layers::{Manifest, crate_of};
 use super::source::{Source, expression};
 
+/// The folder of `tribune-os` below `crates/`.
+const SEAM: &str = "libs/os";
+
 pub fn judge(files: &[Source]) -> Vec<Complaint> {
     let outside = files.iter().filter(|file| {
         // The workspace's manifest has the versions of all libraries.
-        !file.path.starts_with("crates/os/") && file.path != "Cargo.toml"
+        !file.path.starts_with("crates/libs/os/") && file.path != "Cargo.toml"
     });
     let mut complaints: Vec<Complaint> = outside.flat_map(system_specific_lines).collect();
     complaints.extend(crates_that_skip_the_seam(files));
@@ -25,7 +28,7 @@ fn system_specific_lines(file: &Source) -> Vec<Complaint> {
             .iter()
             .any(|(path, text)| file.path.starts_with(path) && line.contains(text))
     };
-    let instead = "put it into crates/os, with a portable form";
+    let instead = "put it into crates/libs/os, with a portable form";
     SYSTEM_SPECIFIC
         .lines(file)
         .into_iter()
@@ -40,12 +43,12 @@ fn crates_that_skip_the_seam(files: &[Source]) -> Vec<Complaint> {
     let mut complaints = Vec::new();
     for manifest in manifests
         .values()
-        .filter(|manifest| manifest.folder != "os")
+        .filter(|manifest| manifest.folder != SEAM)
     {
-        if Manifest::reach(&manifest.imports, &manifests).contains("os") {
+        if Manifest::reach(&manifest.imports, &manifests).contains(SEAM) {
             continue;
         }
-        let do_tests_wait = Manifest::reach(&manifest.test_imports, &manifests).contains("os");
+        let do_tests_wait = Manifest::reach(&manifest.test_imports, &manifests).contains(SEAM);
         let is_inside = |file: &&Source| {
             crate_of(&file.path).is_some_and(|(folder, _)| folder == manifest.folder)
         };

@@ -146,7 +146,7 @@ static BANNED: LazyLock<Vec<Banned>> = LazyLock::new(|| {
                 !source.path.starts_with("crates/core/state/src/table")
                     && !source
                         .path
-                        .starts_with("crates/net/routes/src/table/maps.rs")
+                        .starts_with("crates/core/routes/src/table/maps.rs")
             },
             "use `Table` of crates/core/state/src/table/mod.rs",
         ),
