@@ -1,8 +1,9 @@
-//! The audit line of a write that does not go through a route of the HTTP API.
+//! Writes the audit log line for a write that does not go through a route of the HTTP API.
 //!
 //! Tribune's client agents log such writes themselves. Consul's do not, so the server does.
-//! Invariant: anti-entropy and renewals need no line, so a full disk costs no service and no lock.
-//! Anti-entropy must come from the agent's gossip address, since anybody can send a node's id.
+//! Invariant: anti-entropy and session renewals are not audited, so a full disk never causes the
+//! loss of a service or a lock. A call counts as anti-entropy only if it comes from the agent's
+//! gossip address, because anybody can send a node's id.
 
 use hyper::StatusCode;
 use tribune_cluster::Pending;
@@ -14,7 +15,8 @@ use tribune_state::acl::Denial;
 
 use crate::Context;
 
-/// Without an audit log it does nothing. If it is dropped early, the verdict is `unknown`.
+/// The audit record of one write. It does nothing if the audit log is off. If it is dropped before
+/// the write has finished, the log shows the verdict `unknown`.
 #[derive(Default)]
 pub struct Audit {
     request: Option<Box<AuditedRequest>>,
@@ -22,8 +24,10 @@ pub struct Audit {
 }
 
 impl Audit {
+    /// Starts the audit record of a call.
+    ///
     /// # Errors
-    /// If the log is enforced and cannot be written.
+    /// Fails if the audit log is enforced and cannot be written.
     pub async fn begin(context: &Context) -> Result<Audit, RpcError> {
         let Context {
             home,
@@ -35,11 +39,11 @@ impl Audit {
         if !home.security.audit.is_on() {
             return Ok(Audit::default());
         }
-        let datacenter = context
-            .api
-            .membership
-            .is_remote
-            .then_some(&*context.options.datacenter);
+        let datacenter = if context.api.membership.is_remote {
+            Some(&*context.options.datacenter)
+        } else {
+            None
+        };
         let request = AuditedRequest::of_call(home, method, caller, peer.address, datacenter);
         let request: Pending<'_, _> = Box::pin(request);
         let request = request.await?;
@@ -68,7 +72,8 @@ impl Audit {
     }
 }
 
-/// The status that the agent gives its client. It decides by the text.
+/// Returns the HTTP status that a Consul agent gives its client for this error. The agent sees only
+/// the text of the error, so this function also has to match the text.
 fn status_of(error: &RpcError) -> StatusCode {
     match error {
         RpcError::Denied => StatusCode::FORBIDDEN,

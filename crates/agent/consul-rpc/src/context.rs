@@ -1,4 +1,5 @@
-//! One call, as methods get it: who sent it, with which options, and the way to the cluster.
+//! The context that a method receives with each call: who sent the call, with which options, and
+//! how to reach the cluster.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,26 +26,28 @@ type Encode = Box<dyn FnOnce() -> Result<Bytes, RpcError> + Send>;
 #[derive(Clone, Debug)]
 pub struct Peer {
     pub address: SocketAddr,
-    /// With `Purpose::Certificate`, it has shown no certificate, and may only ask for one.
+    /// With `Purpose::Certificate`, the agent has presented no certificate, and may only request
+    /// one.
     pub purpose: Purpose,
 }
 
+/// Everything that a method knows about a call, apart from its own arguments.
 #[derive(Clone)]
 pub struct Context {
-    /// The API of the datacenter that the call names.
+    /// The API of the datacenter that the call is addressed to.
     pub api: Arc<Api>,
     /// The API of this server's datacenter.
     pub home: Arc<Api>,
     pub peer: Arc<Peer>,
-    /// The token of the call; anonymous if it has none.
+    /// The token of the call, or the anonymous caller if the call carries no token.
     pub caller: Caller,
     pub options: CallOptions,
-    /// The name of the method.
+    /// The name of the called method, such as `KVS.Get`.
     pub method: &'static str,
 }
 
 impl Context {
-    /// The options of a read, as the functions of the HTTP API take them.
+    /// Returns the call's read options in the form that the functions of the HTTP API take.
     pub fn read_options(&self) -> Options {
         let read = Read {
             datacenter: None,
@@ -62,10 +65,10 @@ impl Context {
         }
     }
 
-    /// Reads, and waits for a change if the call says so.
+    /// Runs a query. For a blocking call, this first waits for the result to change.
     ///
     /// # Errors
-    /// If the cluster cannot answer.
+    /// Fails if the cluster cannot answer.
     pub async fn read<T>(
         &self,
         query: TypedQuery<T, impl Into<Query>>,
@@ -77,11 +80,12 @@ impl Context {
         self.api.meta(answer, &self.read_options()).into()
     }
 
-    /// The reply to a read. `encode` makes a struct of the rows, once for all calls of this method
-    /// that share the answer. It is a plain function, since it must not depend on one call.
+    /// Builds the reply to a read. `encode` turns the rows into a struct, and runs only once for
+    /// all calls of this method that share the answer. It is a function pointer rather than a
+    /// closure, so that its result cannot depend on one particular call.
     ///
     /// # Errors
-    /// If `encode` fails.
+    /// Fails if `encode` fails.
     pub async fn shared_reply<T: 'static>(
         &self,
         rows: &Rows<T>,
@@ -89,15 +93,18 @@ impl Context {
     ) -> Result<Reply, RpcError> {
         let handle = rows.share();
         let work: Encode = Box::new(move || Ok(encode(&handle)?));
-        let fields = self.encoding(rows.shared(), self.method, work).await?;
+        let fields = self
+            .cached_encoding(rows.shared(), self.method, work)
+            .await?;
         Reply::with_encoded(self.meta(rows.shared()), &fields)
     }
 
-    /// The fields of a reply that depends on more than the rows. Calls share them if `variant` is
-    /// the same too, so it must show all else that `encode` uses.
+    /// Encodes the fields of a reply that depends on more than the rows. Calls share the encoded
+    /// fields if they have the same answer and the same `variant`, so `variant` must identify every
+    /// other input of `encode`.
     ///
     /// # Errors
-    /// If `encode` fails.
+    /// Fails if `encode` fails.
     pub async fn shared_fields<T: 'static>(
         &self,
         rows: &Rows<T>,
@@ -106,14 +113,14 @@ impl Context {
     ) -> Result<Bytes, RpcError> {
         let name = format!("{} {variant}", self.method);
         let handle = rows.share();
-        self.encoding(rows.shared(), &name, Box::new(move || encode(&handle)))
+        self.cached_encoding(rows.shared(), &name, Box::new(move || encode(&handle)))
             .await
     }
 
-    /// [`Context::shared_fields`] as a reply.
+    /// Builds a complete reply from the fields that [`Context::shared_fields`] encodes.
     ///
     /// # Errors
-    /// If `encode` fails.
+    /// Fails if `encode` fails.
     pub async fn variant_reply<T: 'static>(
         &self,
         rows: &Rows<T>,
@@ -124,22 +131,23 @@ impl Context {
         Reply::with_encoded(self.meta(rows.shared()), &fields)
     }
 
-    /// A reply that no other call is likely to need.
+    /// Builds a reply without caching its encoding, because no other call is likely to need it.
     ///
     /// # Errors
-    /// If `encode` fails.
-    pub async fn own_reply<T: 'static>(
+    /// Fails if `encode` fails.
+    pub async fn unshared_reply<T: 'static>(
         &self,
         rows: &Rows<T>,
         encode: impl FnOnce(&T) -> Result<Bytes, CodecError> + Send + 'static,
     ) -> Result<Reply, RpcError> {
         let handle = rows.share();
         let work: Encode = Box::new(move || Ok(encode(&handle)?));
-        let fields = self.work_on(rows.shared(), work).await?;
+        let fields = self.run_encoder(rows.shared(), work).await?;
         Reply::with_encoded(self.meta(rows.shared()), &fields)
     }
 
-    async fn encoding(
+    /// Returns the encoding that `answer` has cached under `name`, and creates it if it is missing.
+    async fn cached_encoding(
         &self,
         answer: &Arc<SharedAnswer>,
         name: &str,
@@ -153,27 +161,31 @@ impl Context {
         let handle = answer.clone();
         let name = name.to_owned();
         let work = move || handle.encode_as(&name, || count_shared(&api, address, encode()?));
-        self.work_on(answer, Box::new(work)).await
+        self.run_encoder(answer, Box::new(work)).await
     }
 
-    /// Runs `work` here if the answer is short, and else on the threads for long work.
-    async fn work_on(&self, answer: &SharedAnswer, work: Encode) -> Result<Bytes, RpcError> {
+    /// Runs `work` in the current task if the answer is short, and otherwise on the threads for
+    /// long-running work.
+    async fn run_encoder(&self, answer: &SharedAnswer, work: Encode) -> Result<Bytes, RpcError> {
         if answer.is_short() {
             return work();
         }
         self.api.long_work.run(async move { work() }).await?
     }
 
-    /// The filter of the call, if it has one.
+    /// Parses the filter expression of the call, if the call has one.
     ///
     /// # Errors
-    /// If it is invalid for these rows.
+    /// Fails if the expression is not valid for the rows that `model` describes.
     pub fn filter(&self, model: &'static Model) -> Result<Option<Filter>, RpcError> {
-        let text = Some(&self.options.filter).filter(|text| !text.is_empty());
-        Ok(text.map(|text| Filter::new(text, model)).transpose()?)
+        let expression = &self.options.filter;
+        if expression.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(Filter::new(expression, model)?))
     }
 
-    /// The options of a write.
+    /// Returns the options for proposing a write on behalf of the caller.
     pub fn write(&self) -> Write {
         Write {
             datacenter: None,
@@ -184,7 +196,8 @@ impl Context {
         }
     }
 
-    /// The options of a write that the history of keys records, with the agent's address.
+    /// Returns the options for a write that may change keys. They include the agent's address,
+    /// which the history of keys records.
     pub fn write_of_keys(&self) -> Write {
         let note = WriteNote {
             address: Some(self.peer.address.ip()),
@@ -196,10 +209,10 @@ impl Context {
         }
     }
 
-    /// The permissions of the caller.
+    /// Returns the caller's permissions, from a stale read.
     ///
     /// # Errors
-    /// If its token is unknown, or no server can say.
+    /// Fails if the caller's token is unknown, or if no server can resolve it.
     pub async fn rights(&self) -> Result<Rights, RpcError> {
         Ok(self
             .api
@@ -208,15 +221,15 @@ impl Context {
             .await?)
     }
 
-    /// Checks a permission that no command or query checks.
+    /// Checks a permission that the method's command or query does not check by itself.
     ///
     /// # Errors
-    /// If the caller lacks it.
+    /// Fails if the caller lacks the permission.
     pub async fn require(&self, need: Need<'_>) -> Result<(), RpcError> {
         if self.rights().await?.allows(need) {
             return Ok(());
         }
-        // The permission may be newer than the state of this server.
+        // The permission may have been granted by a write that this server has not applied yet.
         let newest = self
             .api
             .cluster

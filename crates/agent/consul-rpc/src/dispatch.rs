@@ -28,12 +28,13 @@ use crate::{Context, Peer};
 
 /// The only method for an agent that has no certificate yet.
 const SIGN_CERTIFICATE: &str = "AutoEncrypt.Sign";
-/// How long a call waits for the end of standby. An agent repeats a call for only 7 seconds, and
-/// may have to try all of its servers in that time.
+/// How long a call is held while it waits for the cluster to leave standby. An agent retries a call
+/// for only 7 seconds, and may have to try all of its servers in that time.
 const HOLD_TIME_MAX: Duration = Duration::from_millis(500);
-/// The pause before a write that standby has refused is proposed again.
+/// The pause before retrying a write that was refused because the cluster is in standby.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-/// A blocking call may keep this much of its arguments without counting: more than the usual ones.
+/// A blocking call may keep this many bytes of arguments without charging them to a memory budget.
+/// Typical arguments are smaller.
 const WAITING_BYTES_FREE: usize = 2 << 10;
 const NO_LEADER: RpcError = RpcError::NoLeader { cause: None };
 
@@ -59,11 +60,13 @@ pub struct Request {
 }
 
 impl Request {
+    /// Looks up the method, and decodes the options that all methods share.
+    ///
     /// # Errors
-    /// If the peer has no such method, or the options cannot be decoded.
+    /// Fails if the method is unknown or not offered to this peer, or if the options are malformed.
     pub fn new(name: &str, arguments: Bytes, peer: &Peer) -> Result<Request, RpcError> {
         Ok(Request {
-            method: find(name, peer)?,
+            method: find_method(name, peer)?,
             options: CallOptions::of(&arguments)?,
             arguments,
         })
@@ -73,34 +76,40 @@ impl Request {
         self.options.min_query_index > 0
     }
 
+    /// Runs the method, and returns its reply.
+    ///
     /// # Errors
-    /// If the arguments cannot be decoded, or the method fails.
+    /// Fails if the arguments cannot be decoded, or if the method fails.
     pub async fn answer(self, home: Arc<Api>, peer: &Arc<Peer>) -> Result<Reply, RpcError> {
-        await_duty(&home).await?;
+        wait_until_serving(&home).await?;
         let is_blocking = self.is_blocking();
         let Request {
             method,
             options,
             arguments,
         } = self;
+
         let mut context = context(home, peer.clone(), method.name, options).await?;
         if arguments.len() > BODY_BYTES_FREE {
             Box::pin(check_token(&context)).await?;
         }
         let arguments = if is_blocking {
-            for_waiting(&context, arguments)?
+            charge_to_waiting_budget(&context, arguments)?
         } else {
             arguments
         };
+
         let result = match method.kind {
-            MethodKind::Write => write(method, &context, &arguments).await,
-            _ if is_blocking => wait(method, &mut context, &arguments).await,
+            MethodKind::Write => run_write(method, &context, &arguments).await,
+            _ if is_blocking => run_blocking(method, &mut context, &arguments).await,
             _ => run(method, &context, &arguments).await,
         };
+
         match result {
             Err(RpcError::NoLeader { cause: None }) => Err(RpcError::NoLeader {
                 cause: context.api.why_no_leader().await,
             }),
+            // A read is safe to repeat, and this error makes the agent retry it on another server.
             Err(RpcError::Stopping | RpcError::LeadershipLost)
                 if method.kind != MethodKind::Write =>
             {
@@ -111,10 +120,10 @@ impl Request {
     }
 }
 
-/// Refuses an unknown token, before a call costs much.
+/// Refuses an unknown token before the server spends time and memory on a call's large arguments.
 async fn check_token(context: &Context) -> Result<(), RpcError> {
     if context.rights().await.is_err() {
-        // The token may be newer than the state of this server.
+        // The token may have been created by a write that this server has not applied yet.
         context
             .api
             .cluster
@@ -124,9 +133,9 @@ async fn check_token(context: &Context) -> Result<(), RpcError> {
     Ok(())
 }
 
-/// Moves the long arguments of a blocking call to the budget for the parameters of HTTP requests,
-/// so that no write lacks memory for as long as the call waits.
-fn for_waiting(context: &Context, arguments: Bytes) -> Result<Bytes, RpcError> {
+/// Moves the large arguments of a blocking call to the memory budget for the parameters of HTTP
+/// requests. Otherwise they would occupy memory that writes need for as long as the call waits.
+fn charge_to_waiting_budget(context: &Context, arguments: Bytes) -> Result<Bytes, RpcError> {
     if arguments.len() <= WAITING_BYTES_FREE {
         return Ok(arguments);
     }
@@ -135,6 +144,7 @@ fn for_waiting(context: &Context, arguments: Bytes) -> Result<Bytes, RpcError> {
     Ok(held(arguments.to_vec(), reservation))
 }
 
+/// Runs a method once. A call that may be expensive runs on the threads for long-running work.
 async fn run(
     method: &'static Method,
     context: &Context,
@@ -162,14 +172,17 @@ async fn decode_and_run(
         0 => (&context.home.budgets.bodies, BODY_BYTES_FREE),
         _ => (&context.home.budgets.targets, WAITING_BYTES_FREE),
     };
-    let _memory = (items_bytes > bytes_free)
-        .then(|| count_arguments(budget, context.peer.address, items_bytes))
-        .transpose()?;
+    // The reservation is held until the reply is ready.
+    let _reservation = if items_bytes > bytes_free {
+        Some(count_arguments(budget, context.peer.address, items_bytes)?)
+    } else {
+        None
+    };
     reply.await
 }
 
-/// Runs a write, and runs it again if standby ends soon.
-async fn write(
+/// Runs a write. While the cluster is in standby, retries the write for up to `HOLD_TIME_MAX`.
+async fn run_write(
     method: &'static Method,
     context: &Context,
     arguments: &Bytes,
@@ -188,64 +201,76 @@ async fn write(
     }
 }
 
-/// Runs a blocking call. It must not go on waiting here once the agents have other servers.
-async fn wait(
+/// Runs a blocking call. The wait ends early if this server stops serving Consul's agents, because
+/// the agents must then move on to other servers.
+async fn run_blocking(
     method: &'static Method,
     context: &mut Context,
     arguments: &Bytes,
 ) -> Result<Reply, RpcError> {
-    let mut answers = context.home.membership.lan.answers_consul_agents();
+    let mut serving = context.home.membership.lan.answers_consul_agents();
     tokio::select! {
-        biased;
-        result = run(method, context, arguments) => match result {
-            Err(RpcError::NoLeader { .. }) if context.home.cluster.is_superseded() => {}
-            result => return result,
-        },
-        true = async { answers.wait_for(|answers| !answers).await.is_ok() } => {}
-    }
-    // An agent does not repeat a call that has waited long, so an error would reach its client.
-    // It gets the answer that it already has, and its next call goes to another server.
+            biased;
+            result = run(method, context, arguments) => match result {
+                Err(RpcError::NoLeader { .. }) if context.home.cluster.is_superseded() => {}
+                result => return result,
+            },
+    true = async { serving.wait_for(|is_serving| !is_serving).await.is_ok() } => {}
+        }
+
+    // An agent does not retry a call that has waited for long, so an error would reach its client.
+    // Instead, an immediate stale read gives the agent the answer that it already has, and the
+    // agent's next call goes to another server.
     context.options.max_query_time = GoDuration(1);
     context.options.allow_stale = true;
     context.options.require_consistent = false;
     run(method, context, arguments).await
 }
 
-/// Holds a call for a moment while this server does not serve Consul's agents.
+/// Holds a call for up to `HOLD_TIME_MAX` while this server does not serve Consul's agents.
 ///
 /// # Errors
-/// If it still does not serve them, or is stopping.
-pub(crate) async fn await_duty(home: &Api) -> Result<(), RpcError> {
-    let mut answers = home.membership.lan.answers_consul_agents();
+/// Fails if the server still does not serve them after that time, or if it is stopping.
+pub(crate) async fn wait_until_serving(home: &Api) -> Result<(), RpcError> {
+    let mut serving = home.membership.lan.answers_consul_agents();
     if home.lifecycle.ending.is_cancelled() {
         return Err(NO_LEADER);
     }
-    if *answers.borrow() {
+    if *serving.borrow() {
         return Ok(());
     }
-    match timeout(HOLD_TIME_MAX, answers.wait_for(|answers| *answers)).await {
+    match timeout(HOLD_TIME_MAX, serving.wait_for(|is_serving| *is_serving)).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(_)) | Err(_) => Err(NO_LEADER),
     }
 }
 
-fn find(name: &str, peer: &Peer) -> Result<&'static Method, RpcError> {
+fn find_method(name: &str, peer: &Peer) -> Result<&'static Method, RpcError> {
     let is_allowed = peer.purpose != Purpose::Certificate || name == SIGN_CERTIFICATE;
-    if let Some(method) = METHODS.get(name).filter(|_| is_allowed) {
+    if !is_allowed {
+        return Err(RpcError::UnknownService(name.to_owned()));
+    }
+    if let Some(method) = METHODS.get(name) {
         return Ok(method);
     }
-    let service = |name| str::split(name, '.').next();
-    let has_service = is_allowed && method_names().any(|known| service(known) == service(name));
-    let name = name.to_owned();
-    Err(if has_service {
-        RpcError::UnknownMethod(name)
+
+    let is_known_service = method_names().any(|known| service_of(known) == service_of(name));
+    if is_known_service {
+        Err(RpcError::UnknownMethod(name.to_owned()))
     } else {
-        RpcError::UnknownService(name)
-    })
+        Err(RpcError::UnknownService(name.to_owned()))
+    }
 }
 
+/// Returns the part of a method's name before the dot, such as `KVS` for `KVS.Get`.
+fn service_of(method_name: &str) -> Option<&str> {
+    method_name.split('.').next()
+}
+
+/// Builds the context of a call. The token moves out of `options` and becomes the caller.
+///
 /// # Errors
-/// If the options name a datacenter that cannot be reached.
+/// Fails if the call is addressed to a datacenter that cannot be reached.
 pub(crate) async fn context(
     home: Arc<Api>,
     peer: Arc<Peer>,

@@ -1,7 +1,8 @@
 //! Serves Consul's client agents on the server port, in the protocol of `consul-wire`.
 //!
 //! Each method becomes a command or a query of the cluster, or a request to a route of the HTTP
-//! API. A new method is a function below `methods/`, and a row in the table of its noun.
+//! API. To add a method, write a function in a module of `methods/`, and add a row to the
+//! `METHODS` table of that module.
 //! Invariant: a call runs with its own token, never with one of this server's tokens.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]

@@ -1,10 +1,11 @@
 //! Calls a route of the HTTP API within the process, so that its rules and permissions exist once.
-//! Invariant: the request has the token of the call. None of this server's tokens stands in for it.
+//! Invariant: the request carries the token of the call, and never one of this server's tokens.
 
 use std::fmt::{Display, Write as _};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use hyper::header::HeaderName;
 use hyper::{Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
@@ -21,7 +22,7 @@ use tribune_http_server::memory::Transfer;
 
 use crate::Context;
 
-/// A request that is being put together.
+/// A builder for a request to a route of this server's HTTP API.
 pub struct RouteRequest<'a> {
     context: &'a Context,
     method: Method,
@@ -31,7 +32,7 @@ pub struct RouteRequest<'a> {
 }
 
 impl<'a> RouteRequest<'a> {
-    /// A read with the datacenter, the consistency, the wait and the filter of the call.
+    /// Starts a `GET` request with the call's datacenter, consistency mode, wait and filter.
     pub fn get(context: &'a Context, path: &'static str) -> RouteRequest<'a> {
         let options = &context.options;
         let mut request = Self::new(context, Method::GET, path);
@@ -54,7 +55,7 @@ impl<'a> RouteRequest<'a> {
         }
     }
 
-    /// A request with only the datacenter of the call.
+    /// Starts a request that takes over only the datacenter from the options of the call.
     pub fn new(context: &'a Context, method: Method, path: &'static str) -> RouteRequest<'a> {
         let path = path.to_owned();
         let query = String::new();
@@ -73,8 +74,8 @@ impl<'a> RouteRequest<'a> {
         }
     }
 
-    /// Appends a name or an id to the path. Whatever it contains, it selects no other route, unless
-    /// it is a whole word of that route.
+    /// Appends a name or an id to the path as one segment. The segment is percent-encoded, so it
+    /// cannot select another route unless it equals a whole segment of that route's path.
     #[must_use]
     pub fn name(mut self, name: &str) -> Self {
         if !self.path.ends_with('/') {
@@ -94,8 +95,10 @@ impl<'a> RouteRequest<'a> {
         self
     }
 
+    /// Sets the body of the request to the JSON form of `body`.
+    ///
     /// # Errors
-    /// If the body has no JSON form.
+    /// Fails if `body` cannot be serialized as JSON.
     pub fn json(self, body: &impl Serialize) -> Result<Self, RpcError> {
         let body = serde_json::to_vec(body).map_err(|error| RpcError::failed(error.to_string()))?;
         Ok(self.body(RequestBody::Whole(body.into())))
@@ -106,7 +109,8 @@ impl<'a> RouteRequest<'a> {
         RouteRequest { body, ..self }
     }
 
-    /// The future is boxed, so that the compiler checks it once, and not for each method.
+    /// Sends the request. The future is boxed, so that the compiler checks it only once rather than
+    /// for each RPC method that awaits it.
     pub fn send(self) -> Pending<'a, RouteResponse> {
         Box::pin(async move {
             let RouteRequest {
@@ -123,7 +127,7 @@ impl<'a> RouteRequest<'a> {
                 body,
                 ..Call::in_process(method, &query, Bytes::new())
             };
-            let api = without_own_settings(&context.home);
+            let api = without_local_http_settings(&context.home);
             let reply = tribune_http_api::answer(&api, &path, call).await;
             RouteResponse { reply, is_write }
         })
@@ -140,8 +144,10 @@ impl RouteResponse {
         self.reply.status
     }
 
+    /// Checks that the response has a successful status.
+    ///
     /// # Errors
-    /// The error of the route, unless it has succeeded.
+    /// Returns the route's error if the status is not a success.
     pub fn check(&self) -> Result<(), RpcError> {
         if self.status().is_success() {
             return Ok(());
@@ -149,8 +155,10 @@ impl RouteResponse {
         Err(RpcError::of_route(&self.reply, self.is_write))
     }
 
+    /// Decodes the JSON body of a successful response.
+    ///
     /// # Errors
-    /// As [`RouteResponse::check`], and if the body is not a `T`.
+    /// Fails as [`RouteResponse::check`] does, and if the body is not a `T`.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, RpcError> {
         self.check()?;
         serde_json::from_slice(&self.reply.body).map_err(|error| {
@@ -160,32 +168,32 @@ impl RouteResponse {
         })
     }
 
-    /// What the headers of a read say.
+    /// Returns the index and the other query metadata from the headers of the response.
     pub fn meta(&self) -> QueryMeta {
-        let text = |name| {
-            self.reply
-                .headers
-                .get(name)
-                .and_then(|value| value.to_str().ok())
-        };
-        let number = |name| {
-            text(name)
-                .and_then(|text| text.parse().ok())
-                .unwrap_or_default()
-        };
         QueryMeta::from(Meta {
-            index: number(INDEX),
-            known_leader: text(KNOWN_LEADER) == Some("true"),
-            last_contact_ms: number(LAST_CONTACT),
-            is_filtered: text(FILTERED) == Some("true"),
+            index: self.number_header(INDEX),
+            known_leader: self.header(KNOWN_LEADER) == Some("true"),
+            last_contact_ms: self.number_header(LAST_CONTACT),
+            is_filtered: self.header(FILTERED) == Some("true"),
             ..Meta::default()
         })
     }
+
+    fn header(&self, name: HeaderName) -> Option<&str> {
+        self.reply.headers.get(name)?.to_str().ok()
+    }
+
+    /// Returns the value of a numeric header, or 0 if the route has not set the header.
+    fn number_header(&self, name: HeaderName) -> u64 {
+        self.header(name)
+            .and_then(|text| text.parse().ok())
+            .unwrap_or_default()
+    }
 }
 
-/// The API without what is meant for this server's own HTTP clients: its default and recovery
-/// tokens, and the restrictions of its HTTP port.
-fn without_own_settings(home: &Api) -> Arc<Api> {
+/// Returns a copy of the API without the settings that are meant for this server's own HTTP
+/// clients: the default and recovery tokens, and the restrictions of the HTTP port.
+fn without_local_http_settings(home: &Api) -> Arc<Api> {
     let mut api = home.clone();
     let mut access = AgentAccess::default();
     access.resolver = home.security.access.resolver.clone();

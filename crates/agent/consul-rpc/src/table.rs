@@ -1,4 +1,5 @@
-//! One row of the table of methods: its name, what it does to the state, and its function.
+//! A row of the table of RPC methods: the method's name, whether it reads or writes, and its
+//! handler.
 
 use tribune_cluster::Pending;
 use tribune_consul_wire::msgpack::CodecError;
@@ -8,12 +9,12 @@ use crate::Context;
 
 pub type PendingReply = Pending<'static, Result<Reply, RpcError>>;
 
-/// Decodes the arguments, and begins the work.
+/// Decodes the arguments of a call, and returns the future that computes the reply.
 pub type Handler = fn(Context, &[u8]) -> Result<Work, CodecError>;
 
 pub struct Work {
     pub reply: PendingReply,
-    /// The memory of the lists and maps in the decoded arguments.
+    /// The memory, in bytes, that the lists and maps in the decoded arguments occupy.
     pub items_bytes: usize,
 }
 
@@ -26,14 +27,15 @@ pub struct Method {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MethodKind {
-    /// It changes nothing, so an agent may send it again after any error.
+    /// The method only reads, so an agent may retry it after any error.
     Read,
-    /// The same, but it lists or searches all rows of a kind. It runs on the threads for long work.
+    /// A read that lists or searches all rows of a kind. It runs on the threads for long-running
+    /// work.
     LongRead,
     Write,
 }
 
-/// A row for `async fn(Context, Arguments) -> Result<Reply, RpcError>`.
+/// Builds a `Method` from an `async fn(Context, Arguments) -> Result<Reply, RpcError>`.
 macro_rules! method {
     ($kind:ident, $name:literal, $function:path) => {
         $crate::table::Method {

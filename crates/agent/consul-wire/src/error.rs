@@ -1,5 +1,5 @@
-//! The errors of calls. An agent gets only their text, and decides by it: whether to try again, and
-//! which HTTP status its own client gets.
+//! The errors of calls. An agent receives only the text of an error. From that text, it decides
+//! whether to retry the call, and which HTTP status to give its own client.
 
 use hyper::StatusCode;
 use tribune_api::messages;
@@ -18,20 +18,23 @@ pub const MUST_PROVIDE_SERVICE: &str = "Must provide service name";
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RpcError {
-    /// Nothing was written. The agent sends the call again, so the text must not be used otherwise.
+    /// There is no leader, and nothing was written. This text makes the agent retry the call, so it
+    /// must never be used for a write that may have been applied.
     #[error("{}", cause.as_deref().map_or(messages::NO_LEADER.to_owned(), messages::no_leader))]
     NoLeader { cause: Option<String> },
-    /// The same, because the cluster accepts no writes for now.
+    /// The cluster is in standby and accepts no writes. Nothing was written, so the agent may
+    /// retry.
     #[error("{}", ClusterError::Standby)]
     Standby,
     #[error("leadership lost while committing log: the write may still have been applied")]
     LeadershipLost,
-    /// A route may write first, and miss the leader only then.
+    /// A write through an HTTP route found no leader. The route may have written something before
+    /// the leader was lost, so the agent must not retry the call.
     #[error("the cluster has no leader: the write may still have been applied")]
     Unconfirmed,
     #[error("the server is stopping: the write may still have been applied")]
     Stopping,
-    /// The agent answers its client with status 429.
+    /// The server is overloaded. This text makes the agent answer its client with status 429.
     #[error("RPC rate limit exceeded: {0}")]
     Busy(String),
     #[error("rpc: can't find service {0}")]
@@ -44,10 +47,11 @@ pub enum RpcError {
     Denied,
     #[error("msgpack error: {0}")]
     Codec(#[from] CodecError),
-    /// The agent gets no certificate for itself until somebody changes a setting or a token.
+    /// The server refuses to sign the agent's own certificate until an operator changes a setting
+    /// or a token.
     #[error("{0}")]
     Uncertified(String),
-    /// Any other error, with the text that Consul's servers have for it.
+    /// Any other error, with the text that Consul's servers use for it.
     #[error("{0}")]
     Failed(String),
 }
@@ -57,8 +61,8 @@ impl RpcError {
         RpcError::Failed(text.into())
     }
 
-    /// Converts the error response of a route of the HTTP API. Agents may then repeat a write only
-    /// if it was refused by a server that stands by.
+    /// Converts the error response of a route of the HTTP API. For a write, the result makes the
+    /// agent retry only if the write was refused because the cluster is in standby.
     pub fn of_route(reply: &tribune_http_server::Reply, is_write: bool) -> RpcError {
         let text = String::from_utf8_lossy(&reply.body).into_owned();
         let error = HttpError {
@@ -67,8 +71,8 @@ impl RpcError {
         };
         match RpcError::from(error) {
             RpcError::NoLeader { .. } if is_write => RpcError::Unconfirmed,
-            // Consul's agents repeat each call whose error contains these words. This write may
-            // have been applied, so its error gets other words.
+            // Consul's agents retry every call whose error contains `messages::NO_LEADER`. This
+            // write may have been applied, so those words are replaced.
             RpcError::Failed(text) if is_write => {
                 RpcError::Failed(text.replace(messages::NO_LEADER, "the cluster has no leader"))
             }

@@ -1,8 +1,9 @@
 //! `ACL.GetPolicy`: all rules of a token, in the form of Consul before 1.4.
 //!
-//! An agent before 1.11 uses this after its start, until it notices that the servers are newer.
-//! That form has only rules for prefixes. So a rule for one name becomes a prefix, and each prefix
-//! that is one byte longer gets back what it had without that rule.
+//! An agent older than 1.11 calls this after it starts, until it notices that the servers are
+//! newer. The legacy form has only prefix rules. A rule for an exact name therefore becomes a
+//! prefix rule, and each prefix that is one byte longer gets a rule that restores the access that
+//! it would have without the exact rule.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -17,14 +18,16 @@ use tribune_state::acl::{Access, Authorizer, Denial, NamedRules, Resource, Token
 use crate::msgpack::RawBytes;
 use crate::{Reply, RpcError};
 
-/// Each rule for one name takes 257 rules here, or about 10 KiB.
+/// The maximum number of rules for exact names in a token. Each one expands to 257 prefix rules in
+/// the reply, or about 10 KiB.
 const EXACT_RULES_MAX: usize = 256;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct RulesReply {
     e_tag: String,
-    /// The default policy. The agent takes `acl` only from this, and all else has a rule.
+    /// The default policy. The agent derives only the `acl` permission from it, because `policy`
+    /// has a rule for every other resource.
     parent: &'static str,
     policy: LegacyPolicy,
     #[serde(rename = "TTL")]
@@ -47,18 +50,18 @@ struct LegacyPolicy {
     sessions: Vec<PrefixRule>,
 }
 
-/// The reply for a token with these rights. The agent keeps it for `ttl`.
+/// Builds the reply for a token with these permissions. The agent caches the reply for `ttl`.
 ///
 /// # Errors
-/// If access control is off, or the token has too many rules for single names.
+/// Fails if access control is off, or if the token has too many rules for exact names.
 pub fn reply(rights: &Rights, ttl: Duration) -> Result<Reply, RpcError> {
     let verdicts = Verdicts::new(rights.rules().ok_or(Denial::Disabled)?)?;
     let id = format!("{:016x}", rights.fingerprint());
-    let single = |resource| access(&verdicts.by_all_rules, resource, b"").to_string();
+    let access_to = |resource| highest_access(&verdicts.by_all_rules, resource, b"").to_string();
     let policy = LegacyPolicy {
         id: id.clone(),
-        keyring: single(Resource::Keyring),
-        operator: single(Resource::Operator),
+        keyring: access_to(Resource::Keyring),
+        operator: access_to(Resource::Operator),
         agents: verdicts.rules(Resource::Agent),
         events: verdicts.rules(Resource::Event),
         keys: verdicts.rules(Resource::Key),
@@ -81,6 +84,7 @@ pub fn reply(rights: &Rights, ttl: Duration) -> Result<Reply, RpcError> {
     })
 }
 
+/// Decides a token's access to a name in two ways: by all its rules, and by its prefix rules alone.
 struct Verdicts<'a> {
     policies: &'a [NamedRules],
     by_all_rules: Authorizer,
@@ -96,16 +100,8 @@ impl<'a> Verdicts<'a> {
                  has just started: try again in 30 seconds"
             )));
         }
-        let only_prefixes = |policy: &NamedRules| NamedRules {
-            name: policy.name.clone(),
-            rules: policy
-                .rules
-                .iter()
-                .filter(|rule| rule.is_prefix)
-                .cloned()
-                .collect(),
-        };
-        let prefixes: Vec<_> = token.policies.iter().map(only_prefixes).collect();
+
+        let prefixes: Vec<_> = token.policies.iter().map(only_prefix_rules).collect();
         Ok(Verdicts {
             policies: &token.policies,
             by_all_rules: Authorizer::new(&token.policies, token.allows_by_default),
@@ -113,6 +109,7 @@ impl<'a> Verdicts<'a> {
         })
     }
 
+    /// Expands the token's rules for one kind of resource into prefix rules, sorted by prefix.
     fn rules(&self, resource: Resource) -> Vec<PrefixRule> {
         let mut prefixes = vec![Vec::new()];
         let mut exact = HashSet::new();
@@ -120,39 +117,65 @@ impl<'a> Verdicts<'a> {
         for rule in rules.filter(|rule| rule.resource == resource) {
             let name = rule.name.as_bytes();
             prefixes.push(name.to_vec());
-            if !rule.is_prefix && exact.insert(name) {
+            if rule.is_prefix {
+                continue;
+            }
+            let is_new = exact.insert(name);
+            if is_new {
                 prefixes.extend((0..=u8::MAX).map(|byte| [name, &[byte]].concat()));
             }
         }
         prefixes.order();
         prefixes.dedup();
-        let rule = |prefix: Vec<u8>| {
-            let judge = if exact.contains(prefix.as_slice()) {
+
+        let mut rules = Vec::with_capacity(prefixes.len());
+        for prefix in prefixes {
+            let authorizer = if exact.contains(prefix.as_slice()) {
                 &self.by_all_rules
             } else {
                 &self.by_prefixes
             };
-            let is_service = resource == Resource::Service;
-            PrefixRule {
+            let access = highest_access(authorizer, resource, &prefix);
+            let intentions = if resource == Resource::Service {
+                Some(highest_access(authorizer, Resource::Intention, &prefix))
+            } else {
+                None
+            };
+            rules.push(PrefixRule {
                 resource,
-                access: access(judge, resource, &prefix),
-                intentions: is_service.then(|| access(judge, Resource::Intention, &prefix)),
                 prefix: prefix.into(),
-            }
-        };
-        prefixes.into_iter().map(rule).collect()
+                access,
+                intentions,
+            });
+        }
+        rules
     }
 }
 
-/// The most that is allowed for a name.
-fn access(authorizer: &Authorizer, resource: Resource, name: &[u8]) -> Access {
-    let exists = |access: &Access| *access != Access::List || resource == Resource::Key;
-    let mut levels = [Access::Write, Access::List, Access::Read]
-        .into_iter()
-        .filter(exists);
-    levels
-        .find(|access| authorizer.allows(resource.need(*access, name)))
-        .unwrap_or(Access::Deny)
+fn only_prefix_rules(policy: &NamedRules) -> NamedRules {
+    NamedRules {
+        name: policy.name.clone(),
+        rules: policy
+            .rules
+            .iter()
+            .filter(|rule| rule.is_prefix)
+            .cloned()
+            .collect(),
+    }
+}
+
+/// Returns the highest level of access that `authorizer` grants to `name`.
+fn highest_access(authorizer: &Authorizer, resource: Resource, name: &[u8]) -> Access {
+    for access in [Access::Write, Access::List, Access::Read] {
+        // The `list` level exists only for keys.
+        if access == Access::List && resource != Resource::Key {
+            continue;
+        }
+        if authorizer.allows(resource.need(access, name)) {
+            return access;
+        }
+    }
+    Access::Deny
 }
 
 struct PrefixRule {
@@ -213,7 +236,7 @@ mod tests {
             let sent = verdicts.rules(Resource::Key);
             for name in names.iter().map(String::as_bytes) {
                 let longest = sent.iter().rfind(|rule| name.starts_with(&rule.prefix)).unwrap();
-                let expected = access(&verdicts.by_all_rules, Resource::Key, name);
+                let expected = highest_access(&verdicts.by_all_rules, Resource::Key, name);
                 prop_assert_eq!(longest.access, expected);
             }
         }

@@ -1,8 +1,8 @@
 //! The protocol of Consul's server port: its encoding, its replies and errors, and the limits of
-//! its streams and memory. `consul-rpc` accepts the connections, and has the methods.
+//! its streams and memory. `consul-rpc` accepts the connections and implements the methods.
 //!
-//! `consul-rpc` also has the recordings of the protocol in `testdata/`, and the tests and the
-//! fuzzer of [`msgpack`], which use them.
+//! The recordings of the protocol are in `testdata/` of `consul-rpc`. The tests and the fuzzer of
+//! [`msgpack`] use those recordings, so they are in that crate too.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 

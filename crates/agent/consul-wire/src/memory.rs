@@ -1,4 +1,4 @@
-//! Counts the memory of calls in the budgets that they share with HTTP requests.
+//! Charges the memory of RPC calls to the budgets that they share with HTTP requests.
 //! Invariant: the reply to a write is never refused, since a client would send that write again.
 
 use std::net::SocketAddr;
@@ -15,10 +15,10 @@ use crate::{Reply, RpcError};
 /// The error when the budget for long arguments is used up.
 pub const ARGUMENTS_BUSY: &str = "too many large requests at a time";
 
-/// Counts the memory of arguments that have arrived.
+/// Reserves `bytes` in the budget for arguments that have already arrived.
 ///
 /// # Errors
-/// If the budget has no room.
+/// Fails if the budget is exhausted.
 pub fn count_arguments(
     budget: &Arc<MemoryBudget>,
     address: SocketAddr,
@@ -27,15 +27,17 @@ pub fn count_arguments(
     let mut reservation = budget.reservation(&Arc::new(Transfer::of(address)));
     reservation.client_is_done();
     let has_room = reservation.grow_to(bytes);
-    has_room
-        .then_some(reservation)
-        .ok_or_else(|| RpcError::Busy(ARGUMENTS_BUSY.to_owned()))
+    if !has_room {
+        return Err(RpcError::Busy(ARGUMENTS_BUSY.to_owned()));
+    }
+    Ok(reservation)
 }
 
-/// Counts a long encoding that calls share, until its last reader drops it.
+/// Charges a long encoded reply that several calls share to the budget for answers, until the last
+/// of those calls drops it.
 ///
 /// # Errors
-/// If the budget has no room.
+/// Fails if the budget is exhausted.
 pub fn count_shared(api: &Api, address: SocketAddr, bytes: Bytes) -> Result<Bytes, RpcError> {
     if bytes.len() <= ANSWER_BYTES_FREE {
         return Ok(bytes);
@@ -47,11 +49,11 @@ pub fn count_shared(api: &Api, address: SocketAddr, bytes: Bytes) -> Result<Byte
     Ok(held(bytes, reservation))
 }
 
-/// Counts a long reply until it is sent, unless it is shared. The transfer says when an agent that
-/// reads slowly must give way.
+/// Charges a long reply to the budget until it has been sent. A shared reply is not charged again.
+/// The returned `Transfer` signals when an agent that reads slowly must give up the memory.
 ///
 /// # Errors
-/// If the budget has no room, and the call has written nothing.
+/// Fails if the budget is exhausted, unless the reply belongs to a write.
 pub fn count_reply(
     budget: &Arc<MemoryBudget>,
     address: SocketAddr,
@@ -68,21 +70,21 @@ pub fn count_reply(
     } else {
         grow(&mut reservation, bytes)?;
     }
-    Ok((
-        Reply {
-            rest: held(reply.rest, reservation),
-            ..reply
-        },
-        Some(transfer),
-    ))
+    let reply = Reply {
+        rest: held(reply.rest, reservation),
+        ..reply
+    };
+    Ok((reply, Some(transfer)))
 }
 
-/// Does not wait for room, since the memory is already in use.
+/// Grows a reservation to `bytes`, or fails at once. Waiting for the budget would not help, because
+/// the memory is already in use.
 fn grow(reservation: &mut Reservation, bytes: usize) -> Result<(), RpcError> {
     let has_room = reservation.grow_to(bytes) || reservation.grow_alone_to(bytes);
-    has_room
-        .then_some(())
-        .ok_or_else(|| RpcError::Busy(ANSWERS_BUSY.to_owned()))
+    if !has_room {
+        return Err(RpcError::Busy(ANSWERS_BUSY.to_owned()));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

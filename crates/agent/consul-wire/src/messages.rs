@@ -1,4 +1,4 @@
-//! Cuts the bytes of a stream into MessagePack values.
+//! Splits the bytes of a stream into MessagePack values.
 //! Invariant: memory grows with the bytes that arrive, never with a length that a peer claims.
 
 use std::future::{pending, poll_fn};
@@ -20,23 +20,26 @@ use crate::RpcError;
 use crate::memory::ARGUMENTS_BUSY;
 use crate::msgpack::scan::Scanner;
 
-/// The longest pause within a call. Other streams of the connection may have their turn first.
+/// The longest pause that is allowed in the middle of a call's data. It is generous because other
+/// streams of the connection may be sending first.
 pub const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The most bytes of one read.
+/// The maximum number of bytes that one read from the stream returns.
 const CHUNK_BYTES: usize = 8 << 10;
-/// The size of the first read, which fits most calls. The adapter for yamux zeroes it each time.
+/// The size of the first read of a call, which is enough for most calls. It is small because the
+/// adapter for yamux zeroes the buffer before each read.
 const FIRST_CHUNK_BYTES: usize = 1 << 10;
 
+/// Reads whole MessagePack values from a stream, within a size limit and a memory budget.
 pub struct MessageReader<R> {
     input: R,
-    /// What has arrived, from the start of the next value.
+    /// The bytes that have arrived but have not been returned, from the start of the next value.
     buffer: Vec<u8>,
-    /// Long values share it with the bodies of HTTP requests.
+    /// The memory budget for long values, which they share with the bodies of HTTP requests.
     budget: Arc<MemoryBudget>,
     address: SocketAddr,
 }
 
-/// The memory of a long value.
+/// The share of the memory budget that a long value holds while it arrives.
 struct Memory {
     reservation: Reservation,
     transfer: Arc<Transfer>,
@@ -52,18 +55,23 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
         }
     }
 
-    /// Waits for the first byte of a value. False if the stream ends first.
+    /// Waits for the first byte of the next value. Returns false if the stream ends first.
     ///
     /// # Errors
-    /// If the stream fails.
+    /// Fails if reading from the stream fails.
     pub async fn has_more(&mut self) -> io::Result<bool> {
-        Ok(!self.buffer.is_empty() || self.receive(FIRST_CHUNK_BYTES).await? > 0)
+        if !self.buffer.is_empty() {
+            return Ok(true);
+        }
+        let received = self.receive(FIRST_CHUNK_BYTES).await?;
+        Ok(received > 0)
     }
 
-    /// The next value. One that is refused is skipped, so that the stream can go on.
+    /// Reads the next value. If the value exceeds `bytes_max` or the memory budget, it is skipped
+    /// and the inner result is an error, so that the stream stays usable.
     ///
     /// # Errors
-    /// If the stream fails, ends or pauses within the value, or does not contain MessagePack.
+    /// Fails if the stream fails, ends or stalls within the value, or does not contain MessagePack.
     pub async fn value(&mut self, bytes_max: usize) -> io::Result<Result<Bytes, RpcError>> {
         let mut scanner = Scanner::default();
         let mut memory = None::<Memory>;
@@ -85,8 +93,12 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
                     }
                 });
             }
-            if refusal.is_none() && !Box::pin(self.reserve(&mut memory)).await {
-                refusal = Some(RpcError::Busy(ARGUMENTS_BUSY.to_owned()));
+
+            if refusal.is_none() {
+                let is_reserved = Box::pin(self.reserve(&mut memory)).await;
+                if !is_reserved {
+                    refusal = Some(RpcError::Busy(ARGUMENTS_BUSY.to_owned()));
+                }
             }
             if refusal.is_some() {
                 scanner.discard(&mut self.buffer);
@@ -98,7 +110,8 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
         }
     }
 
-    /// False if the buffer is long, and the budget has no room for it.
+    /// Charges the buffer to the memory budget if it is long. Returns false if the budget is
+    /// exhausted.
     async fn reserve(&mut self, memory: &mut Option<Memory>) -> bool {
         if self.buffer.len() <= BODY_BYTES_FREE {
             return true;
@@ -116,7 +129,7 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
             .await
     }
 
-    /// Receives more of a value that has begun.
+    /// Receives the next bytes of a value that has partly arrived.
     async fn receive_rest(&mut self, transfer: Option<&Transfer>) -> io::Result<()> {
         let gives_way = async {
             match transfer {
@@ -139,10 +152,12 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
         }
     }
 
-    /// Returns once the peer has closed its side. What it sends until then stays for later.
+    /// Returns once the peer has closed its side of the stream. Any bytes that arrive before then
+    /// stay in the buffer for later reads.
     ///
     /// # Errors
-    /// If the stream fails, or the peer sends much before it has its reply.
+    /// Fails if the stream fails, or if the peer sends more than `BODY_BYTES_FREE` bytes while it
+    /// waits for its reply.
     pub async fn closed(&mut self) -> io::Result<()> {
         while self.receive(FIRST_CHUNK_BYTES).await? > 0 {
             if self.buffer.len() > BODY_BYTES_FREE {
@@ -154,17 +169,23 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
         Ok(())
     }
 
-    /// The next bytes of whatever follows the values; none at the end of the stream.
+    /// Reads the next chunk of the raw data that follows the values, such as a snapshot archive.
+    /// Returns `None` at the end of the stream.
     ///
     /// # Errors
-    /// If the stream fails or pauses.
+    /// Fails if the stream fails or stalls.
     pub async fn raw(&mut self) -> io::Result<Option<Bytes>> {
-        let has_more =
-            !self.buffer.is_empty() || timeout(SILENCE_MAX, self.receive(CHUNK_BYTES)).await?? > 0;
-        Ok(has_more.then(|| std::mem::take(&mut self.buffer).into()))
+        if self.buffer.is_empty() {
+            let received = timeout(SILENCE_MAX, self.receive(CHUNK_BYTES)).await??;
+            if received == 0 {
+                return Ok(None);
+            }
+        }
+        Ok(Some(std::mem::take(&mut self.buffer).into()))
     }
 
-    /// Reads once. A stream that waits holds no buffer for that.
+    /// Reads from the stream once, and appends the bytes to `self.buffer`. The read uses a chunk on
+    /// the stack, so an idle stream holds no read buffer while it waits.
     async fn receive(&mut self, bytes_max: usize) -> io::Result<usize> {
         poll_fn(|context| {
             let mut chunk = [MaybeUninit::uninit(); CHUNK_BYTES];
@@ -178,8 +199,9 @@ impl<R: AsyncRead + Unpin> MessageReader<R> {
     }
 }
 
-pub fn invalid(why: impl ToString) -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, why.to_string())
+/// Wraps an error in an `io::Error` of the kind `InvalidData`.
+pub fn invalid(error: impl ToString) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, error.to_string())
 }
 
 #[cfg(test)]

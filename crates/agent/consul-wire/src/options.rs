@@ -1,4 +1,4 @@
-//! The arguments that most methods have, and the options of the cluster that they stand for.
+//! The arguments that most RPC methods share, and their conversion to the cluster's read options.
 
 use std::time::Duration;
 
@@ -11,11 +11,13 @@ use tribune_state::Index;
 use crate::msgpack::scan::{Head, read_head, split_value};
 use crate::msgpack::{self, CodecError};
 
+/// The token, the datacenter and the read options of a call.
+///
 /// Source: the recordings in `testdata/` of `consul-rpc`.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CallOptions {
-    /// The token is moved into the caller before a method runs, so methods see it empty.
+    /// The token is moved into the call's `Caller` before a method runs, so methods see it empty.
     pub token: String,
     pub datacenter: String,
     pub allow_stale: bool,
@@ -27,11 +29,11 @@ pub struct CallOptions {
 }
 
 impl CallOptions {
-    /// Reads them from the arguments of any method. In packed arguments, the last
-    /// value has them.
+    /// Decodes the options from the arguments of any method. Some methods pack several values into
+    /// one string, and then the options are in the last of those values.
     ///
     /// # Errors
-    /// If one of them has another type.
+    /// Fails if the arguments are malformed, or if an option has the wrong type.
     pub fn of(arguments: &[u8]) -> Result<CallOptions, CodecError> {
         let mut rest = arguments;
         let Head::Bytes(_) = read_head(&mut rest)? else {
@@ -46,26 +48,35 @@ impl CallOptions {
     }
 
     pub fn consistency(&self) -> Consistency {
-        match (self.require_consistent, self.allow_stale) {
-            (true, _) => Consistency::Consistent,
-            (false, true) => Consistency::Stale,
-            (false, false) => Consistency::Default,
+        if self.require_consistent {
+            Consistency::Consistent
+        } else if self.allow_stale {
+            Consistency::Stale
+        } else {
+            Consistency::Default
         }
     }
 
-    /// The longest age of a stale answer.
+    /// Returns the maximum age of the answer, if the call is a stale read that sets such a limit.
     pub fn stale_max(&self) -> Option<Duration> {
         let age_max = self.max_stale_duration.to_std();
-        (self.consistency() == Consistency::Stale && !age_max.is_zero()).then_some(age_max)
+        if self.consistency() != Consistency::Stale || age_max.is_zero() {
+            return None;
+        }
+        Some(age_max)
     }
 
-    /// How a blocking call waits, within the limits of this server.
+    /// Returns the index and the time for which a blocking call waits, within the limits of this
+    /// server. Returns `None` if the call does not block.
     pub fn wait(&self, limits: &LimitsConfig) -> Option<Wait> {
+        if self.min_query_index == 0 {
+            return None;
+        }
         let max = match self.max_query_time.to_std() {
             Duration::ZERO => limits.query_time_default,
             wanted => wanted.min(limits.query_time_max),
         };
-        (self.min_query_index > 0).then_some(Wait {
+        Some(Wait {
             index: Index(self.min_query_index),
             max,
         })

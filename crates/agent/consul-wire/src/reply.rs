@@ -11,20 +11,21 @@ use crate::RpcError;
 use crate::msgpack::scan::{Head, read_head};
 use crate::msgpack::{self, CodecError};
 
-/// An encoded [`QueryMeta`] fits in this, so each woken call allocates once for it.
+/// An encoded [`QueryMeta`] fits in this many bytes, so encoding it needs only one allocation.
 const META_BYTES_MAX: usize = 128;
 
-/// One value, in two parts, so that many calls can share the second.
+/// An encoded reply. It is one MessagePack value split into `start` and `rest`, so that many calls
+/// can share `rest`.
 #[derive(Clone, Debug)]
 pub struct Reply {
     pub start: Vec<u8>,
     pub rest: Bytes,
-    /// True if the call may have changed something.
+    /// True if the reply belongs to a call that may have changed the cluster's state.
     pub is_of_write: bool,
 }
 
 impl Reply {
-    /// The reply of a method that returns nothing. It also follows an error.
+    /// Returns the reply of a method that has no result. This reply also follows an error header.
     pub fn empty() -> Reply {
         Reply {
             start: vec![Marker::FixMap(0).to_u8()],
@@ -33,8 +34,10 @@ impl Reply {
         }
     }
 
+    /// Encodes `value` as a whole reply.
+    ///
     /// # Errors
-    /// If the value cannot be encoded.
+    /// Fails if the value cannot be encoded.
     pub fn of<T: Serialize + ?Sized>(value: &T) -> Result<Reply, RpcError> {
         Ok(Reply {
             start: Vec::new(),
@@ -46,7 +49,7 @@ impl Reply {
     /// Builds a reply that is one struct, with the fields of `meta` and of `fields`.
     ///
     /// # Errors
-    /// If `fields` is not a struct, or cannot be encoded.
+    /// Fails if `fields` is not a struct, or cannot be encoded.
     pub fn with_meta(meta: QueryMeta, fields: &impl Serialize) -> Result<Reply, RpcError> {
         Reply::with_encoded(meta, &msgpack::encode(fields)?)
     }
@@ -54,12 +57,14 @@ impl Reply {
     /// Like [`Self::with_meta`], for fields that are already encoded.
     ///
     /// # Errors
-    /// If `fields` is not a struct.
+    /// Fails if `fields` is not a struct.
     pub fn with_encoded(meta: QueryMeta, fields: &Bytes) -> Result<Reply, RpcError> {
         let mut start = Vec::with_capacity(META_BYTES_MAX);
         msgpack::append(&mut start, &meta)?;
         let (meta_count, meta_at) = map_head(&start)?;
         let (count, rest_at) = map_head(fields)?;
+
+        // Join the two maps: one head counts the pairs of both, and replaces their own heads.
         let head = [Marker::Map32.to_u8()]
             .into_iter()
             .chain((meta_count + count).to_be_bytes());
@@ -71,7 +76,8 @@ impl Reply {
         })
     }
 
-    /// The packed form: a string with the values `before`, and then this one.
+    /// Wraps the reply in the packed form that some methods use: one MessagePack string that
+    /// contains the encoded values `before`, followed by this reply.
     pub fn packed(self, before: &[u8]) -> Result<Reply, RpcError> {
         let length = u32::try_from(before.len() + self.start.len() + self.rest.len());
         let mut start = vec![Marker::Str32.to_u8()];
@@ -82,7 +88,7 @@ impl Reply {
     }
 }
 
-/// The index and the age of a read.
+/// The metadata in the reply to a read: its index, and how fresh it is.
 ///
 /// Source: the recordings in `testdata/` of `consul-rpc`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -94,10 +100,10 @@ pub struct QueryMeta {
     pub last_contact_ns: u64,
     #[serde(rename = "ResultsFilteredByACLs")]
     pub is_filtered: bool,
-    /// The agent sets this and the backend itself.
+    /// This field and `backend` stay empty, because the agent fills them in itself.
     consistency_level: &'static str,
     backend: u8,
-    /// Every reply has its rows.
+    /// Always false, because Tribune sends the rows even if they have not changed.
     not_modified: bool,
 }
 
@@ -117,7 +123,7 @@ impl From<Meta> for QueryMeta {
     }
 }
 
-/// A struct with one field: its name and its value.
+/// Serializes as a struct with a single field. The two members are the field's name and value.
 pub struct Field<'a, T>(pub &'a str, pub T);
 
 impl<T: Serialize> Serialize for Field<'_, T> {
@@ -139,18 +145,19 @@ pub fn field(name: &str, value: &impl Serialize) -> Result<Bytes, CodecError> {
     msgpack::encode(&Field(name, value))
 }
 
-/// The same for a list, whose items are converted one at a time. Without items it is nil, by which
-/// an agent knows that nothing was found.
+/// Encodes a struct whose only field is a list, converting the items one at a time. An empty list
+/// is encoded as nil, which tells an agent that nothing was found.
 pub fn list_field(name: &str, items: impl Iterator<Item: Serialize>) -> Result<Bytes, CodecError> {
     let mut items = items.peekable();
-    let list = items
-        .peek()
-        .is_some()
-        .then(|| LazyList(RefCell::new(items)));
+    let list = if items.peek().is_some() {
+        Some(LazyList(RefCell::new(items)))
+    } else {
+        None
+    };
     field(name, &list)
 }
 
-/// A list that can be serialized once.
+/// Serializes an iterator as a list. That consumes the iterator, so it works only once.
 struct LazyList<I>(RefCell<I>);
 
 impl<I: Iterator<Item: Serialize>> Serialize for LazyList<I> {
@@ -159,7 +166,7 @@ impl<I: Iterator<Item: Serialize>> Serialize for LazyList<I> {
     }
 }
 
-/// The number of pairs of an encoded map, and where the first one starts.
+/// Returns the number of pairs in an encoded map, and the offset of the first pair.
 fn map_head(map: &[u8]) -> Result<(u32, usize), CodecError> {
     let mut pairs = map;
     let count = match read_head(&mut pairs)? {

@@ -1,5 +1,7 @@
-//! The connection as yamux gets it. yamux flushes after every frame, and queues without regard to
-//! the socket. This collects frames into few writes, and tells streams when they may queue more.
+//! Wraps a connection for use by yamux.
+//!
+//! yamux flushes after every frame, and queues frames however full the socket is. This wrapper
+//! batches frames into few writes, and tells the streams when they may queue more.
 //!
 //! Invariant: nothing stays in the buffer while yamux waits. yamux reads once it has nothing more
 //! to send, so a read is the moment to flush.
@@ -14,13 +16,13 @@ use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::sync::Semaphore;
 use tribune_rpc::Stream;
 
-/// The most bytes that the streams of a connection queue while its socket is full.
+/// The maximum number of bytes that the streams of a connection may queue while its socket is full.
 const QUEUED_BYTES_MAX: usize = 256 << 10;
-/// So many bytes are written without waiting for more.
+/// Once this many bytes are buffered, they are written without waiting for further frames.
 const WRITE_BYTES_MAX: usize = 64 << 10;
-/// The only buffer of an idle connection. It fits a few calls.
+/// The size of the read buffer, which fits a few calls. An idle connection has no other buffer.
 const READ_BYTES: usize = 2 << 10;
-/// The first bytes of a ping: the version, its type, and the flag SYN.
+/// The first bytes of a yamux ping frame: the protocol version, the frame type, and the SYN flag.
 const PING_START: [u8; 4] = [0, 2, 0, 1];
 
 pub struct Socket {
@@ -29,7 +31,7 @@ pub struct Socket {
     /// True from a write until the next complete flush.
     needs_flush: bool,
     is_first_frame: bool,
-    /// A stream takes one permit for each byte that it queues. They return in `poll_write`.
+    /// A stream takes one permit for each byte that it queues. `poll_write` returns the permits.
     pub send_credit: Arc<Semaphore>,
     /// Set whenever bytes arrive.
     pub has_received: Arc<AtomicBool>,
@@ -69,7 +71,8 @@ impl futures_util::AsyncRead for Socket {
         buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         if self.poll_send(context)?.is_ready() {
-            // The next connection gets the same memory, while it is in the processor's cache.
+            // Free the write buffer, so that the next connection can reuse the memory while it is
+            // still in the processor's cache.
             self.unsent = Vec::new();
         }
         let mut buffer = ReadBuf::new(buffer);
@@ -85,17 +88,19 @@ impl futures_util::AsyncWrite for Socket {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        // yamux begins with a ping, and adds one to most calls of a quiet agent, in order to size
-        // windows that never grow here. No setting stops that, but it waits for the first answer.
-        if std::mem::take(&mut self.is_first_frame) && bytes.starts_with(&PING_START) {
+        // The yamux crate begins with a ping, and would add another to most calls of a quiet agent,
+        // in order to size windows that never grow here. No setting disables these pings. However,
+        // yamux sends no second ping until the first is answered, so the first one is discarded.
+        let is_first_frame = std::mem::take(&mut self.is_first_frame);
+        if is_first_frame && bytes.starts_with(&PING_START) {
             return Poll::Ready(Ok(bytes.len()));
         }
         if self.unsent.len() >= WRITE_BYTES_MAX {
             ready!(self.poll_send(context))?;
         }
-        // The headers of frames have taken no permits.
-        let taken = QUEUED_BYTES_MAX.saturating_sub(self.send_credit.available_permits());
-        self.send_credit.add_permits(taken.min(bytes.len()));
+        // Frame headers have taken no permits, so never return more permits than are in use.
+        let in_use = QUEUED_BYTES_MAX.saturating_sub(self.send_credit.available_permits());
+        self.send_credit.add_permits(in_use.min(bytes.len()));
         self.unsent.extend_from_slice(bytes);
         self.needs_flush = true;
         Poll::Ready(Ok(bytes.len()))

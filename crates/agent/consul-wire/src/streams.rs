@@ -1,4 +1,4 @@
-//! Counts the streams of all connections.
+//! Limits the number of yamux streams, for the whole server and for each IP address.
 //! Invariant: each connection can open a few streams, whatever other connections hold.
 
 use std::collections::HashMap;
@@ -7,11 +7,13 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The most streams of all connections: twice the blocking queries that a server accepts.
+/// The maximum number of streams on all connections together. This is twice the number of blocking
+/// queries that a server accepts.
 const ALL_STREAMS_MAX: usize = 128 << 10;
-/// The most of those for the agents of one address. Each blocking query has one.
+/// The maximum number of streams from one IP address. Each blocking query occupies one stream.
 pub const ADDRESS_STREAMS_MAX: usize = 16 << 10;
-/// Beyond both limits, a connection has this many: enough to renew sessions and to sync.
+/// When the server or an address has reached its stream limit, each connection may still open this
+/// many streams. That is enough to renew sessions and to run anti-entropy.
 const SPARE_STREAMS_MAX: usize = 16;
 
 pub struct StreamLimits {
@@ -30,7 +32,7 @@ impl Default for StreamLimits {
 }
 
 impl StreamLimits {
-    /// The limits of a new connection.
+    /// Returns the stream limits for a new connection from `address`.
     pub fn of_connection(&self, address: IpAddr) -> ConnectionStreams {
         let mut known = self
             .of_addresses
@@ -56,33 +58,35 @@ pub struct ConnectionStreams {
 }
 
 impl ConnectionStreams {
+    /// Admits a new stream. If a shared limit is reached, uses one of the connection's spare
+    /// streams.
+    ///
     /// # Errors
-    /// Which limit the stream exceeds.
+    /// Returns the limit that the stream exceeds, if no spare stream is left.
     pub fn admit(&self) -> Result<StreamPermit, TooManyStreams> {
         let take = |streams: &Arc<Semaphore>| streams.clone().try_acquire_owned().ok();
         let refusal = match (take(&self.of_address), take(&self.of_server)) {
-            (Some(own), shared @ Some(_)) => {
+            (Some(of_address), Some(of_server)) => {
                 return Ok(StreamPermit {
-                    _own: own,
-                    _shared: shared,
+                    _of_address_or_spare: of_address,
+                    _of_server: Some(of_server),
                 });
             }
             (None, _) => TooManyStreams::OfAddress,
             (_, None) => TooManyStreams::OfServer,
         };
-        take(&self.spare)
-            .map(|own| StreamPermit {
-                _own: own,
-                _shared: None,
-            })
-            .ok_or(refusal)
+        let spare = take(&self.spare).ok_or(refusal)?;
+        Ok(StreamPermit {
+            _of_address_or_spare: spare,
+            _of_server: None,
+        })
     }
 }
 
-/// Counts one stream until it is dropped.
+/// Counts one stream against the limits for as long as the permit is held.
 pub struct StreamPermit {
-    _own: OwnedSemaphorePermit,
-    _shared: Option<OwnedSemaphorePermit>,
+    _of_address_or_spare: OwnedSemaphorePermit,
+    _of_server: Option<OwnedSemaphorePermit>,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,5 +1,5 @@
-//! Decides which problems with agents the log names.
-//! Invariant: however many problems of one kind there are, they hide none of another.
+//! Limits how often the log reports problems with Consul's agents.
+//! Invariant: each kind of problem has its own limit, so a flood of one kind never hides another.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -20,7 +20,8 @@ pub enum Warning {
 pub struct Warnings(HashMap<Warning, ReportedAddresses>);
 
 impl Warnings {
-    /// True if the log must name an address now, and not again for a while with this warning.
+    /// Returns true if this warning should be logged for `address` now. After that, it returns
+    /// false for the same warning and address for a while.
     pub fn claim_report(&mut self, warning: Warning, address: IpAddr) -> bool {
         self.0.entry(warning).or_default().claim_report(address, "")
     }

@@ -15,7 +15,8 @@ pub enum KubernetesError {
     Config(#[from] ConfigError),
     #[error("no answer from Kubernetes' API server: {0}")]
     Unreachable(#[from] ResponseError),
-    /// The message of a 403 names the missing permission.
+    /// The API server has answered with an error. For status 403, the server's message says which
+    /// permission is missing.
     #[error("Kubernetes' API server answered {status}: {message:.500}")]
     Refused {
         status: u16,
@@ -38,8 +39,8 @@ impl KubernetesError {
         matches!(self, Self::Refused { status: 410, .. })
     }
 
-    /// True if the options, the credentials or the permissions need a change.
-    pub(crate) fn is_mistake(&self) -> bool {
+    /// True if the error points to a mistake in the options, the credentials or the permissions.
+    pub(crate) fn is_misconfiguration(&self) -> bool {
         matches!(
             self,
             Self::Config(_)
@@ -80,7 +81,7 @@ pub enum ConfigError {
     NotBase64 { key: &'static str },
     #[error("its CA, certificate or key is invalid")]
     InvalidPem,
-    /// The server's URL or a header cannot be part of a request.
+    /// The server's URL or the value of a header is not valid in an HTTP request.
     #[error(transparent)]
     InvalidRequest(#[from] hyper::http::Error),
     #[error("its plugin {name:?} failed: {why}")]
@@ -100,7 +101,7 @@ pub enum PluginError {
     NoCredential,
 }
 
-/// Why there is no usable response.
+/// The reason why a request to the API server has produced no usable response.
 #[derive(Debug, thiserror::Error)]
 pub enum ResponseError {
     #[error(transparent)]

@@ -18,13 +18,15 @@ pub(crate) enum Event<T> {
     /// The object is new, or has changed.
     Applied(T),
     Deleted(T),
-    /// Nothing has changed up to the resource version of this otherwise empty object.
+    /// Reports that the watch has reached a resource version. The object contains nothing else.
     Bookmark(T),
 }
 
 impl<T: Object> Event<T> {
+    /// Decodes one line of a watch response.
+    ///
     /// # Errors
-    /// If the line is malformed, or reports an error such as an expired resource version.
+    /// Fails if the line is malformed, or reports an error such as an expired resource version.
     pub fn decode(line: &[u8]) -> Result<Event<T>, KubernetesError> {
         let envelope: Envelope<'_> = serde_json::from_slice(line).map_err(ResponseError::Syntax)?;
         let object = envelope.object.get().as_bytes();
@@ -43,14 +45,14 @@ impl<T: Object> Event<T> {
         }
     }
 
-    /// Where a later watch can continue.
+    /// Returns the resource version from which a later watch can resume after this event.
     pub fn resource_version(&self) -> &str {
         let (Event::Applied(object) | Event::Deleted(object) | Event::Bookmark(object)) = self;
         &object.metadata().resource_version
     }
 }
 
-/// The type of the object depends on the kind of the event.
+/// An event whose object is not decoded yet, because the object's type depends on the event's kind.
 #[derive(Deserialize)]
 struct Envelope<'a> {
     #[serde(rename = "type")]
@@ -77,8 +79,8 @@ pub(crate) struct LineBuffer {
 }
 
 impl LineBuffer {
-    /// Returns the lines that this chunk completes. A line is cut off once it exceeds the limit of
-    /// a response, and then fails to decode.
+    /// Returns the lines that this chunk completes. A line that reaches `RESPONSE_BYTES_MAX` is cut
+    /// off, and then fails to decode.
     pub fn push(&mut self, chunk: &[u8]) -> Vec<Vec<u8>> {
         let mut lines = Vec::new();
         for piece in chunk.split_inclusive(|byte| *byte == b'\n') {
@@ -122,7 +124,7 @@ mod tests {
         let status = r#"{"kind": "Status", "metadata": {}, "status": "Failure",
             "message": "too old", "reason": "Expired", "code": 410}"#;
         let error = decode("ERROR", status).unwrap_err();
-        assert!(error.is_expired() && !error.is_mistake());
+        assert!(error.is_expired() && !error.is_misconfiguration());
         assert_eq!(
             error.to_string(),
             "Kubernetes' API server answered 410: too old"

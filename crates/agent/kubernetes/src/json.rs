@@ -5,10 +5,8 @@ use tribune_api::decode::{self, Unknown};
 
 use crate::error::ResponseError;
 
-/// A field that is null or missing has its default, and an unknown field is ignored.
+/// Decodes JSON. A null or missing field gets its default value, and an unknown field is ignored.
 pub(crate) fn decode<T: DeserializeOwned + Default>(bytes: &[u8]) -> Result<T, ResponseError> {
-    Ok(decode::from_value(
-        serde_json::from_slice(bytes)?,
-        Unknown::Ignore,
-    )?)
+    let tree = serde_json::from_slice(bytes)?;
+    Ok(decode::from_value(tree, Unknown::Ignore)?)
 }

@@ -1,6 +1,6 @@
 //! A small client of Kubernetes' API, and the sync of its endpoints into the catalog. See ADR 32.
 //!
-//! Invariant: it only reads from Kubernetes.
+//! Invariant: this crate only reads from Kubernetes, and never changes anything there.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::kubeconfig::Warning;
 
-/// Its clones remember the same lines.
+/// Remembers which messages about a kubeconfig have been logged. Clones share that memory.
 #[derive(Clone, Default)]
 pub struct KubeconfigLog {
     logged: Arc<Mutex<BTreeSet<String>>>,
@@ -13,20 +13,22 @@ pub struct KubeconfigLog {
 
 impl KubeconfigLog {
     pub(crate) fn warn(&self, warning: &Warning) {
-        let why = warning.to_string();
-        if self.remember(&why) {
-            tracing::warn!(why, "the kubeconfig is not used as written");
+        let text = warning.to_string();
+        let is_new = self.remember(&text);
+        if is_new {
+            tracing::warn!(why = text, "the kubeconfig is not used as written");
         }
     }
 
     pub(crate) fn plugin_skipped(&self, plugin: &str) {
         let line = "the kubeconfig's token, password or certificate is used instead of exec";
-        if self.remember(line) {
+        let is_new = self.remember(line);
+        if is_new {
             tracing::info!(plugin, "{line}");
         }
     }
 
-    /// True if the line is new.
+    /// Records a log line, and returns true if it has not been recorded before.
     fn remember(&self, line: &str) -> bool {
         self.logged
             .lock()

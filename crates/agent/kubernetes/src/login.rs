@@ -1,5 +1,5 @@
-//! The credentials for a request. Files are read for each request, because they rotate.
-//! The output of a plugin is kept until it expires or a request fails.
+//! Obtains the credentials for a request. Credential files are read again for each request, because
+//! they are rotated. The output of a plugin is cached until it expires or a request fails.
 
 use base64::prelude::*;
 use jiff::Timestamp;
@@ -10,12 +10,12 @@ use crate::kubeconfig::{Cluster, User, Warning};
 use crate::log::KubeconfigLog;
 use crate::plugin::{Credential, Plugin};
 
-/// The credentials for one request. Each may be empty.
+/// The credentials for one request. Either field may be empty.
 #[derive(Default)]
 pub(crate) struct Login {
-    /// The value of the header of that name.
+    /// The value of the `Authorization` header.
     pub authorization: String,
-    /// A certificate and its key.
+    /// The client certificate and its private key, in PEM.
     pub identity_pem: String,
 }
 
@@ -27,7 +27,8 @@ impl Login {
 
 pub(crate) struct Authenticator {
     pub user: User,
-    /// Locked while the plugin runs, so that concurrent requests share one run.
+    /// The cached output of the credential plugin. The lock is held while the plugin runs, so that
+    /// concurrent requests share one run.
     plugin_output: Mutex<Option<Credential>>,
     log: KubeconfigLog,
 }
@@ -41,6 +42,8 @@ impl Authenticator {
         }
     }
 
+    /// Returns the credentials for the next request. The user's plugin runs only if none of the
+    /// other credentials is usable.
     pub async fn login(&self, cluster: &Cluster) -> Result<Login, ConfigError> {
         let authorization = self.read_authorization();
         let identity_pem = self.read_identity();
@@ -51,8 +54,8 @@ impl Authenticator {
             });
         };
         let login = Login {
-            authorization: self.or_skip("tokenFile", authorization),
-            identity_pem: self.or_skip("client-certificate", identity_pem),
+            authorization: self.skip_if_unreadable("tokenFile", authorization),
+            identity_pem: self.skip_if_unreadable("client-certificate", identity_pem),
         };
         if login.is_empty() {
             return self.ask_plugin(plugin, cluster).await;
@@ -61,7 +64,7 @@ impl Authenticator {
         Ok(login)
     }
 
-    /// Makes the next login run the plugin again.
+    /// Discards the cached output of the plugin, so that the next login runs the plugin again.
     pub async fn forget(&self) {
         *self.plugin_output.lock().await = None;
     }
@@ -93,20 +96,18 @@ impl Authenticator {
             password,
             ..
         } = &self.user;
-        let of_file = match token_file.read() {
+        let file_token = match token_file.read() {
             Err(error) if token.is_empty() => return Err(error),
-            result => self.or_skip("tokenFile", result),
+            result => self.skip_if_unreadable("tokenFile", result),
         };
-        let token = if of_file.trim().is_empty() {
+        let token = if file_token.trim().is_empty() {
             token
         } else {
-            &of_file
+            &file_token
         };
         if token.is_empty() && !username.is_empty() {
-            return Ok(format!(
-                "Basic {}",
-                BASE64_STANDARD.encode(format!("{username}:{password}"))
-            ));
+            let encoded = BASE64_STANDARD.encode(format!("{username}:{password}"));
+            return Ok(format!("Basic {encoded}"));
         }
         Ok(bearer(token.trim()))
     }
@@ -121,12 +122,16 @@ impl Authenticator {
         Ok(format!("{}\n{}", certificate.read()?, key.read()?))
     }
 
-    /// Empty, with a warning, if the credential cannot be read.
-    fn or_skip(&self, key: &'static str, credential: Result<String, ConfigError>) -> String {
-        credential.unwrap_or_else(|why| {
+    /// Returns the credential. If it could not be read, logs a warning and returns an empty string.
+    fn skip_if_unreadable(
+        &self,
+        key: &'static str,
+        credential: Result<String, ConfigError>,
+    ) -> String {
+        credential.unwrap_or_else(|error| {
             self.log.warn(&Warning::Unreadable {
                 key,
-                why: why.to_string(),
+                why: error.to_string(),
             });
             String::new()
         })

@@ -1,6 +1,6 @@
 //! The objects of Kubernetes' API, with only the fields that Tribune reads.
 //!
-//! Ports are wider than 16 bits, so that one object with an impossible port cannot fail its list.
+//! Port numbers are `i64`, so that one object with an invalid port cannot fail a whole list.
 //! Source: Kubernetes 1.34 API reference, "ObjectMeta", "Pod", "Service", "EndpointSlice", "Node".
 
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ pub trait Object: DeserializeOwned + Default + Send {
 /// Where the API serves the objects of one kind.
 #[derive(Clone, Copy, Debug)]
 pub struct Resource {
-    /// The path of the group and its version, such as `api/v1`.
+    /// The path of the API group and its version, such as `api/v1`.
     pub group: &'static str,
     pub name: &'static str,
 }
@@ -44,8 +44,8 @@ pub struct Labels {
     pub service_name: String,
 }
 
-/// The annotations under `consul.hashicorp.com/`, without that prefix. The others are dropped,
-/// because they can be larger than the rest of the object.
+/// An object's annotations that start with `consul.hashicorp.com/`, without that prefix. All other
+/// annotations are dropped, because they can be larger than the rest of the object.
 #[derive(Debug, Default, Deserialize)]
 #[serde(from = "BTreeMap<String, String>")]
 pub struct Annotations(BTreeMap<String, String>);
@@ -62,11 +62,11 @@ impl Annotations {
 
 impl From<BTreeMap<String, String>> for Annotations {
     fn from(all: BTreeMap<String, String>) -> Annotations {
-        let ours = all.into_iter().filter_map(|(key, value)| {
+        let recognized = all.into_iter().filter_map(|(key, value)| {
             let name = key.strip_prefix(ANNOTATION_PREFIX)?;
             Some((name.to_owned(), value))
         });
-        Annotations(ours.collect_map())
+        Annotations(recognized.collect_map())
     }
 }
 
@@ -106,11 +106,11 @@ pub struct Container {
 pub struct ContainerPort {
     pub name: Option<String>,
     pub container_port: i64,
-    /// 0 if the node does not expose the port.
+    /// The port on the node that forwards to this port, or 0 if the node does not expose it.
     pub host_port: i64,
 }
 
-/// The addresses are empty until the pod has started.
+/// The status of a pod. Its IP addresses are empty until the pod has started.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct PodStatus {
@@ -158,7 +158,7 @@ pub(crate) struct ServiceSpec {
     pub ports: Vec<Port>,
     #[serde(rename = "externalIPs")]
     pub external_ips: Vec<String>,
-    /// Empty if the API server is too old to know it.
+    /// The IP families of the service. The list is empty if the API server predates this field.
     #[serde(rename = "ipFamilies")]
     pub ip_families: Vec<IpFamily>,
 }
@@ -200,16 +200,20 @@ pub(crate) struct ServiceStatus {
 }
 
 impl ServiceStatus {
-    /// Some clouds give a load balancer only a host name.
+    /// Returns each IP address of the service's load balancer, or the host name where there is no
+    /// IP address. Some clouds give a load balancer only a host name.
     pub fn load_balancer_addresses(&self) -> impl Iterator<Item = &str> {
         self.load_balancer
             .ingress
             .iter()
-            .filter_map(|Ingress { ip, hostname }| {
-                [ip.as_str(), hostname]
-                    .into_iter()
-                    .find(|address| !address.is_empty())
+            .map(|Ingress { ip, hostname }| {
+                if ip.is_empty() {
+                    hostname.as_str()
+                } else {
+                    ip.as_str()
+                }
             })
+            .filter(|address| !address.is_empty())
     }
 }
 
@@ -226,15 +230,16 @@ struct Ingress {
     hostname: String,
 }
 
-/// A port of a service, or the port of the pods behind it. Both have the same name.
+/// A port of a service or of an EndpointSlice. A service's port and the pod port behind it have the
+/// same name.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Port {
-    /// The only port of a service needs no name.
+    /// The name of the port, which may be empty if the service has only one port.
     pub name: String,
     #[serde(rename = "port")]
     pub number: i64,
-    /// 0 unless the nodes expose the port.
+    /// The port under which the nodes expose this port, or 0 if they do not.
     #[serde(rename = "nodePort")]
     pub node_port: i64,
 }
@@ -269,13 +274,14 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
-    /// An endpoint without the condition is ready. Only its first address has a meaning.
+    /// Returns the endpoint's address if the endpoint is ready. Kubernetes treats a missing `ready`
+    /// condition as true, and gives a meaning only to the first address.
     pub fn ready_address(&self) -> Option<&str> {
         let is_ready = self.conditions.ready.unwrap_or(true);
-        self.addresses
-            .first()
-            .filter(|_| is_ready)
-            .map(String::as_str)
+        if !is_ready {
+            return None;
+        }
+        self.addresses.first().map(String::as_str)
     }
 }
 
@@ -316,7 +322,8 @@ pub(crate) struct NodeStatus {
 }
 
 impl NodeStatus {
-    /// The first one in any of these families. An empty list allows all.
+    /// Returns the node's first address that has this type and belongs to one of `families`. An
+    /// empty `families` accepts any family.
     pub fn address(&self, kind: NodeAddressType, families: &[IpFamily]) -> Option<&str> {
         let of_kind = self.addresses.iter().filter(|entry| entry.kind == kind);
         of_kind

@@ -16,10 +16,11 @@ use crate::error::{ConfigError, PluginError};
 use crate::json;
 use crate::kubeconfig::{Cluster, OtherKeys, YamlBool};
 
-/// A plugin asks its cloud, which takes a few seconds.
+/// The time limit for a credential plugin. A plugin calls its cloud's API, which takes seconds.
 const PLUGIN_TIME_MAX: Duration = Duration::from_secs(60);
 const PLUGIN_OUTPUT_BYTES_MAX: usize = 1 << 20;
-/// Covers the time of a request, and clocks that differ.
+/// A credential is renewed this long before it expires, to allow for the duration of a request and
+/// for clock skew.
 const EXPIRY_MARGIN_SECONDS: i64 = 30;
 
 /// The `exec` section of a user.
@@ -35,7 +36,7 @@ pub(crate) struct Plugin {
     pub interactive_mode: String,
     #[serde(flatten)]
     pub other_keys: OtherKeys,
-    /// The directory of the kubeconfig. A command with a slash is relative to it.
+    /// The directory of the kubeconfig. A command that contains a slash is relative to it.
     #[serde(skip)]
     pub directory: PathBuf,
 }
@@ -51,17 +52,18 @@ impl Plugin {
     pub async fn run(&self, cluster: &Cluster) -> Result<Credential, ConfigError> {
         let input = self.input(cluster)?;
         let result = self.execute(&input).await;
-        result.map_err(|why| ConfigError::Plugin {
+        result.map_err(|error| ConfigError::Plugin {
             name: self.command.clone(),
-            why,
+            why: error,
         })
     }
 
     fn input<'a>(&'a self, cluster: &'a Cluster) -> Result<Input<'a>, ConfigError> {
-        let wants_cluster = self.provide_cluster_info.is_true();
-        let cluster = wants_cluster
-            .then(|| ClusterInfo::of(cluster))
-            .transpose()?;
+        let cluster = if self.provide_cluster_info.is_true() {
+            Some(ClusterInfo::of(cluster)?)
+        } else {
+            None
+        };
         let spec = InputSpec {
             interactive: false,
             cluster,
@@ -75,27 +77,25 @@ impl Plugin {
 
     async fn execute(&self, input: &Input<'_>) -> Result<Credential, PluginError> {
         let mut command = Command::new(self.program());
-        command
-            .args(&self.args)
-            .envs(
-                self.env
-                    .iter()
-                    .map(|variable| (&variable.name, &variable.value)),
-            )
-            .env(
-                "KUBERNETES_EXEC_INFO",
-                serde_json::to_string(input).map_err(io::Error::from)?,
-            );
+        command.args(&self.args);
+        for variable in &self.env {
+            command.env(&variable.name, &variable.value);
+        }
+        let exec_info = serde_json::to_string(input).map_err(io::Error::from)?;
+        command.env("KUBERNETES_EXEC_INFO", exec_info);
+
         let mut output = Vec::new();
-        let take = |part: &[u8]| {
-            if output.len() < PLUGIN_OUTPUT_BYTES_MAX {
-                output.extend_from_slice(part);
-            }
-        };
-        let status = tribune_subprocess::run_for_stdout(command, PLUGIN_TIME_MAX, take).await;
+        let status =
+            tribune_subprocess::run_for_stdout(command, PLUGIN_TIME_MAX, |chunk: &[u8]| {
+                if output.len() < PLUGIN_OUTPUT_BYTES_MAX {
+                    output.extend_from_slice(chunk);
+                }
+            })
+            .await;
+
         let Some(status) = status.map_err(|error| self.explain(error))? else {
-            let why = format!("it did not finish within {PLUGIN_TIME_MAX:?}");
-            return Err(io::Error::other(why).into());
+            let message = format!("it did not finish within {PLUGIN_TIME_MAX:?}");
+            return Err(io::Error::other(message).into());
         };
         if !status.success() {
             return Err(PluginError::Exit(status));
@@ -103,6 +103,8 @@ impl Plugin {
         Credential::decode(&output).ok_or(PluginError::NoCredential)
     }
 
+    /// Converts an error from running the plugin. If the program is missing, the result contains
+    /// the kubeconfig's `installHint` on one line.
     fn explain(&self, error: io::Error) -> PluginError {
         if error.kind() != io::ErrorKind::NotFound || self.install_hint.is_empty() {
             return PluginError::Io(error);
@@ -135,7 +137,8 @@ pub(crate) struct Credential {
 }
 
 impl Credential {
-    /// Without a valid expiry time, a credential lasts until a request fails.
+    /// Returns true if the credential has expired or is about to. A credential without a valid
+    /// expiry time never expires, and is used until a request fails.
     pub fn expires_soon(&self, now: Timestamp) -> bool {
         let expiry = self.expiration_timestamp.parse::<Timestamp>();
         expiry.is_ok_and(|expiry| expiry.as_second() <= now.as_second() + EXPIRY_MARGIN_SECONDS)
@@ -143,8 +146,10 @@ impl Credential {
 
     fn decode(output: &[u8]) -> Option<Credential> {
         let Output { status } = json::decode(output).ok()?;
-        let is_empty = status.token.is_empty() && status.client_key_data.is_empty();
-        (!is_empty).then_some(status)
+        if status.token.is_empty() && status.client_key_data.is_empty() {
+            return None;
+        }
+        Some(status)
     }
 }
 
@@ -154,7 +159,7 @@ struct Output {
     status: Credential,
 }
 
-/// The value of `KUBERNETES_EXEC_INFO`.
+/// The input that a plugin receives as JSON in the environment variable `KUBERNETES_EXEC_INFO`.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Input<'a> {

@@ -17,11 +17,11 @@ use crate::kubeconfig::Cluster;
 use crate::login::Login;
 use crate::objects::Resource;
 
-/// For a page, or one event.
+/// The size limit for one page of a list, and for one event of a watch.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 256 << 20;
 const RESPONSE_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// Which objects to read. An empty namespace or selector stands for all.
+/// Selects the objects to read. An empty namespace or selector matches all objects.
 #[derive(Clone, Copy, Default)]
 pub struct Selection<'a> {
     pub namespace: &'a str,
@@ -30,7 +30,7 @@ pub struct Selection<'a> {
 }
 
 impl Selection<'_> {
-    /// The path and the query of a request for these objects.
+    /// Returns the path and the query string of a request for the selected objects.
     pub(crate) fn target(&self, resource: Resource, parameters: &[(&str, &str)]) -> String {
         let Resource { group, name } = resource;
         let selectors = [
@@ -45,7 +45,7 @@ impl Selection<'_> {
     }
 }
 
-/// How the server explains a failure.
+/// The object with which the API server explains a failure.
 ///
 /// Source: Kubernetes 1.34 API reference, "Status".
 #[derive(Default, Deserialize)]
@@ -55,7 +55,8 @@ pub(crate) struct Status {
     pub message: String,
 }
 
-/// Returns a successful response, whose body is still to be read.
+/// Sends a request to the API server. Returns the response with its body still unread if the status
+/// is a success, and an error otherwise.
 pub(crate) async fn send(
     cluster: &Cluster,
     login: &Login,
@@ -66,7 +67,8 @@ pub(crate) async fn send(
         .and_then(|trusted| trusted.with_pem_identity(&login.identity_pem))
         .ok_or(ConfigError::InvalidPem)?;
     let tls = || {
-        // If the system's roots cannot be read, the handshake fails and reports it.
+        // An error from reading the system's root certificates is ignored here, because the
+        // handshake then fails and reports the problem.
         let (config, _) = credentials.client_config(!cluster.skips_tls_verify);
         config.into()
     };
@@ -83,7 +85,7 @@ pub(crate) async fn send(
 }
 
 pub(crate) async fn read_body(exchange: Exchange) -> Result<Bytes, ResponseError> {
-    // The connection closes when its driver is dropped.
+    // The connection closes when its driver is dropped, so keep the driver until the body is read.
     let Exchange {
         response,
         driver: _driver,

@@ -1,4 +1,4 @@
-//! The methods, by noun. Each noun has its own table.
+//! The RPC methods, grouped by the data that they work on. Each module has its own table.
 
 mod acl;
 mod auto_encrypt;

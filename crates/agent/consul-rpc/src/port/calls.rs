@@ -1,5 +1,5 @@
-//! The calls of one stream, one after the other: a header and the arguments come in, and a header
-//! and the reply go out.
+//! Serves the calls of one stream, one after the other. For each call, the agent sends a header and
+//! the arguments, and the server sends a header and the reply.
 //!
 //! Invariant: every call whose header can be read gets a reply, unless it is a blocking call and
 //! the agent closes the stream first.
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::Buf as _;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 use tribune_consul_wire::memory::count_reply;
@@ -30,13 +30,14 @@ use super::Port;
 use crate::Peer;
 use crate::dispatch::Request;
 
-/// A header has only the name of a method and a number.
+/// The header of a call is small: it contains only the method's name and a sequence number.
 const HEADER_BYTES_MAX: usize = 256;
-/// The largest entry of the log has 1 MiB, and the names of fields may take more than the values.
+/// The size limit for the arguments of a call. A Raft log entry is at most 1 MiB, but in
+/// MessagePack the field names may take more space than the values.
 const ARGUMENTS_BYTES_MAX: usize = 4 << 20;
 /// The time in which an agent must read a reply, plus the time for its bytes at the minimum speed.
 const REPLY_TIME_MAX: Duration = Duration::from_secs(60);
-/// The most bytes of one frame.
+/// A reply is written to its stream in pieces of at most this size.
 const FRAME_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -44,17 +45,18 @@ const FRAME_BYTES_MAX: usize = 16 << 10;
 struct Header {
     service_method: String,
     seq: u64,
-    /// Only in replies.
+    /// The error of a failed call. Only the header of a reply uses this field.
     error: String,
 }
 
-/// What the streams of one connection share.
+/// The state that the streams of one connection share.
 pub(super) struct Connection {
     pub port: Arc<Port>,
     pub peer: Arc<Peer>,
-    /// The calls that have no reply yet.
+    /// Tracks the calls that have not been answered yet.
     pub calls: TaskTracker,
-    /// The bytes that streams may queue for the socket; none without yamux.
+    /// One permit for each byte that the streams may still queue for the socket. This is `None` for
+    /// a connection that does not use yamux.
     pub send_credit: Option<Arc<Semaphore>>,
     /// Set by the first call that succeeds. It keeps the agent in `operator/consul-agents` until
     /// the connection is dropped.
@@ -78,18 +80,13 @@ impl Connection {
 
     fn note_success(&self) {
         // A connection that only fetches a certificate does not show that other calls work.
-        if self.peer.purpose != Purpose::Certificate {
-            let add = || {
-                self.port
-                    .handle
-                    .api()
-                    .membership
-                    .lan
-                    .served
-                    .add(self.peer.address.ip())
-            };
-            self.served.get_or_init(add);
+        if self.peer.purpose == Purpose::Certificate {
+            return;
         }
+        self.served.get_or_init(|| {
+            let api = self.port.handle.api();
+            api.membership.lan.served.add(self.peer.address.ip())
+        });
     }
 }
 
@@ -105,7 +102,7 @@ pub(super) async fn serve_all(
     calls.writer.shutdown().await
 }
 
-/// Serves a connection that has one call and no yamux.
+/// Serves a connection that carries a single call and does not use yamux.
 pub(super) async fn serve_one(
     port: &Arc<Port>,
     peer: &Arc<Peer>,
@@ -117,6 +114,7 @@ pub(super) async fn serve_one(
     calls.writer.shutdown().await
 }
 
+/// The two halves of a stream on which calls arrive.
 struct Calls<'a, S> {
     connection: &'a Connection,
     reader: MessageReader<ReadHalf<S>>,
@@ -139,6 +137,7 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
             port, peer, calls, ..
         } = self.connection;
         let _call = calls.token();
+
         let header = self
             .reader
             .value(HEADER_BYTES_MAX)
@@ -151,7 +150,8 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
             ARGUMENTS_BYTES_MAX
         };
         let arguments = match self.reader.value(bytes_max).await {
-            // The start of the next call cannot be found, so the stream ends.
+            // After malformed MessagePack, the start of the next call cannot be found. The agent
+            // gets the error, and the stream is closed.
             Err(error) if error.kind() == ErrorKind::InvalidData => {
                 let failed = Err(msgpack::CodecError::Invalid(error.to_string()).into());
                 send(self.connection, &mut self.writer, header, failed).await?;
@@ -159,10 +159,11 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
             }
             arguments => arguments?,
         };
+
         let request = arguments.and_then(|bytes| Request::new(&header.service_method, bytes, peer));
         let is_blocking = request.as_ref().is_ok_and(Request::is_blocking);
         let mut answering = pin!(async {
-            let began = Instant::now();
+            let started = Instant::now();
             let result = match request {
                 Ok(request) => request.answer(port.handle.api(), peer).await,
                 Err(error) => Err(error),
@@ -174,10 +175,13 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
                 self.connection,
                 &header.service_method,
                 result.as_ref().err(),
-                began,
+                started,
             );
             send(self.connection, &mut self.writer, header, result).await
         });
+
+        // If the agent closes the stream, a blocking call is abandoned, but any other call
+        // finishes.
         tokio::select! {
             biased;
             sent = &mut answering => sent,
@@ -189,12 +193,14 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
     }
 }
 
-/// Logs a call, and counts it if it has failed before the server could.
-fn report(connection: &Connection, method: &str, error: Option<&RpcError>, began: Instant) {
+/// Logs a finished call. If the call failed before the server could read and count it, also counts
+/// it as unreadable and logs a warning.
+fn report(connection: &Connection, method: &str, error: Option<&RpcError>, started: Instant) {
     let Connection { port, peer, .. } = connection;
     let from = peer.address;
     let text = error.map(tracing::field::display);
-    tracing::debug!(method, %from, error = text, latency = ?began.elapsed(), "call finished");
+    tracing::debug!(method, %from, error = text, latency = ?started.elapsed(), "call finished");
+
     let (warning, problem) = match error {
         Some(RpcError::UnknownMethod(_) | RpcError::UnknownService(_)) => (
             Warning::UnknownMethod,
@@ -207,16 +213,17 @@ fn report(connection: &Connection, method: &str, error: Option<&RpcError>, began
         Some(RpcError::TooLarge { .. }) => {
             (Warning::Arguments, "with arguments that are too large")
         }
-        Some(RpcError::Uncertified(why)) => {
+        Some(RpcError::Uncertified(reason)) => {
             let refused = &port.handle.api().membership.lan.refused;
             if peer.purpose == Purpose::Certificate {
                 refused.note_uncertified(from.ip());
             } else {
                 refused.note_unrenewed(from.ip());
             }
-            let why = why.replace(char::is_control, " ");
-            let text = format!("refused to sign a certificate for a Consul agent: {why:.512}");
-            return port.warn(Warning::Uncertified, from.ip(), &text);
+            let reason = reason.replace(char::is_control, " ");
+            let text = format!("refused to sign a certificate for a Consul agent: {reason:.512}");
+            port.warn(Warning::Uncertified, from.ip(), &text);
+            return;
         }
         _ => return,
     };
@@ -228,6 +235,7 @@ fn report(connection: &Connection, method: &str, error: Option<&RpcError>, began
     );
 }
 
+/// Sends the header and the reply of a call. An error is sent in the header, with an empty reply.
 async fn send(
     connection: &Connection,
     writer: &mut (impl AsyncWrite + Unpin),
@@ -247,12 +255,16 @@ async fn send(
         start, mut rest, ..
     } = reply;
     let time_max = REPLY_TIME_MAX + Duration::from_secs(rest.len() as u64 / SPEED_BYTES_MIN);
+
+    // The first frame holds the header and as much of the reply as fits, so that a short reply
+    // needs only one write.
     let mut first = Vec::with_capacity(HEADER_BYTES_MAX + rest.len().min(FRAME_BYTES_MAX));
     msgpack::append(&mut first, &header).map_err(invalid)?;
     first.extend_from_slice(&start);
-    let room = FRAME_BYTES_MAX.saturating_sub(first.len()).min(rest.len());
-    first.extend_from_slice(rest.get(..room).unwrap_or_default());
-    rest.advance(room);
+    let fitting_bytes = FRAME_BYTES_MAX.saturating_sub(first.len()).min(rest.len());
+    first.extend_from_slice(rest.get(..fitting_bytes).unwrap_or_default());
+    rest.advance(fitting_bytes);
+
     let write = async {
         for frame in first
             .chunks(FRAME_BYTES_MAX)
@@ -262,9 +274,9 @@ async fn send(
                 Some(credit) => write_with_credit(writer, frame, credit).await?,
                 None => writer.write_all(frame).await?,
             }
-            transfer
-                .iter()
-                .for_each(|transfer| transfer.moved(frame.len()));
+            if let Some(transfer) = &transfer {
+                transfer.moved(frame.len());
+            }
         }
         writer.flush().await
     };
@@ -277,8 +289,8 @@ async fn send(
     }
 }
 
-/// Queues bytes once the connection has room for them. A stream whose own window is full holds no
-/// credit while it waits, so that it keeps no other stream waiting.
+/// Queues bytes on a stream once the connection has enough send credit for them. A stream whose own
+/// yamux window is full holds no credit while it waits, so that it does not block other streams.
 async fn write_with_credit(
     writer: &mut (impl AsyncWrite + Unpin),
     mut bytes: &[u8],
@@ -288,15 +300,17 @@ async fn write_with_credit(
         let count = u32::try_from(bytes.len()).map_err(invalid)?;
         let mut permits = Some(credit.acquire_many(count).await.map_err(invalid)?);
         let attempt = poll_fn(|context| {
-            // The window has opened since the first poll: the next attempt needs credit again.
+            // On a second poll, the stream's window has opened, but the permits were released when
+            // the first poll returned `Pending`. Report no progress, so that the loop acquires
+            // more.
             let Some(mut permits) = permits.take() else {
                 return Poll::Ready(Ok(0));
             };
             let written = ready!(Pin::new(&mut *writer).poll_write(context, bytes))?;
-            permits
-                .split(written)
-                .into_iter()
-                .for_each(SemaphorePermit::forget);
+            // The socket returns the permits for these bytes when yamux passes them on.
+            if let Some(used) = permits.split(written) {
+                used.forget();
+            }
             Poll::Ready(io::Result::Ok(written))
         });
         let written = attempt.await?;

@@ -1,7 +1,7 @@
 //! Serves the connections from Consul's agents that the server port has admitted.
 //!
-//! Invariants: they run on the threads for requests, never on the thread for consensus. A
-//! connection ends when a reload forbids it, and its calls end with it.
+//! Invariants: connections run on the threads for requests, never on the consensus thread. A
+//! connection is closed when a configuration reload forbids it, and its calls end with it.
 
 mod calls;
 mod multiplex;
@@ -28,26 +28,27 @@ use tribune_server::Server;
 
 use crate::Peer;
 
-/// The most connections of Consul's agents to one server. Others must use another server.
+/// The maximum number of connections from Consul's agents to one server. Further agents must use
+/// another server.
 const CONSUL_CONNECTIONS_MAX: usize = 8192;
-/// The time for the whole connection of an agent that has shown no certificate.
+/// The maximum lifetime of a connection from an agent that has presented no certificate.
 const AUTO_ENCRYPT_TIME_MAX: Duration = Duration::from_secs(20);
-/// How long a server that stops lets calls finish.
+/// How long a stopping server waits for the running calls to finish.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// What all connections share.
+/// The state that all connections from Consul's agents share.
 struct Port {
     handle: Arc<ApiHandle>,
     server: Server,
     streams: StreamLimits,
-    /// The memory of long replies.
+    /// The memory budget for long replies.
     answers: Arc<MemoryBudget>,
     warnings: Mutex<Warnings>,
-    /// Cancelled when the agent stops.
+    /// Cancelled when this server shuts down.
     ending: CancellationToken,
 }
 
-/// Serves the connections until the agent stops.
+/// Returns the task that serves connections from Consul's agents until this server shuts down.
 pub fn serve(
     connections: mpsc::Receiver<ConsulConnection>,
     server: Server,
@@ -84,19 +85,21 @@ impl Port {
                 }
                 Some(connection) = connections.recv() => connection,
             };
+
             let Ok(address) = connection.stream.peer_ip() else {
                 continue;
             };
-            let of_address = counts.get(&address).copied().unwrap_or_default();
-            if let Some(why) = self.refusal(tasks.len(), of_address) {
+            let open_from_address = counts.get(&address).copied().unwrap_or_default();
+            if let Some(reason) = self.refusal_reason(tasks.len(), open_from_address) {
                 self.warn(
                     Warning::Connections,
                     address,
-                    &format!("refused a Consul agent: {why}"),
+                    &format!("refused a Consul agent: {reason}"),
                 );
                 continue;
             }
-            counts.insert(address, of_address + 1);
+
+            counts.insert(address, open_from_address + 1);
             let port = self.clone();
             tasks.spawn(boxed(async move {
                 if let Err(error) = port.serve(connection).await {
@@ -105,21 +108,20 @@ impl Port {
                 address
             }));
         }
+
         drop(connections);
-        let _ = timeout(DRAIN_TIME_MAX, async {
-            while tasks.join_next().await.is_some() {}
-        })
-        .await;
+        let drain = async { while tasks.join_next().await.is_some() {} };
+        let _ = timeout(DRAIN_TIME_MAX, drain).await;
     }
 
-    /// Why one more connection is too many.
-    fn refusal(&self, open: usize, of_address: u32) -> Option<String> {
+    /// Returns the reason to refuse a new connection, if it would exceed a limit.
+    fn refusal_reason(&self, open: usize, open_from_address: u32) -> Option<String> {
         let address_max = self.handle.api().config.limits.agents_per_address_max;
         if open >= CONSUL_CONNECTIONS_MAX {
             Some(format!(
                 "this server has {open} such connections; add servers"
             ))
-        } else if address_max > 0 && of_address >= address_max {
+        } else if address_max > 0 && open_from_address >= address_max {
             Some(format!(
                 "its address has {address_max} connections; raise limits.rpc_max_conns_per_client"
             ))
@@ -141,6 +143,7 @@ impl Port {
             address,
             purpose: protocol.purpose(),
         });
+
         let work = match protocol {
             ConsulProtocol::Calls => {
                 self.handle
@@ -176,14 +179,14 @@ impl Port {
         }
     }
 
-    /// Logs a line about an agent, but not each time.
+    /// Logs a warning about an agent, unless this kind of warning was recently logged for it.
     fn warn(&self, warning: Warning, address: IpAddr, text: &str) {
-        if self
+        let is_due = self
             .warnings
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .claim_report(warning, address)
-        {
+            .claim_report(warning, address);
+        if is_due {
             let node = consul_node_at(&self.handle.api().membership.lan.watch().borrow(), address);
             tracing::warn!(node, %address, "{text}");
         }

@@ -1,5 +1,5 @@
-//! A connection with yamux. The agent opens a stream for each call that it has under way, and keeps
-//! some for later calls. Each stream has a task of its own.
+//! Serves a connection that is multiplexed with yamux. The agent opens a stream for each call in
+//! progress, and keeps some streams open for later calls. Each stream has a task of its own.
 //!
 //! Source: the specification of yamux.
 
@@ -26,10 +26,11 @@ use super::Port;
 use super::calls::{self, Connection};
 use crate::Peer;
 
-/// An agent sends a ping every 30 seconds. A connection that is silent for a whole interval ends.
+/// A connection is closed if nothing arrives during a whole interval of this length. A live agent
+/// sends a ping every 30 seconds.
 const SILENCE_INTERVAL: Duration = Duration::from_secs(45);
-/// A server that stops answers `No cluster leader` for this long. Agents that get this change to
-/// another server, while a closed connection would fail a request of their clients.
+/// A stopping server answers `No cluster leader` for this long before it closes a connection. That
+/// error makes an agent switch servers, whereas a closed connection would fail a client's request.
 const FAREWELL_TIME: Duration = Duration::from_millis(250);
 
 pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> io::Result<()> {
@@ -38,7 +39,8 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
     let has_received = socket.has_received.clone();
     let connection = Arc::new(Connection::new(port, peer, send_credit));
     let (close, closing) = oneshot::channel();
-    // In a task of their own, frames do not pay for polling the rare events below.
+    // Frames are handled in their own task, so that each frame does not also poll the rare events
+    // of the `select!` below.
     let frames = tokio::spawn(boxed(carry_frames(connection.clone(), socket, closing)));
     let mut frames = AbortOnDropHandle::new(frames);
     tokio::select! {
@@ -49,7 +51,7 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
     frames.await?
 }
 
-/// Returns once the server stops, and all calls have their reply.
+/// Returns once the server is stopping and all calls on the connection have been answered.
 async fn drained(Connection { port, calls, .. }: &Connection) {
     port.ending.cancelled().await;
     sleep(FAREWELL_TIME).await;
@@ -89,9 +91,9 @@ async fn carry_frames(
             Ok(permit) => {
                 streams.spawn(boxed(serve_stream(connection.clone(), stream, permit)));
             }
-            // Dropping the stream resets it. The others go on.
-            Err(why) => {
-                let text = format!("refused a call of a Consul agent: {why}");
+            // Dropping the refused stream resets it. The connection's other streams are unaffected.
+            Err(error) => {
+                let text = format!("refused a call of a Consul agent: {error}");
                 port.warn(Warning::Streams, peer.address.ip(), &text);
             }
         }
@@ -106,8 +108,9 @@ async fn serve_stream(
     mut stream: yamux::Stream,
     _permit: StreamPermit,
 ) {
-    // yamux acknowledges a stream with its first frame, which a blocking call sends only after
-    // minutes. Go opens no further stream while 256 lack that, so an empty frame goes first.
+    // yamux acknowledges a stream only with the first frame sent on it, which for a blocking call
+    // can take minutes. Go's yamux opens no further stream while 256 are unacknowledged, so an
+    // empty frame is sent right away.
     let ended = match stream.write(&[]).await {
         Ok(_) => calls::serve_all(&connection, stream.compat()).await,
         Err(error) => Err(error),
@@ -119,9 +122,10 @@ async fn serve_stream(
 }
 
 fn settings() -> yamux::Config {
-    // At its own limit, yamux ends the whole connection. Ours must come first.
+    // When yamux reaches its stream limit, it closes the whole connection. Its limit is therefore
+    // higher than Tribune's own, which refuses only the new stream.
     let streams_max = 2 * ADDRESS_STREAMS_MAX;
-    // No stream gets more than its first window: requests are short.
+    // No stream's receive window grows beyond its initial size, because requests are short.
     let window_bytes = streams_max.saturating_mul(yamux::DEFAULT_CREDIT as usize);
     let mut settings = yamux::Config::default();
     settings

@@ -1,5 +1,7 @@
-//! A connection for one snapshot: a request, and for a restore its archive; then a response, and
-//! for a save its archive. `/v1/snapshot` does the work.
+//! Serves a connection that saves or restores one snapshot, through the route `/v1/snapshot`.
+//!
+//! The agent sends a request, which for a restore is followed by the archive. The server sends a
+//! response, which for a save is followed by the archive.
 //!
 //! Source: a recording of `consul snapshot save` and `restore` through an agent of Consul 1.8.7.
 
@@ -26,7 +28,7 @@ use crate::{Peer, dispatch};
 const SAVE: u8 = 0;
 const RESTORE: u8 = 1;
 const PATH: &str = "/v1/snapshot";
-/// The parts of an archive that wait to be unpacked.
+/// The maximum number of received chunks of an archive that may be queued for unpacking.
 const PARTS_WAITING_MAX: usize = 16;
 
 #[derive(Default, Deserialize)]
@@ -48,6 +50,7 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
     let budget = port.handle.api().budgets.bodies.clone();
     let mut reader = MessageReader::new(input, budget, peer.address);
     let request = reader.value(BODY_BYTES_FREE).await?;
+
     let (header, archive) = match answer(&port, peer, request, &mut reader).await {
         Ok(response) => (
             SnapshotResponse {
@@ -59,11 +62,12 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
         Err(error) => (
             SnapshotResponse {
                 error: error.to_string(),
-                meta: Default::default(),
+                meta: QueryMeta::default(),
             },
             None,
         ),
     };
+
     write(&mut writer, &msgpack::encode(&header).map_err(invalid)?).await?;
     if let Some(mut archive) = archive {
         while let Some(frame) = archive.frame().await {
@@ -71,7 +75,9 @@ pub(super) async fn serve(port: Arc<Port>, peer: Arc<Peer>, stream: Stream) -> i
         }
     }
     timeout(SILENCE_MAX, writer.shutdown()).await??;
-    // The agent reads the error of a refused restore only after it has sent the whole archive.
+
+    // The agent reads the error of a refused restore only after it has sent the whole archive, so
+    // the rest of the archive has to be read and discarded.
     let discard = async {
         while reader.raw().await?.is_some() {}
         Ok(())
@@ -88,7 +94,7 @@ async fn answer(
     let request = request?;
     let home = port.handle.api();
     let SnapshotRequest { op } = msgpack::decode(&request)?;
-    dispatch::await_duty(&home).await?;
+    dispatch::wait_until_serving(&home).await?;
     let context = dispatch::context(home, peer, "Snapshot", CallOptions::of(&request)?).await?;
     let response = match op {
         SAVE => RouteRequest::get(&context, PATH).send().await,
@@ -96,23 +102,26 @@ async fn answer(
             let (sender, parts) = mpsc::channel(PARTS_WAITING_MAX);
             let request = RouteRequest::new(&context, Method::PUT, PATH);
             tokio::select! {
-                response = request.body(RequestBody::Parts(parts)).send() => response,
-                never = pass_on(reader, sender) => never,
-            }
+                            response = request.body(RequestBody::Parts(parts)).send() => response,
+            never = forward_archive(reader, sender) => never,
+                        }
         }
         _ => return Err(RpcError::failed(format!("unrecognized snapshot op {op}"))),
     };
-    response.check().map(|()| response)
+    response.check()?;
+    Ok(response)
 }
 
-/// Passes the archive to the route. It never returns, since the route goes on after the last part.
-async fn pass_on<T>(
+/// Forwards the archive from the agent to the restore route. This function never returns, because
+/// the route keeps working after the last chunk and must not be cancelled.
+async fn forward_archive<T>(
     reader: &mut MessageReader<impl AsyncRead + Unpin>,
     parts: mpsc::Sender<io::Result<Bytes>>,
 ) -> T {
     while let Some(part) = reader.raw().await.transpose() {
         let has_failed = part.is_err();
-        if parts.send(part).await.is_err() || has_failed {
+        let is_receiver_gone = parts.send(part).await.is_err();
+        if is_receiver_gone || has_failed {
             break;
         }
     }

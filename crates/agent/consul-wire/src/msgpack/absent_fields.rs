@@ -1,7 +1,7 @@
 //! The fields of Consul's structs that the types of `tribune-api` do not have. They are always
 //! empty here, so the encoder writes them as nil.
 
-/// By the name of the Rust type.
+/// Returns the fields to encode as nil for the Rust struct that is called `name`.
 pub(super) fn of(name: &str) -> &'static [&'static str] {
     match name {
         "NodeService" => &["LocallyRegisteredAsSidecar"],

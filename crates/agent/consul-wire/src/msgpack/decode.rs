@@ -1,8 +1,8 @@
 //! A serde deserializer with the rules of Go's decoder.
 //!
 //! A field that is nil keeps its default, and an unknown one is skipped without being decoded.
-//! Where text is wanted, bytes that are not UTF-8 become U+FFFD. `#[serde(flatten)]` hides which
-//! type is wanted, so it must not be used around bytes or times.
+//! Where a string is expected, bytes that are not UTF-8 become U+FFFD. `#[serde(flatten)]` hides
+//! which type is expected, so it must not be used around bytes or times.
 
 use rmp::Marker;
 use serde::de::value::StrDeserializer;
@@ -13,21 +13,23 @@ use tribune_api::time::GoTime;
 use super::scan::{Head, read_head, split_value};
 use super::{CodecError, is_same_type};
 
-/// Deeper than any configuration of a proxy.
+/// The maximum nesting of lists and maps. No proxy configuration is nested this deeply.
 pub(super) const DEPTH_MAX: usize = 64;
-/// The memory of the items of all lists and maps. One byte of input may become a large struct.
+/// The memory limit for the items of all lists and maps in one input. Limiting the size of the
+/// input is not enough, because a single byte can decode to a large struct.
 pub(super) const ITEMS_BYTES_MAX: usize = 16 << 20;
 
-/// Reads values one after the other.
+/// Decodes consecutive MessagePack values from a byte slice.
 #[derive(Debug)]
 pub(super) struct Decoder<'de> {
     input: &'de [u8],
     depth: usize,
-    /// The memory of the items of all lists and maps so far.
+    /// The bytes of memory that the items of all lists and maps decoded so far occupy.
     pub items_bytes: usize,
-    /// True while the value of a field is a time. Its type asks only for a string.
+    /// True while a `GoTime` is being decoded. That type just asks for a string, so the decoder
+    /// needs this flag to know that it must convert Go's binary form.
     wants_time: bool,
-    /// True if a field that is false, 0 or an empty string keeps its default, as one that is nil.
+    /// True if a field that is false, 0 or an empty string is skipped, just as a nil field is.
     pub skips_zeros: bool,
 }
 
@@ -42,8 +44,10 @@ impl<'de> Decoder<'de> {
         }
     }
 
+    /// Decodes the next value.
+    ///
     /// # Errors
-    /// If the next value is not a `T`, or exceeds a limit.
+    /// Fails if the next value is not a `T`, or exceeds the limit on depth or memory.
     pub fn value<T: DeserializeOwned>(&mut self) -> Result<T, CodecError> {
         T::deserialize(self)
     }
@@ -54,17 +58,20 @@ impl<'de> Decoder<'de> {
         Ok(())
     }
 
-    /// Reads the next value if it is nil.
+    /// Consumes the next value if it is nil, and returns whether it did.
     #[inline]
-    fn takes_nil(&mut self) -> bool {
-        let rest = self.input.strip_prefix(&[Marker::Null.to_u8()]);
-        self.input = rest.unwrap_or(self.input);
-        rest.is_some()
+    fn consume_nil(&mut self) -> bool {
+        let Some(rest) = self.input.strip_prefix(&[Marker::Null.to_u8()]) else {
+            return false;
+        };
+        self.input = rest;
+        true
     }
 
-    /// Reads the value of a field if that keeps its default.
+    /// Consumes the value of a field if that value leaves the field at its default, and returns
+    /// whether it did.
     #[inline]
-    fn takes_default(&mut self) -> bool {
+    fn consume_default(&mut self) -> bool {
         let Some((first, rest)) = self.input.split_first() else {
             return false;
         };
@@ -92,7 +99,7 @@ impl<'de> Decoder<'de> {
         self.string(&"the name of a field")
     }
 
-    /// Reads a string. Nil is an empty one.
+    /// Reads a string. Nil is read as the empty string.
     #[inline]
     fn string(&mut self, wanted: &dyn de::Expected) -> Result<&'de [u8], CodecError> {
         match self.head_or(Head::Bytes(0))? {
@@ -101,7 +108,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Reads the head of any value. Nil becomes `zero`.
+    /// Reads the head of the next value, which gives its type and length. Returns `zero` for nil.
     #[inline]
     fn head_or(&mut self, zero: Head) -> Result<Head, CodecError> {
         read_head(&mut self.input).map(|head| if head == Head::Nil { zero } else { head })
@@ -118,15 +125,15 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Begins a list or a map with so many items or pairs.
-    fn enter(&mut self, left: usize) -> Result<Items<'_, 'de>, CodecError> {
+    /// Starts decoding a list with `length` items, or a map with `length` pairs.
+    fn enter(&mut self, length: usize) -> Result<Items<'_, 'de>, CodecError> {
         if self.depth >= DEPTH_MAX {
             return Err(CodecError::TooDeep);
         }
         self.depth += 1;
         Ok(Items {
             decoder: self,
-            left,
+            left: length,
         })
     }
 
@@ -137,7 +144,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
-    /// Begins the struct with this name, which knows the fields `names`.
+    /// Starts decoding the struct called `name`, whose known fields are `names`.
     fn enter_struct(
         &mut self,
         name: &str,
@@ -151,7 +158,7 @@ impl<'de> Decoder<'de> {
         })
     }
 
-    /// Reads the value of a pair.
+    /// Decodes the value of a map entry or of a struct field.
     fn pair_value<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, CodecError> {
         self.wants_time = is_same_type::<T::Value, GoTime>();
         let value = seed.deserialize(&mut *self);
@@ -188,7 +195,9 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     serde::forward_to_deserialize_any! { char tuple tuple_struct }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
-        match read_head(&mut { self.input })? {
+        // Read the head from a copy of the slice, so that the input does not advance.
+        let mut lookahead = self.input;
+        match read_head(&mut lookahead)? {
             Head::Array(_) => self.deserialize_seq(visitor),
             Head::Map(_) => self.deserialize_map(visitor),
             Head::Bytes(_) => {
@@ -208,14 +217,12 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
         let bytes = self.string(&visitor)?;
-        match self
-            .wants_time
-            .then(|| GoTime::from_binary(bytes))
-            .flatten()
+        if self.wants_time
+            && let Some(time) = GoTime::from_binary(bytes)
         {
-            Some(time) => visitor.visit_str(&time.to_string()),
-            None => visitor.visit_str(&String::from_utf8_lossy(bytes)),
+            return visitor.visit_str(&time.to_string());
         }
+        visitor.visit_str(&String::from_utf8_lossy(bytes))
     }
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
@@ -236,7 +243,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
-        if self.takes_nil() {
+        if self.consume_nil() {
             visitor.visit_none()
         } else {
             visitor.visit_some(self)
@@ -248,7 +255,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         visitor.visit_unit()
     }
 
-    /// A method without arguments of its own takes `()`.
+    /// Accepts and skips any value, so that an RPC method that needs no arguments can take `()`.
     fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, CodecError> {
         self.deserialize_ignored_any(visitor)
     }
@@ -295,12 +302,12 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     ) -> Result<V::Value, CodecError> {
         let fields = self.enter_struct(name, names, &visitor)?;
         // The visitor of a struct reads all fields, so none can be left over.
-        let read = visitor.visit_map(fields);
+        let result = visitor.visit_map(fields);
         self.depth -= 1;
-        read
+        result
     }
 
-    /// Go has no enums, only strings.
+    /// Decodes a unit variant from a string, because Go has no enums and uses strings instead.
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _name: &'static str,
@@ -318,7 +325,7 @@ struct Items<'a, 'de> {
 }
 
 impl Items<'_, '_> {
-    /// Goes to the next item. False at the end.
+    /// Moves to the next item. Returns false if there are no more items.
     #[inline]
     fn advance(&mut self) -> bool {
         let has_next = self.left > 0;
@@ -375,23 +382,24 @@ impl<'de> de::MapAccess<'de> for Items<'_, 'de> {
     }
 }
 
-/// The fields of a struct that it knows, and that are not nil. They are part of its size, so they
-/// do not count as items.
+/// Iterates over the fields of a struct, skipping unknown and nil ones. Fields are part of the
+/// struct's own size, so they do not count towards `ITEMS_BYTES_MAX`.
 struct Fields<'a, 'de> {
     pairs: Items<'a, 'de>,
-    /// With their aliases.
+    /// The names of the struct's fields, including their aliases.
     names: &'static [&'static str],
-    /// True for the variables of a templated policy, whose one field only JSON has in lower case.
+    /// True for the `Variables` of a templated policy. Its only field is called `name` in JSON, but
+    /// `Name` in MessagePack.
     is_variables: bool,
 }
 
 impl Fields<'_, '_> {
-    /// Goes to the value of the next field, and returns its name.
+    /// Moves to the value of the next known field, and returns the field's name.
     fn advance(&mut self) -> Result<Option<&'static str>, CodecError> {
         while self.pairs.advance() {
             let decoder = &mut *self.pairs.decoder;
             let sent = decoder.field_name()?;
-            if decoder.takes_default() {
+            if decoder.consume_default() {
                 continue;
             }
             let known = if self.is_variables {

@@ -16,7 +16,7 @@ use super::{CodecError, absent_fields, is_same_type};
 
 pub(super) struct Encoder<'a> {
     out: &'a mut Vec<u8>,
-    /// True while the value is a `Base64`.
+    /// True while the string inside a `Base64` is being encoded, which is written as raw bytes.
     is_base64: bool,
 }
 
@@ -28,7 +28,8 @@ impl<'a> Encoder<'a> {
         }
     }
 
-    /// Consul's decoder knows only the string types, also for bytes.
+    /// Writes a string. Bytes are written this way too, because Consul's decoder does not know
+    /// MessagePack's binary types.
     fn string(&mut self, bytes: &[u8]) -> Result<(), CodecError> {
         let length = u32::try_from(bytes.len()).map_err(CodecError::custom)?;
         written(encode::write_str_len(self.out, length))?;
@@ -41,7 +42,7 @@ impl<'a> Encoder<'a> {
         written(encode::write_nil(self.out))
     }
 
-    /// Begins a list or a map with four bytes for its length, which is known only at its end.
+    /// Starts a list or a map, and reserves four bytes for its length, which is known only later.
     fn begin(self, marker: Marker) -> Compound<'a> {
         self.out.extend_from_slice(&[marker.to_u8(), 0, 0, 0, 0]);
         Compound {
@@ -94,14 +95,11 @@ impl<'a> Serializer for Encoder<'a> {
     fn collect_str<T: Display + ?Sized>(mut self, value: &T) -> Result<(), CodecError> {
         let text = value.to_string();
         if is_same_type::<T, GoDuration>() {
-            self.serialize_i64(text.parse::<GoDuration>().map_err(CodecError::custom)?.0)
+            let duration = text.parse::<GoDuration>().map_err(CodecError::custom)?;
+            self.serialize_i64(duration.0)
         } else if is_same_type::<T, GoTime>() {
-            self.string(
-                &text
-                    .parse::<GoTime>()
-                    .map_err(CodecError::custom)?
-                    .to_binary(),
-            )
+            let time = text.parse::<GoTime>().map_err(CodecError::custom)?;
+            self.string(&time.to_binary())
         } else {
             self.string(text.as_bytes())
         }
@@ -196,7 +194,8 @@ impl<'a> Serializer for Encoder<'a> {
     ) -> Result<Compound<'a>, CodecError> {
         let mut fields = self.begin(Marker::Map32);
         fields.is_variables = name == "Variables";
-        // They come first: of two fields with one name, Go keeps the later one.
+        // Write the always-nil fields first. If the struct then writes a field of the same name,
+        // Go keeps that later value.
         for absent in absent_fields::of(name) {
             ser::SerializeStruct::skip_field(&mut fields, absent)?;
         }
@@ -245,10 +244,11 @@ impl<'a> Serializer for Encoder<'a> {
 /// A list, a map or a struct that is being written.
 pub(super) struct Compound<'a> {
     encoder: Encoder<'a>,
-    /// The position after the bytes for the length.
+    /// The offset of the first item in the output. The four bytes before it hold the length.
     items_at: usize,
     length: u32,
-    /// True for the variables of a templated policy, whose one field only JSON has in lower case.
+    /// True for the `Variables` of a templated policy. Its only field is called `name` in JSON, but
+    /// `Name` in MessagePack.
     is_variables: bool,
 }
 
@@ -259,7 +259,7 @@ impl Compound<'_> {
         self.value()
     }
 
-    /// The encoder for the value of a pair.
+    /// Returns the encoder for the value of a map entry, without counting a new item.
     fn value(&mut self) -> Encoder<'_> {
         Encoder::new(self.encoder.out)
     }
@@ -271,13 +271,15 @@ impl Compound<'_> {
         Ok(self.item())
     }
 
+    /// Writes the number of items into the four bytes that `Encoder::begin` has reserved.
     fn finish(self) -> Result<(), CodecError> {
-        let head = self
+        let length_bytes = self
             .encoder
             .out
             .get_mut(..self.items_at)
-            .and_then(<[u8]>::last_chunk_mut);
-        *head.ok_or(CodecError::Truncated)? = self.length.to_be_bytes();
+            .and_then(<[u8]>::last_chunk_mut)
+            .ok_or(CodecError::Truncated)?;
+        *length_bytes = self.length.to_be_bytes();
         Ok(())
     }
 }

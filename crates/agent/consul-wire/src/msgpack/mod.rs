@@ -2,7 +2,7 @@
 //!
 //! Strings and bytes are one type on the wire, nil is the zero value of any type, a duration is a
 //! number of nanoseconds, and a time is a string of 15 bytes. General libraries do none of this.
-//! Invariant: any bytes give a value or an error, within bounded depth and memory.
+//! Invariant: decoding any input yields a value or an error, within bounded depth and memory.
 //!
 //! Source: the recordings in `testdata/` of `consul-rpc`.
 
@@ -21,45 +21,48 @@ use serde::{Serialize, Serializer};
 use self::decode::Decoder;
 use self::encode::Encoder;
 
+/// Encodes a value as MessagePack.
+///
 /// # Errors
-/// If the `Serialize` of the value fails, or it has an enum variant with fields.
+/// Fails if the value's `Serialize` fails, or if the value contains an enum variant with fields.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, CodecError> {
     let mut out = Vec::new();
     value.serialize(Encoder::new(&mut out))?;
     Ok(out.into())
 }
 
-/// The same at the end of `out`.
+/// Encodes a value as MessagePack, and appends it to `out`.
 ///
 /// # Errors
-/// As [`encode()`].
+/// Fails in the same cases as [`encode()`].
 pub fn append<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) -> Result<(), CodecError> {
     value.serialize(Encoder::new(out))
 }
 
-/// Reads the first value. Unknown fields are ignored, and a struct needs `#[serde(default)]`.
+/// Decodes the first value in `bytes`. Unknown fields are ignored. Nil fields are skipped too, so a
+/// struct needs `#[serde(default)]`.
 ///
 /// # Errors
-/// If the bytes are not a `T`, or exceed a limit.
+/// Fails if the bytes are not a `T`, or exceed the limit on depth or memory.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     Decoder::new(bytes).value()
 }
 
-/// The same for a struct whose defaults are all zero. It is faster, since most fields of a call are
-/// zero, and their names need no lookup.
+/// Decodes a struct whose fields all default to zero. This is faster than [`decode()`], because
+/// most fields of a call are zero, and can be skipped without looking up their names.
 ///
 /// # Errors
-/// As [`decode()`].
+/// Fails in the same cases as [`decode()`].
 pub fn decode_nonzero<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let mut decoder = Decoder::new(bytes);
     decoder.skips_zeros = true;
     decoder.value()
 }
 
-/// [`decode()`], with the memory of the lists and maps in the value.
+/// Like [`decode()`], but also returns the bytes of memory that the value's lists and maps occupy.
 ///
 /// # Errors
-/// As [`decode()`].
+/// Fails in the same cases as [`decode()`].
 pub fn decode_counted<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), CodecError> {
     let mut decoder = Decoder::new(bytes);
     Ok((decoder.value()?, decoder.items_bytes))
@@ -80,8 +83,8 @@ pub enum CodecError {
 }
 
 impl CodecError {
-    pub fn invalid(why: impl Display) -> CodecError {
-        CodecError::Invalid(why.to_string())
+    pub fn invalid(error: impl Display) -> CodecError {
+        CodecError::Invalid(error.to_string())
     }
 }
 
@@ -96,7 +99,8 @@ impl serde::de::Error for CodecError {
         CodecError::Invalid(message.to_string())
     }
 
-    /// Does not quote a string, which may be long or secret.
+    /// Unlike serde's default message, this one does not quote a string, which may be long or
+    /// secret.
     fn invalid_type(found: serde::de::Unexpected<'_>, wanted: &dyn serde::de::Expected) -> Self {
         let is_string = matches!(found, serde::de::Unexpected::Str(_));
         let found = if is_string {
@@ -108,7 +112,7 @@ impl serde::de::Error for CodecError {
     }
 }
 
-/// Borrowed bytes in a reply. As with [`Bytes`], no bytes are written as nil.
+/// Borrowed bytes in a reply. As with [`Bytes`], an empty value is encoded as nil.
 #[derive(Clone, Copy, Debug)]
 pub struct RawBytes<'a>(pub &'a [u8]);
 
@@ -118,7 +122,8 @@ impl Serialize for RawBytes<'_> {
     }
 }
 
-/// serde does not tell a format which type it handles, and `A` may borrow, which `TypeId` forbids.
+/// Returns true if `A` is `B`. serde does not tell a format which type it is handling, so the codec
+/// compares type ids. `TypeId::of` cannot be used for `A`, which may contain a borrow.
 fn is_same_type<A: ?Sized, B: 'static>() -> bool {
     typeid::of::<A>() == TypeId::of::<B>()
 }

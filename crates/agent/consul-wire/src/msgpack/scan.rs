@@ -1,5 +1,5 @@
-//! Finds where values begin and end, without decoding them.
-//! Invariant: it allocates nothing, and looks at each byte at most once per complete head.
+//! Finds where MessagePack values begin and end, without decoding them.
+//! Invariant: scanning allocates nothing, and reads bytes again only if a head was incomplete.
 
 use rmp::Marker;
 pub use tribune_archive::Head;
@@ -7,10 +7,10 @@ use tribune_archive::HeadInput;
 
 use super::CodecError;
 
-/// Reads a head from the start of `input`, and advances it.
+/// Reads the head of a value, which gives its type and length, and advances `input` past it.
 ///
 /// # Errors
-/// If the input ends within the head, or has an extension type.
+/// Fails if the input ends within the head, or if the value has an extension type.
 #[inline]
 pub fn read_head(input: &mut &[u8]) -> Result<Head, CodecError> {
     Head::read(&mut Slice(input))
@@ -36,7 +36,8 @@ impl HeadInput for Slice<'_, '_> {
 /// Finds the end of one value in a buffer that grows.
 #[derive(Clone, Copy, Debug)]
 pub struct Scanner {
-    /// Where the next head is. That may be beyond the buffer, after a long string.
+    /// The offset of the next value's head. After a long string, it may lie beyond the buffer's
+    /// end.
     offset: usize,
     values_left: usize,
 }
@@ -51,10 +52,10 @@ impl Default for Scanner {
 }
 
 impl Scanner {
-    /// The length of the value, once the buffer contains all of it.
+    /// Continues the scan. Returns the length of the value once the buffer contains all of it.
     ///
     /// # Errors
-    /// If the buffer does not contain MessagePack.
+    /// Fails if the buffer does not contain MessagePack.
     pub fn advance(&mut self, buffer: &[u8]) -> Result<Option<usize>, CodecError> {
         while self.values_left > 0 {
             if let Some(length) = buffer.get(self.offset).copied().and_then(short_length) {
@@ -74,10 +75,13 @@ impl Scanner {
             self.offset = (buffer.len() - rest.len()).saturating_add(bytes);
             self.values_left = (self.values_left - 1).saturating_add(values);
         }
-        Ok((self.offset <= buffer.len()).then_some(self.offset))
+        if self.offset > buffer.len() {
+            return Ok(None);
+        }
+        Ok(Some(self.offset))
     }
 
-    /// The value has at least this many bytes.
+    /// Returns a lower bound for the length of the value that is being scanned, in bytes.
     pub fn bytes_min(&self) -> usize {
         self.offset.saturating_add(self.values_left)
     }
@@ -90,10 +94,10 @@ impl Scanner {
     }
 }
 
-/// The first value, and what follows it.
+/// Splits `input` into its first value and the bytes that follow that value.
 ///
 /// # Errors
-/// If the input does not begin with a whole value.
+/// Fails if the input does not begin with a complete value.
 #[inline]
 pub fn split_value(input: &[u8]) -> Result<(&[u8], &[u8]), CodecError> {
     let length = match input.first().copied().and_then(short_length) {
@@ -105,8 +109,8 @@ pub fn split_value(input: &[u8]) -> Result<(&[u8], &[u8]), CodecError> {
         .ok_or(CodecError::Truncated)
 }
 
-/// The length of a value, if its first byte tells it. That holds for most of a call: the names of
-/// fields, and their zero values.
+/// Returns the length of a value if its first byte determines it. This fast path covers most of a
+/// call, namely the field names and their zero values.
 #[inline]
 fn short_length(first: u8) -> Option<usize> {
     match Marker::from_u8(first) {

@@ -20,11 +20,12 @@ use crate::request::{self, Selection};
 
 /// The page size that kubectl uses.
 const PAGE_ITEMS: &str = "500";
-/// Kubernetes supports 150,000 pods. With a selector, a page may have few items.
+/// The maximum number of pages in one list. It is generous, because Kubernetes supports 150,000
+/// pods, and with a selector a page may contain only a few items.
 const PAGES_MAX: usize = 10_000;
-/// The server ends a watch after this time.
+/// The API server is asked to close each watch after this time.
 const WATCH_TIME: Duration = Duration::from_secs(60);
-/// A watch that lasts longer has lost its connection.
+/// A watch that is still open after this time is assumed to have lost its connection.
 const WATCH_TIME_MAX: Duration = Duration::from_secs(90);
 
 /// A client of one cluster's API server.
@@ -32,22 +33,26 @@ pub struct Kubernetes {
     pub(crate) cluster: Cluster,
     authenticator: Authenticator,
     context_namespace: String,
-    /// They are logged with the first list, because a command starts its log after this client.
+    /// The warnings about the kubeconfig. They are logged with the first list request, because a
+    /// command sets up its logging only after it has created this client.
     warnings: Vec<Warning>,
     log: KubeconfigLog,
 }
 
 impl Kubernetes {
+    /// Creates a client from the kubeconfig at the given path, or else from the environment.
+    ///
     /// # Errors
-    /// If there is neither a usable kubeconfig nor a service account.
+    /// Fails if there is neither a usable kubeconfig nor a service account.
     pub fn new(kubeconfig: Option<&str>) -> Result<Kubernetes, KubernetesError> {
         Kubernetes::with_log(kubeconfig, KubeconfigLog::default())
     }
 
-    /// Clients that share a `log` do not repeat each other's warnings.
+    /// Creates a client that logs its kubeconfig warnings through `log`. Clients that share a `log`
+    /// do not repeat each other's warnings.
     ///
     /// # Errors
-    /// As [`Kubernetes::new`].
+    /// Fails in the same cases as [`Kubernetes::new`].
     pub fn with_log(
         kubeconfig: Option<&str>,
         log: KubeconfigLog,
@@ -67,7 +72,8 @@ impl Kubernetes {
         })
     }
 
-    /// For a caller whose user has chosen no namespace, and so may expect that of the context.
+    /// Warns that the namespace of the kubeconfig's context is ignored. Call this if the user has
+    /// chosen no namespace, and may therefore expect the context's namespace to apply.
     pub fn warn_about_context_namespace(&self) {
         if !["", "default"].contains(&self.context_namespace.as_str()) {
             self.log
@@ -75,18 +81,20 @@ impl Kubernetes {
         }
     }
 
-    /// Passes each object to `on_object`, and returns the resource version of the list.
+    /// Lists the selected objects and passes each to `on_object`. Returns the list's resource
+    /// version.
     ///
     /// # Errors
-    /// If any page is missing.
+    /// Fails if any page of the list cannot be read.
     pub async fn list<T: Object>(
         &self,
         selection: Selection<'_>,
         mut on_object: impl FnMut(T) + Send,
     ) -> Result<String, KubernetesError> {
-        self.warnings
-            .iter()
-            .for_each(|warning| self.log.warn(warning));
+        for warning in &self.warnings {
+            self.log.warn(warning);
+        }
+
         let mut next_page = String::new();
         for _ in 0..PAGES_MAX {
             let parameters = [("limit", PAGE_ITEMS), ("continue", &next_page)];
@@ -94,7 +102,8 @@ impl Kubernetes {
                 .open(&selection.target(T::RESOURCE, &parameters))
                 .await?;
             let page: Page<T> = json::decode(&request::read_body(exchange).await?)?;
-            // Otherwise any JSON would be an empty list, and the sync would remove everything.
+            // Without this check, any JSON object would decode as an empty list, and the sync would
+            // remove all its instances from the catalog.
             if !page.kind.ends_with("List") {
                 return Err(ResponseError::NotAList.into());
             }
@@ -120,17 +129,18 @@ impl Kubernetes {
             ("resourceVersion", resource_version),
             ("timeoutSeconds", &seconds),
         ];
-        Ok(Watch(
-            self.open(&selection.target(T::RESOURCE, &parameters))
-                .await?,
-        ))
+        let exchange = self
+            .open(&selection.target(T::RESOURCE, &parameters))
+            .await?;
+        Ok(Watch(exchange))
     }
 
     async fn open(&self, target: &str) -> Result<Exchange, KubernetesError> {
         let login = match self.authenticator.login(&self.cluster).await {
-            // kubectl needs no credentials for such a server, which is usually `kubectl proxy`.
-            Err(why) if !self.cluster.uses_tls() => {
-                self.log.warn(&Warning::Anonymous(why.to_string()));
+            // kubectl needs no credentials for a server without TLS, which is usually
+            // `kubectl proxy`.
+            Err(error) if !self.cluster.uses_tls() => {
+                self.log.warn(&Warning::Anonymous(error.to_string()));
                 Login::default()
             }
             login => login?,
@@ -172,7 +182,7 @@ impl Watch {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Page<T> {
-    /// Such as `PodList`.
+    /// The kind of the list, such as `PodList`.
     kind: String,
     metadata: PageMetadata,
     items: Vec<T>,
@@ -182,7 +192,7 @@ struct Page<T> {
 #[serde(default, rename_all = "camelCase")]
 struct PageMetadata {
     resource_version: String,
-    /// Empty on the last page.
+    /// The token with which to request the next page. It is empty on the last page.
     #[serde(rename = "continue")]
     next_page: String,
 }

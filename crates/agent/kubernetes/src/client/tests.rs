@@ -157,13 +157,13 @@ async fn a_refusal_has_the_message_and_the_pause_of_the_server() {
         denied.to_string(),
         "Kubernetes' API server answered 403: cannot list resource"
     );
-    assert!(denied.is_mistake());
+    assert!(denied.is_misconfiguration());
     let throttled = kubernetes
         .list(Selection::default(), drop::<Pod>)
         .await
         .unwrap_err();
     assert_eq!(throttled.retry_after(), Duration::from_secs(3));
-    assert!(!throttled.is_mistake());
+    assert!(!throttled.is_misconfiguration());
 }
 
 #[tokio::test]

@@ -13,21 +13,21 @@ use super::warning::{OtherKeys, Warning};
 use super::yaml::YamlBool;
 use crate::error::ConfigError;
 
-/// The extension of a cluster that its credential plugin receives.
+/// The name of the cluster extension whose content is passed to the credential plugin.
 const PLUGIN_EXTENSION: &str = "client.authentication.k8s.io/exec";
 const PROXY_SCHEMES: [&str; 3] = ["http", "https", "socks5"];
 
 #[derive(Default)]
 pub(crate) struct Cluster {
     pub server: String,
-    /// The name in the server's certificate; empty if that is its host.
+    /// The name to expect in the server's certificate. If it is empty, the server's host is used.
     pub tls_server_name: String,
     pub skips_tls_verify: bool,
-    /// Without one, the system's roots are trusted.
+    /// The CA that signed the server's certificate. If it is missing, the system's roots are used.
     pub ca: Content,
-    /// Empty if the environment chooses the proxy.
+    /// The proxy for requests to the server. If it is empty, environment variables choose one.
     pub proxy_url: String,
-    /// Only the credential plugin needs it: this client never asks for compression.
+    /// This setting is only passed to the credential plugin. Tribune never asks for compression.
     pub disables_compression: bool,
     /// Settings that only the credential plugin understands.
     pub plugin_config: Value,
@@ -38,8 +38,9 @@ impl Cluster {
         scheme(&self.server).is_none_or(|scheme| scheme != "http")
     }
 
-    /// Tells clusters apart, at whichever address they are reached. Instances in the catalog carry
-    /// it, so it must not change between versions.
+    /// Returns a hash that identifies the cluster by its CA, at whichever address it is reached, or
+    /// by its URL if it has no CA. Instances in the catalog carry this hash, so its computation
+    /// must not change between versions.
     pub fn fingerprint(&self) -> Result<String, ConfigError> {
         let ca = self.ca.read()?.replace(char::is_whitespace, "");
         let identity = if ca.is_empty() { &self.server } else { &ca };
@@ -49,25 +50,18 @@ impl Cluster {
     fn warn(&self, warnings: &mut Vec<Warning>) {
         match self.server.split_once("://") {
             None => warnings.push(Warning::NoScheme),
-            Some((_, rest))
-                if rest
-                    .split('/')
-                    .next()
-                    .is_some_and(|host| host.contains('@')) =>
-            {
-                let because = "credentials belong in username and password";
+            Some((_, after_scheme)) if has_user_info(after_scheme) => {
                 warnings.push(Warning::Ignored {
                     key: "the user in the URL of server",
-                    because,
+                    because: "credentials belong in username and password",
                 });
             }
             Some(_) => {}
         }
         if self.skips_tls_verify && self.ca.is_given() {
-            let because = "insecure-skip-tls-verify is true";
             warnings.push(Warning::Ignored {
                 key: "certificate-authority",
-                because,
+                because: "insecure-skip-tls-verify is true",
             });
         }
     }
@@ -89,7 +83,7 @@ pub(super) struct ClusterSection {
 }
 
 impl ClusterSection {
-    /// Paths in the section are relative to `directory`.
+    /// Validates the section and converts it. Paths in the section are relative to `directory`.
     pub fn into_cluster(
         self,
         directory: &Path,
@@ -102,12 +96,13 @@ impl ClusterSection {
         if !self.proxy_url.is_empty() && !is_proxy {
             return Err(ConfigError::ProxyUrl);
         }
+
         warnings.extend(self.other_keys.warnings("the cluster"));
-        warnings.extend(
-            self.insecure_skip_tls_verify
-                .warning("insecure-skip-tls-verify"),
-        );
-        warnings.extend(self.disable_compression.warning("disable-compression"));
+        self.insecure_skip_tls_verify
+            .warn_if_invalid("insecure-skip-tls-verify", warnings);
+        self.disable_compression
+            .warn_if_invalid("disable-compression", warnings);
+
         let for_plugin = self
             .extensions
             .into_iter()
@@ -135,8 +130,14 @@ impl ClusterSection {
 #[serde(default)]
 struct NamedExtension {
     name: String,
-    /// Each program defines its own.
+    /// The content of the extension, whose format is defined by the program that uses it.
     extension: Value,
+}
+
+/// Returns true if a URL, given without its scheme, has a `user@` part before its host.
+fn has_user_info(after_scheme: &str) -> bool {
+    let authority = after_scheme.split('/').next();
+    authority.is_some_and(|authority| authority.contains('@'))
 }
 
 fn scheme(url: &str) -> Option<String> {

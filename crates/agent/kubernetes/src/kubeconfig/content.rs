@@ -14,14 +14,14 @@ pub(crate) enum Content {
     Missing,
     File(PathBuf),
     Base64 {
-        /// The key in the kubeconfig without `-data`, for errors.
+        /// The name of the kubeconfig key without its `-data` suffix, for error messages.
         key: &'static str,
         data: String,
     },
 }
 
 impl Content {
-    /// Missing if the path is empty.
+    /// Refers to the file at `path` within `directory`, or returns `Missing` if `path` is empty.
     pub(super) fn file(directory: &Path, path: &str) -> Content {
         if path.is_empty() {
             Content::Missing
@@ -30,7 +30,8 @@ impl Content {
         }
     }
 
-    /// Replaces the file that `key` names with the value of `KEY-data`, unless that is empty.
+    /// Prefers inline `data` to the file that `self` refers to, unless `data` is empty. `key` is
+    /// the kubeconfig key for the file, and `data` is the value of that key with `-data` appended.
     pub(super) fn or_inline(
         self,
         key: &'static str,
@@ -53,7 +54,7 @@ impl Content {
         !matches!(self, Content::Missing)
     }
 
-    /// Empty if it is missing.
+    /// Returns the content as a string, which is empty for `Content::Missing`.
     pub fn read(&self) -> Result<String, ConfigError> {
         match self {
             Content::Missing => Ok(String::new()),

@@ -45,7 +45,8 @@ impl Kubeconfig {
         Ok(file)
     }
 
-    /// Merges a later file into this one. The first file that has a value or a name decides.
+    /// Merges a later file into this one. If both set the current context or define the same name,
+    /// the earlier file wins.
     pub fn append(&mut self, later: Kubeconfig) {
         if self.current_context.is_empty() {
             self.current_context = later.current_context;
@@ -58,7 +59,7 @@ impl Kubeconfig {
     }
 
     pub fn into_current_context(self) -> Result<Context, ConfigError> {
-        // For kubectl, a missing name is the empty one.
+        // As in kubectl, an unset `current-context` selects a context that has no name.
         let is_unnamed = |entry: &Entry| entry.name.is_empty() && !entry.context.is_null();
         if self.current_context.is_empty() && !self.contexts.iter().any(is_unnamed) {
             return Err(ConfigError::NoCurrentContext);
@@ -77,18 +78,17 @@ impl Kubeconfig {
         let cluster = section.into_cluster(&entry.path.with_file_name(""), &mut warnings)?;
 
         let mut user = match load_user(self.users, &context.user, &mut warnings) {
-            Err(why) if !cluster.uses_tls() => {
-                warnings.push(Warning::Anonymous(why.to_string()));
+            Err(error) if !cluster.uses_tls() => {
+                warnings.push(Warning::Anonymous(error.to_string()));
                 User::default()
             }
             user => user?,
         };
         if !cluster.uses_tls() && !user.username.is_empty() {
             user.username.clear();
-            let because = "server starts with http://";
             warnings.push(Warning::Ignored {
                 key: "password",
-                because,
+                because: "server starts with http://",
             });
         }
         if !cluster.uses_tls() && user.has_credentials() {
@@ -103,7 +103,7 @@ impl Kubeconfig {
     }
 }
 
-/// An item of one of the three lists. It has the section that belongs to its list.
+/// An item of `contexts`, `clusters` or `users`. Only the field that matches its list is used.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Entry {
@@ -111,7 +111,7 @@ struct Entry {
     context: Value,
     cluster: Value,
     user: Value,
-    /// The file that it is from. Its own paths are relative to that.
+    /// The kubeconfig file that defines this entry. Paths in the entry are relative to that file.
     #[serde(skip)]
     path: PathBuf,
 }

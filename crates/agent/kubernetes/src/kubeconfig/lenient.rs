@@ -9,10 +9,12 @@ use tribune_api::decode::{self, Unknown};
 use super::warning::{Warning, first_word};
 use crate::error::ConfigError;
 
-/// Without these, a request would have more permissions or take another route than intended.
+/// Keys for which a value of the wrong type is an error. If they were ignored, a request would have
+/// more permissions than intended, or would bypass its proxy.
 const STRICT_KEYS: [&str; 2] = ["as", "proxy-url"];
 
-/// `name` says in warnings what `tree` is, and `path` is its file.
+/// Decodes `tree`, and skips values of the wrong type with a warning. `name` describes `tree` in
+/// those warnings, and `path` is the file that it comes from.
 pub(super) fn decode<T: DeserializeOwned + Default>(
     path: &Path,
     name: &str,
@@ -20,17 +22,18 @@ pub(super) fn decode<T: DeserializeOwned + Default>(
     warnings: &mut Vec<Warning>,
 ) -> Result<T, ConfigError> {
     let fits = |tree| decode::from_value::<T>(tree, Unknown::Ignore).is_ok();
-    if !prune(&mut tree, name, &fits, warnings) {
+    let has_right_type = prune(&mut tree, name, &fits, warnings);
+    if !has_right_type {
         return Ok(T::default());
     }
-    decode::from_value(tree, Unknown::Ignore).map_err(|why| ConfigError::WrongType {
+    decode::from_value(tree, Unknown::Ignore).map_err(|error| ConfigError::WrongType {
         path: path.to_owned(),
-        why,
+        why: error,
     })
 }
 
-/// Removes what does not fit from a list or a map. False if `node` itself has the wrong type.
-/// `fits` tries a value in the place of `node`.
+/// Recursively removes the items and fields of `node` that have the wrong type. Returns false if
+/// `node` itself has the wrong type. `fits` tests whether a value would decode in place of `node`.
 fn prune(
     node: &mut Value,
     name: &str,
@@ -45,9 +48,12 @@ fn prune(
             items.retain_mut(|item| prune(item, name, &|item| fits(json!([item])), warnings));
         }
         Value::Object(fields) if fits(Value::Object(Map::new())) => fields.retain(|key, value| {
+            if STRICT_KEYS.contains(&key.as_str()) {
+                return true;
+            }
             let field_fits = |value: Value| fits(Value::from_iter([(key.as_str(), value)]));
             let name = format!("{:?} of {name}", first_word(key));
-            STRICT_KEYS.contains(&key.as_str()) || prune(value, &name, &field_fits, warnings)
+            prune(value, &name, &field_fits, warnings)
         }),
         _ => {
             warnings.push(Warning::WrongType(name.to_owned()));

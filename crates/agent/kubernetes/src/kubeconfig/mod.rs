@@ -31,13 +31,15 @@ const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 pub(crate) struct Context {
     pub cluster: Cluster,
     pub user: User,
-    /// Only for a warning: `kubectl config set-context` must not change what a service reads.
+    /// The namespace of the context. It is used only for a warning, because running
+    /// `kubectl config set-context` must not change what a long-running service reads.
     pub namespace: String,
     pub warnings: Vec<Warning>,
 }
 
 impl Context {
-    /// Takes the first of: the given file, `KUBECONFIG`, `~/.kube/config`, the service account.
+    /// Loads the context from the first of these sources that exists: the file at `path`, the files
+    /// in `KUBECONFIG`, `~/.kube/config`, and the pod's service account.
     pub fn load(path: Option<&str>) -> Result<Context, ConfigError> {
         if let Some(path) = path {
             return Context::of_files(&[expand_home(path)]);
@@ -97,14 +99,15 @@ impl Context {
     }
 }
 
-/// In a pod, files that choose no cluster leave the choice to the service account.
+/// Uses the pod's service account if there is one, and if the kubeconfig files are missing or have
+/// no current context.
 fn fall_back(
     of_files: Result<Context, ConfigError>,
     of_pod: Option<Context>,
 ) -> Result<Context, ConfigError> {
     match (of_files, of_pod) {
-        (Err(why @ (ConfigError::NoFile(_) | ConfigError::NoCurrentContext)), Some(context)) => {
-            let warnings = vec![Warning::ServiceAccountInstead(why.to_string())];
+        (Err(error @ (ConfigError::NoFile(_) | ConfigError::NoCurrentContext)), Some(context)) => {
+            let warnings = vec![Warning::ServiceAccountInstead(error.to_string())];
             Ok(Context {
                 warnings,
                 ..context
@@ -114,7 +117,7 @@ fn fall_back(
     }
 }
 
-/// No shell has expanded a path in an entry of `retry_join`.
+/// Expands a leading `~/`. The path may come from a `retry_join` entry, which no shell expands.
 fn expand_home(path: &str) -> PathBuf {
     match (path.strip_prefix("~/"), env::home_dir()) {
         (Some(rest), Some(home)) => home.join(rest),

@@ -1,7 +1,7 @@
 //! The `user` section of a kubeconfig: its credentials, and whom it impersonates.
 //!
-//! Source: Kubernetes 1.34 documentation, "kubeconfig (v1)" and "User impersonation". The order of
-//! the credentials is that of kubectl 1.34, which the suite `kubernetes_api` runs as a control.
+//! Source: Kubernetes 1.34 documentation, "kubeconfig (v1)" and "User impersonation". Credentials
+//! take precedence as in kubectl 1.34, with which the test suite `kubernetes_api` compares them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,15 +18,15 @@ use crate::plugin::Plugin;
 #[derive(Default)]
 pub(crate) struct User {
     pub token: String,
-    /// Takes precedence over `token`.
+    /// A file that contains a token. It takes precedence over `token`.
     pub token_file: Content,
-    /// Used only without a token.
+    /// The name for basic authentication, which is used only if the user has no token.
     pub username: String,
     pub password: String,
     pub certificate: Content,
-    /// Used only with a certificate.
+    /// The private key of `certificate`. It is ignored if there is no certificate.
     pub key: Content,
-    /// Runs only if none of the above can be used.
+    /// The credential plugin. It runs only if no token, password or certificate is usable.
     pub plugin: Option<Plugin>,
     /// The names and values of the headers that ask to act as another user.
     pub impersonation: Vec<(String, String)>,
@@ -60,7 +60,9 @@ impl User {
         if plugin.interactive_mode == "Always" && !self.has_static_credentials() {
             ignored("interactiveMode", "a plugin never gets a terminal");
         }
-        warnings.extend(plugin.provide_cluster_info.warning("provideClusterInfo"));
+        plugin
+            .provide_cluster_info
+            .warn_if_invalid("provideClusterInfo", warnings);
         warnings.extend(plugin.other_keys.warnings("exec"));
     }
 }
@@ -89,7 +91,7 @@ pub(super) struct UserSection {
 }
 
 impl UserSection {
-    /// Paths in the section are relative to `directory`.
+    /// Converts the section to a `User`. Paths in the section are relative to `directory`.
     pub fn into_user(
         self,
         directory: &Path,
@@ -117,13 +119,13 @@ impl UserSection {
             impersonation,
         };
         user.warn(warnings);
+
         match self.auth_provider {
             None => {}
             Some(_) if user.has_credentials() => {
-                let because = "the user has other credentials";
                 warnings.push(Warning::Ignored {
                     key: "auth-provider",
-                    because,
+                    because: "the user has other credentials",
                 });
             }
             Some(provider) => {
@@ -151,9 +153,8 @@ impl UserSection {
         if !self.as_user.is_empty() {
             headers.push(header("user", &self.as_user));
         } else if !headers.is_empty() {
-            let key = "each of as-uid, as-groups and as-user-extra";
             warnings.push(Warning::Ignored {
-                key,
+                key: "each of as-uid, as-groups and as-user-extra",
                 because: "as is not set",
             });
             headers.clear();
@@ -162,7 +163,7 @@ impl UserSection {
     }
 }
 
-/// The predecessor of `exec`. kubectl has removed every provider but `oidc`.
+/// The `auth-provider` section, which `exec` has replaced. kubectl now supports only `oidc` in it.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct AuthProvider {
@@ -171,12 +172,13 @@ struct AuthProvider {
 }
 
 impl AuthProvider {
-    /// To renew the token, a client must write to the kubeconfig, which this one never does.
+    /// Returns the OIDC token as it is. Renewing it would require writing to the kubeconfig, which
+    /// Tribune never does.
     fn into_token(self) -> Result<String, ConfigError> {
-        let is_usable = self.name == "oidc" && !self.config.id_token.is_empty();
-        is_usable
-            .then_some(self.config.id_token)
-            .ok_or(ConfigError::AuthProvider)
+        if self.name != "oidc" || self.config.id_token.is_empty() {
+            return Err(ConfigError::AuthProvider);
+        }
+        Ok(self.config.id_token)
     }
 }
 

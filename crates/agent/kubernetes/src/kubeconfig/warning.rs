@@ -1,4 +1,4 @@
-//! What a kubeconfig says that has no effect, or not the effect that it has in kubectl.
+//! Warnings about kubeconfig settings that have no effect, or a different effect than in kubectl.
 //!
 //! Invariant: no message contains a credential.
 
@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-/// These describe the file, or are meant for other programs. kubectl's requests ignore them too.
+/// Keys that are ignored without a warning. They describe the file or are meant for other programs,
+/// and do not affect kubectl's requests either.
 const KEYS_WITHOUT_EFFECT: [&str; 4] = ["apiVersion", "kind", "preferences", "extensions"];
-/// Enough to recognise a misspelt key.
+/// A warning shows at most this many characters of a key, which is enough to recognise a typo.
 const SHOWN_KEY_CHARACTERS_MAX: usize = 32;
 
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +42,7 @@ pub(crate) enum Warning {
     NamespaceIgnored(String),
 }
 
-/// The keys of a section for which its type has no field.
+/// Collects the keys of a kubeconfig section that the section's struct has no field for.
 #[derive(Default, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct OtherKeys(BTreeMap<String, IgnoredAny>);
@@ -63,7 +64,8 @@ impl OtherKeys {
     }
 }
 
-/// Without a space after its colon, a secret is part of its key.
+/// Returns the part of a key that is safe to log. If the space after a colon is missing, as in
+/// `token:abc`, YAML reads the secret as part of the key.
 pub(super) fn first_word(key: &str) -> String {
     let word = key
         .chars()

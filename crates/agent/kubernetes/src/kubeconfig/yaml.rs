@@ -11,11 +11,12 @@ use tribune_yaml::Parser;
 use super::warning::Warning;
 use crate::error::ConfigError;
 
-/// A kubeconfig has seven levels.
+/// The maximum nesting of lists and maps. A normal kubeconfig has seven levels.
 const DEPTH_MAX: usize = 32;
-/// What all anchors and aliases may copy, as JSON. A certificate has about 2 kB.
+/// The limit for the data that all anchors and aliases together may copy, measured as JSON. For
+/// comparison, a certificate is about 2 kB.
 const COPIED_BYTES_MAX: usize = 4 << 20;
-/// kubectl reads YAML 1.1.
+/// The spellings of `true` in YAML 1.1, which is the version that kubectl reads.
 const TRUE_SPELLINGS: [&str; 11] = [
     "true", "True", "TRUE", "yes", "Yes", "YES", "y", "Y", "on", "On", "ON",
 ];
@@ -23,19 +24,20 @@ const FALSE_SPELLINGS: [&str; 11] = [
     "false", "False", "FALSE", "no", "No", "NO", "n", "N", "off", "Off", "OFF",
 ];
 
-/// Reads the first document.
+/// Parses the first YAML document in `text`, and removes the fields whose values are empty.
 pub(super) fn parse_without_empty_fields(text: &str) -> Result<Value, ConfigError> {
     let mut tree = parse(text)?;
     drop_empty_fields(&mut tree);
     Ok(tree)
 }
 
-/// An empty value of any type leaves the default: tools write `env: {}` for an empty list.
+/// Removes the fields with an empty value of any type, so that they get their defaults. Some tools
+/// write the wrong empty type, such as `env: {}` for an empty list.
 fn drop_empty_fields(node: &mut Value) {
     match node {
         Value::Array(items) => items.iter_mut().for_each(drop_empty_fields),
         Value::Object(fields) => fields.retain(|key, value| {
-            // An extension goes to its plugin as it is.
+            // An extension is passed to its plugin unchanged, including its empty fields.
             if key == "extension" {
                 return true;
             }
@@ -51,6 +53,7 @@ fn drop_empty_fields(node: &mut Value) {
     }
 }
 
+/// A boolean setting, kept as it is spelled so that an invalid value can cause a warning.
 #[derive(Default, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct YamlBool(String);
@@ -60,16 +63,18 @@ impl YamlBool {
         boolean(&self.0) == Some(true)
     }
 
-    pub(super) fn warning(&self, key: &'static str) -> Option<Warning> {
-        (!self.0.is_empty() && boolean(&self.0).is_none()).then_some(Warning::NotBoolean { key })
+    pub(super) fn warn_if_invalid(&self, key: &'static str, warnings: &mut Vec<Warning>) {
+        if !self.0.is_empty() && boolean(&self.0).is_none() {
+            warnings.push(Warning::NotBoolean { key });
+        }
     }
 }
 
-/// A list or a map whose end is still to come.
+/// A YAML list or map whose start the parser has seen, but not yet its end.
 struct Collection {
     is_map: bool,
     anchor_id: usize,
-    /// The items, or the keys and values in turn.
+    /// The items of a list, or the alternating keys and values of a map.
     nodes: Vec<Value>,
 }
 
@@ -99,7 +104,7 @@ struct Anchors {
 }
 
 impl Anchors {
-    /// The id 0 stands for no anchor.
+    /// Stores a node under its anchor. The parser uses the id 0 for a node without an anchor.
     fn remember(&mut self, id: usize, node: &Value) -> Result<(), ConfigError> {
         if id != 0 {
             self.count_copy(node)?;
@@ -108,13 +113,14 @@ impl Anchors {
         Ok(())
     }
 
-    /// Fails for an alias within its own anchor.
+    /// Returns a copy of the node that an alias refers to. Fails if the alias is inside its own
+    /// anchor, or if the copy would exceed the limits on depth or size.
     fn resolve(&mut self, id: usize, open_levels: usize) -> Result<Value, ConfigError> {
-        let node = self
-            .nodes
-            .get(&id)
-            .filter(|node| open_levels + depth(node) <= DEPTH_MAX);
-        let node = node.ok_or(ConfigError::TooComplex)?.clone();
+        let node = self.nodes.get(&id).ok_or(ConfigError::TooComplex)?;
+        if open_levels + depth(node) > DEPTH_MAX {
+            return Err(ConfigError::TooComplex);
+        }
+        let node = node.clone();
         self.count_copy(&node)?;
         Ok(node)
     }
@@ -129,7 +135,7 @@ impl Anchors {
     }
 }
 
-/// Builds the tree that the decoder reads.
+/// Parses the first YAML document into a JSON tree, which the decoder can read.
 fn parse(text: &str) -> Result<Value, ConfigError> {
     let mut open: Vec<Collection> = Vec::new();
     let mut anchors = Anchors::default();
@@ -143,8 +149,9 @@ fn parse(text: &str) -> Result<Value, ConfigError> {
                 anchor_id,
                 ..
             } if style.is_plain() => {
-                let is_typed = open.iter().any(Collection::awaits_extension)
-                    && !open.last().is_some_and(Collection::awaits_key);
+                let is_in_extension = open.iter().any(Collection::awaits_extension);
+                let is_key = open.last().is_some_and(Collection::awaits_key);
+                let is_typed = is_in_extension && !is_key;
                 (plain_scalar(&value, is_typed), anchor_id)
             }
             Event::Scalar {
@@ -180,25 +187,31 @@ fn parse(text: &str) -> Result<Value, ConfigError> {
     Ok(Value::Null)
 }
 
-/// A scalar without quotes. A plugin gets its extension as JSON, with numbers and booleans.
+/// Converts an unquoted scalar. Booleans and numbers are recognised only if `is_typed`, which is
+/// the case inside an extension, because a plugin expects those JSON types there.
 fn plain_scalar(text: &str, is_typed: bool) -> Value {
     if ["", "~", "null", "Null", "NULL"].contains(&text) {
         return Value::Null;
     }
-    let typed = || {
-        boolean(text)
-            .map(Value::Bool)
-            .or_else(|| text.parse().ok().map(Value::Number))
-    };
-    is_typed
-        .then(typed)
-        .flatten()
-        .unwrap_or_else(|| text.into())
+    if is_typed {
+        if let Some(flag) = boolean(text) {
+            return Value::Bool(flag);
+        }
+        if let Ok(number) = text.parse() {
+            return Value::Number(number);
+        }
+    }
+    text.into()
 }
 
 fn boolean(text: &str) -> Option<bool> {
-    let is_true = TRUE_SPELLINGS.contains(&text);
-    (is_true || FALSE_SPELLINGS.contains(&text)).then_some(is_true)
+    if TRUE_SPELLINGS.contains(&text) {
+        Some(true)
+    } else if FALSE_SPELLINGS.contains(&text) {
+        Some(false)
+    } else {
+        None
+    }
 }
 
 /// As in kubectl, a later key replaces an earlier one, even if it comes from a merge with `<<`.
@@ -208,13 +221,15 @@ fn mapping(keys_and_values: Vec<Value>) -> Value {
     while let (Some(key), Some(value)) = (nodes.next(), nodes.next()) {
         match (key.as_str().unwrap_or_default(), value) {
             ("<<", Value::Object(merged)) => map.extend(merged),
-            // The first map of a list decides.
+            // When `<<` merges a list of maps, earlier maps win, so they are applied last.
             ("<<", Value::Array(maps)) => {
                 for merged in maps.iter().rev().filter_map(Value::as_object) {
                     map.extend(merged.clone());
                 }
             }
-            (key, value) => drop(map.insert(key.to_owned(), value)),
+            (key, value) => {
+                map.insert(key.to_owned(), value);
+            }
         }
     }
     Value::Object(map)

@@ -10,8 +10,8 @@ use tribune_api::metadata;
 use super::problem::{Remark, ServiceError};
 use crate::objects::Annotations;
 
-/// Those with a fixed name.
-const NAMES: [&str; 5] = [
+/// The known annotations, apart from those that start with `META_PREFIX`.
+const KNOWN_NAMES: [&str; 5] = [
     "service-sync",
     "service-name",
     "service-port",
@@ -23,7 +23,8 @@ const META_PREFIX: &str = "service-meta-";
 pub(super) struct ServiceAnnotations<'a>(pub &'a Annotations);
 
 impl<'a> ServiceAnnotations<'a> {
-    /// None if the service leaves the choice to the options.
+    /// Returns the value of `service-sync`, or `None` if it is unset and the sync's default
+    /// applies.
     pub fn sync(&self) -> Result<Option<bool>, ServiceError> {
         match self
             .trimmed("service-sync")
@@ -41,7 +42,7 @@ impl<'a> ServiceAnnotations<'a> {
         self.trimmed("service-name")
     }
 
-    /// The name or the number of a port.
+    /// Returns the name or the number of the port that the service wants to have registered.
     pub fn port(&self) -> Option<&'a str> {
         self.trimmed("service-port")
     }
@@ -65,7 +66,8 @@ impl<'a> ServiceAnnotations<'a> {
         }
     }
 
-    /// Leaves out the pairs for which the catalog would refuse the whole instance.
+    /// Returns the metadata from the `service-meta-` annotations. An invalid pair is left out with
+    /// a remark, because the catalog would otherwise refuse the whole instance.
     pub fn meta(&self, remarks: &mut Vec<Remark>) -> TextMap {
         let mut meta = TextMap::new();
         for (name, value) in self.0.iter() {
@@ -85,14 +87,12 @@ impl<'a> ServiceAnnotations<'a> {
 
     pub fn unknown(&self) -> impl Iterator<Item = Remark> {
         let names = self.0.iter().map(|(name, _)| name);
-        let is_unknown =
-            |name: &&String| !NAMES.contains(&name.as_str()) && !name.starts_with(META_PREFIX);
         names
-            .filter(is_unknown)
+            .filter(|name| !KNOWN_NAMES.contains(&name.as_str()) && !name.starts_with(META_PREFIX))
             .map(|name| Remark::UnknownAnnotation { name: name.clone() })
     }
 
-    /// None if it is missing or blank.
+    /// Returns the trimmed value of an annotation, or `None` if it is missing or blank.
     fn trimmed(&self, name: &str) -> Option<&'a str> {
         self.0
             .get(name)
@@ -107,14 +107,17 @@ pub(super) struct Weight {
     pub is_valid: bool,
 }
 
-/// Splits at commas. `\,` is a comma within a tag.
+/// Splits a comma-separated list of tags. `\,` stands for a comma within a tag.
 fn split_tags(list: &str) -> Vec<String> {
     let mut tags = Vec::new();
     let mut tag = String::new();
     let mut characters = list.chars().peekable();
     while let Some(character) = characters.next() {
         match character {
-            '\\' if characters.next_if_eq(&',').is_some() => tag.push(','),
+            '\\' if characters.peek() == Some(&',') => {
+                characters.next();
+                tag.push(',');
+            }
             ',' => tags.push(mem::take(&mut tag)),
             other => tag.push(other),
         }

@@ -10,13 +10,14 @@ use super::instance::Instance;
 use super::problem::Problem;
 use super::wanted::Wanted;
 
-/// Concurrent writes share a flush of the servers' disks.
+/// The number of catalog writes that run concurrently, so that they share a disk flush on the
+/// servers.
 const WRITES_AT_ONCE: usize = 16;
 
 pub(super) struct Catalog<'a> {
     client: &'a Client,
     node: &'a str,
-    /// The instances of the node by their ids. None if they must be read.
+    /// A cache of the node's instances, by id. `None` means that the catalog must be read again.
     registered: Option<SortedMap<String, Instance>>,
 }
 
@@ -34,8 +35,8 @@ impl<'a> Catalog<'a> {
         self.registered = None;
     }
 
-    /// Registers new instances before it removes old ones. A write that is refused holds up no
-    /// other, but one without an answer ends the update.
+    /// Makes the catalog match `wanted`, and registers new instances before it removes old ones. A
+    /// refused write does not stop the others, but a write that gets no response ends the update.
     pub async fn update(&mut self, wanted: &Wanted<'_>) -> Vec<Problem> {
         let mut registered = match self.take_or_read().await {
             Ok(registered) => registered,
@@ -46,6 +47,7 @@ impl<'a> Catalog<'a> {
             removals,
             mut problems,
         } = Changes::between(&registered, wanted);
+
         let mut added = 0;
         let mut removed = 0;
         for batch in registrations
@@ -63,10 +65,13 @@ impl<'a> Catalog<'a> {
                         registered.remove(&instance.id);
                         removed += 1;
                     }
-                    (_, Err(why)) => {
-                        let is_unanswered = why.status().is_none();
+                    (_, Err(error)) => {
+                        let is_unanswered = error.status().is_none();
                         let service = change.instance().service.clone();
-                        problems.push(Problem::WriteFailed { service, why });
+                        problems.push(Problem::WriteFailed {
+                            service,
+                            why: error,
+                        });
                         if is_unanswered {
                             return problems;
                         }
@@ -74,6 +79,7 @@ impl<'a> Catalog<'a> {
                 }
             }
         }
+
         if added + removed > 0 {
             tracing::info!(registered = added, removed, "updated the catalog");
         }
@@ -81,11 +87,15 @@ impl<'a> Catalog<'a> {
         problems
     }
 
-    /// Taking the instances means that an update that ends early is followed by a new read.
+    /// Takes the cached instances, or reads them from the catalog. The cache is left empty, so that
+    /// an update that ends early is followed by a fresh read.
     async fn take_or_read(&mut self) -> Result<SortedMap<String, Instance>, Problem> {
         if let Some(registered) = self.registered.take() {
             return Ok(registered);
         }
+
+        // Only the node of an agent has a `serfHealth` check. That agent's anti-entropy would
+        // remove the instances.
         let checks = self.client.health().node(self.node).await?;
         if checks.iter().any(|check| check.check_id == "serfHealth") {
             return Err(Problem::NodeHasAgent {

@@ -10,7 +10,7 @@ pub(super) const NAMESPACE_KEY: &str = "external-k8s-ns";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Instance {
-    /// The id of its endpoint, a hyphen, and the port.
+    /// The instance id, in the form `service.namespace.address-port`.
     pub id: String,
     pub service: String,
     pub address: String,
@@ -21,7 +21,7 @@ pub(super) struct Instance {
 }
 
 impl Instance {
-    /// None if no sync has registered it.
+    /// Returns the cluster that the instance is marked with, or `None` if no sync registered it.
     pub fn cluster(&self) -> Option<&str> {
         self.meta
             .get(CLUSTER_KEY)
@@ -33,7 +33,8 @@ impl Instance {
         self.meta.get(NAMESPACE_KEY).map_or("", String::as_str)
     }
 
-    /// The Kubernetes service that it is from. Neither part of that name can contain a dot.
+    /// Returns the Kubernetes service that the instance comes from. The id can be split at its
+    /// dots, because neither a service name nor a namespace may contain one.
     pub fn source(&self) -> Option<ObjectName> {
         let mut parts = self.id.split('.').map(str::to_owned);
         Some(ObjectName {
@@ -42,7 +43,7 @@ impl Instance {
         })
     }
 
-    /// The id without the port.
+    /// Returns the instance id without its port, which identifies the Kubernetes endpoint.
     pub fn endpoint_id(&self) -> Option<&str> {
         self.id.rsplit_once('-').map(|(endpoint, _port)| endpoint)
     }

@@ -13,7 +13,7 @@ use crate::events::Event;
 use crate::objects::Object;
 use crate::{Kubernetes, KubernetesError, Selection};
 
-/// The time between two attempts doubles from the first of these to the second.
+/// The pause between failed attempts doubles from `RETRY_PAUSE_MIN` up to `RETRY_PAUSE_MAX`.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(250);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
 
@@ -34,18 +34,20 @@ impl<'a, T: Object> Mirror<'a, T> {
         }
     }
 
-    /// None until a watch follows a complete list, and again after an error.
+    /// Returns the mirrored objects. They are `None` until a list has completed and its watch has
+    /// started, and again after an error.
     pub fn objects(&self) -> MutexGuard<'_, Option<Objects<T>>> {
         self.objects.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns only if the first attempt fails because of the options or the credentials. Later
-    /// refusals may pass: an API server that is starting has not loaded its roles yet.
+    /// Keeps the mirror current. Returns only if the first attempt fails because of the options or
+    /// the credentials. Later refusals are retried, because they may be temporary: an API server
+    /// that is starting has not loaded its roles yet.
     pub async fn follow(&self, kubernetes: &Kubernetes) -> KubernetesError {
         self.follow_from(kubernetes, Progress::Starting).await
     }
 
-    /// Never returns: even a refusal of the first attempt is retried.
+    /// Keeps the mirror current and never returns. Even a refusal of the first attempt is retried.
     pub async fn follow_despite_refusals(&self, kubernetes: &Kubernetes) -> KubernetesError {
         self.follow_from(kubernetes, Progress::Failing(String::new()))
             .await
@@ -58,12 +60,13 @@ impl<'a, T: Object> Mirror<'a, T> {
     ) -> KubernetesError {
         let mut pause = RETRY_PAUSE_MIN;
         loop {
-            let began = Instant::now();
+            let started = Instant::now();
             let Err(error) = self.list_and_watch(kubernetes, &mut progress).await;
             *self.objects() = None;
-            if error.is_mistake() && progress == Progress::Starting {
+            if error.is_misconfiguration() && progress == Progress::Starting {
                 return error;
             }
+
             let failing = Progress::Failing(error.to_string());
             if !error.is_expired() && progress != failing {
                 progress = failing;
@@ -72,17 +75,19 @@ impl<'a, T: Object> Mirror<'a, T> {
                     "cannot follow Kubernetes: the catalog stays as it is until a retry succeeds"
                 );
             }
-            let has_worked = began.elapsed() > RETRY_PAUSE_MAX;
+
+            let has_worked = started.elapsed() > RETRY_PAUSE_MAX;
             pause = if has_worked {
                 RETRY_PAUSE_MIN
             } else {
                 RETRY_PAUSE_MAX.min(pause * 2)
             };
-            sleep_until((began + pause).max(Instant::now() + error.retry_after())).await;
+            sleep_until((started + pause).max(Instant::now() + error.retry_after())).await;
         }
     }
 
-    /// After any error there is a new list: the server may have been restored to an older version.
+    /// Lists the objects, and then watches them until an error occurs. Every retry starts with a
+    /// new list, because the API server may have been restored to an older resource version.
     async fn list_and_watch(
         &self,
         kubernetes: &Kubernetes,
@@ -94,7 +99,7 @@ impl<'a, T: Object> Mirror<'a, T> {
         };
         let mut version = kubernetes.list::<T>(self.selection, keep).await?;
 
-        let mut began = Instant::now();
+        let mut watch_started = Instant::now();
         let mut watch = kubernetes.watch::<T>(self.selection, &version).await?;
         if *progress != Progress::Following {
             *progress = Progress::Following;
@@ -114,8 +119,8 @@ impl<'a, T: Object> Mirror<'a, T> {
                 self.apply(event);
             };
             watch.read(on_event).await?;
-            sleep_until(began + RETRY_PAUSE_MIN).await;
-            began = Instant::now();
+            sleep_until(watch_started + RETRY_PAUSE_MIN).await;
+            watch_started = Instant::now();
             watch = kubernetes.watch::<T>(self.selection, &version).await?;
         }
     }
@@ -134,7 +139,7 @@ impl<'a, T: Object> Mirror<'a, T> {
     }
 }
 
-/// The last thing that was logged about a mirror.
+/// The state of a mirror that was last logged, so that the same message is not logged repeatedly.
 #[derive(PartialEq)]
 enum Progress {
     Starting,

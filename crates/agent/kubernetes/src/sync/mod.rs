@@ -2,8 +2,8 @@
 //!
 //! `mirror` follows Kubernetes, `targets` finds the addresses of a service, `wanted` decides which
 //! instances should exist, `changes` compares them with the catalog, and `catalog` writes that.
-//! Invariants: it changes the instances of a namespace only while it follows that namespace, and it
-//! removes only instances with its own mark.
+//! Invariants: the sync changes the instances of a namespace only while it follows that namespace,
+//! and it removes only instances that are marked with its own cluster.
 
 mod annotations;
 mod catalog;
@@ -31,20 +31,22 @@ use self::wanted::Wanted;
 use crate::objects::{EndpointSlice, Node, Service};
 use crate::{Kubernetes, KubernetesError, Selection};
 
-/// What others have changed in the catalog, for example by a restore, is repaired after this time.
+/// How often the sync reads the catalog again. That repairs changes that others have made to the
+/// catalog, for example by a restore.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
-/// Changes within this time are written together.
+/// After a change in Kubernetes, the sync waits this long to write further changes in one batch.
 const BATCH_TIME: Duration = Duration::from_millis(20);
 
 pub struct Options {
-    /// Empty for all.
+    /// The namespaces to sync. An empty list selects all namespaces.
     pub namespaces: Vec<String>,
     pub selector: String,
-    /// True if a service needs no annotation.
+    /// True if a service is synced even without the annotation `service-sync`.
     pub syncs_by_default: bool,
-    /// The node of the catalog that gets the instances.
+    /// The catalog node on which the instances are registered.
     pub node: String,
-    /// The mark of its instances, instead of a hash of the cluster's CA.
+    /// The cluster name that marks this sync's instances. The default is a hash of the cluster's
+    /// CA.
     pub cluster: Option<String>,
     pub name_prefix: String,
     pub adds_namespace: bool,
@@ -54,14 +56,16 @@ pub struct Options {
 /// Which addresses and ports the instances get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Addresses {
-    /// Like `Pods`, with a warning for each service that Consul registers differently.
+    /// The user has made no choice. This works like `Pods`, but warns about each service that
+    /// Consul's sync would register differently.
     Unset,
     Pods,
-    /// External IPs, load balancers and node ports, for the services that have them.
+    /// As in Consul's sync, a service that has external IPs, a load balancer or node ports is
+    /// registered with those instead of its pods.
     Consul(NodeAddressChoice),
 }
 
-/// Which address of a node goes with a node port.
+/// Which of a Kubernetes node's addresses is registered for a service of type `NodePort`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeAddressChoice {
     ExternalFirst,
@@ -69,7 +73,8 @@ pub enum NodeAddressChoice {
     InternalOnly,
 }
 
-/// Returns only if Kubernetes refuses the options or the credentials at the start.
+/// Runs the sync. The future completes only if the options or the credentials turn out to be
+/// unusable at startup.
 pub fn run(
     kubernetes: Kubernetes,
     client: Client,
@@ -84,6 +89,7 @@ pub fn run(
         if options.namespaces.is_empty() {
             kubernetes.warn_about_context_namespace();
         }
+
         let namespaces = Namespace::all(&options, &changed);
         let followers = namespaces
             .iter()
@@ -95,6 +101,7 @@ pub fn run(
         };
         let catalog = Catalog::new(&client, &options.node);
         let writing = keep_current(catalog, &namespaces, &nodes, &options, &cluster, &changed);
+
         tokio::select! {
             (error, ..) = following => Err(error),
             error = nodes.follow(&kubernetes) => Err(error),
@@ -103,7 +110,7 @@ pub fn run(
     })
 }
 
-/// The services and the slices of one namespace, or of all if its name is empty.
+/// Mirrors the services and EndpointSlices of one namespace, or of all if `name` is empty.
 struct Namespace<'a> {
     name: &'a str,
     services: Mirror<'a, Service>,
@@ -112,30 +119,30 @@ struct Namespace<'a> {
 
 impl<'a> Namespace<'a> {
     fn all(options: &'a Options, changed: &'a Notify) -> Vec<Namespace<'a>> {
-        let named = |name| {
-            let everything = Selection {
-                namespace: name,
-                ..Selection::default()
-            };
-            let selected = Selection {
-                label_selector: &options.selector,
-                ..everything
-            };
-            Namespace {
-                name,
-                services: Mirror::new(selected, changed),
-                slices: Mirror::new(everything, changed),
-            }
-        };
         if options.namespaces.is_empty() {
-            return vec![named("")];
+            return vec![Namespace::new("", options, changed)];
         }
         options
             .namespaces
             .iter()
-            .map(String::as_str)
-            .map(named)
+            .map(|name| Namespace::new(name, options, changed))
             .collect()
+    }
+
+    fn new(name: &'a str, options: &'a Options, changed: &'a Notify) -> Namespace<'a> {
+        let everything = Selection {
+            namespace: name,
+            ..Selection::default()
+        };
+        let selected = Selection {
+            label_selector: &options.selector,
+            ..everything
+        };
+        Namespace {
+            name,
+            services: Mirror::new(selected, changed),
+            slices: Mirror::new(everything, changed),
+        }
     }
 
     async fn follow(&self, kubernetes: &Kubernetes) -> KubernetesError {
@@ -146,8 +153,8 @@ impl<'a> Namespace<'a> {
     }
 }
 
-/// Reading the nodes takes a permission for the whole cluster, so the sync tries only once a
-/// service needs them, and goes on with the other services if it is refused.
+/// Mirrors the Kubernetes nodes. Reading them requires a cluster-wide permission, so the sync tries
+/// only when a service first needs them. If that is refused, the other services are still synced.
 struct Nodes<'a> {
     mirror: Mirror<'a, Node>,
     needed: Notify,
@@ -160,7 +167,7 @@ impl Nodes<'_> {
     }
 }
 
-/// Updates the catalog after each change in Kubernetes, and at least once in each interval.
+/// Updates the catalog after each change in Kubernetes, and at least once per `COMPARE_INTERVAL`.
 async fn keep_current(
     mut catalog: Catalog<'_>,
     namespaces: &[Namespace<'_>],
@@ -174,6 +181,7 @@ async fn keep_current(
     loop {
         let _ = timeout(COMPARE_INTERVAL, changed.notified()).await;
         sleep(BATCH_TIME).await;
+
         let wanted = decide(
             namespaces,
             nodes.mirror.objects().as_ref(),
@@ -184,6 +192,7 @@ async fn keep_current(
         if !wanted.waiting_for_nodes.is_empty() {
             nodes.needed.notify_one();
         }
+
         if last_compared.elapsed() >= COMPARE_INTERVAL {
             last_compared = Instant::now();
             catalog.forget();
@@ -194,7 +203,7 @@ async fn keep_current(
     }
 }
 
-/// None while no namespace can be read.
+/// Decides which instances the catalog should contain. Returns `None` if no namespace can be read.
 fn decide<'a>(
     namespaces: &[Namespace<'_>],
     nodes: Option<&Objects<Node>>,

@@ -1,4 +1,4 @@
-//! What keeps the catalog from matching Kubernetes. None of it stops the sync.
+//! The problems that keep the catalog from matching Kubernetes. None of them stops the sync.
 
 use std::collections::BTreeSet;
 
@@ -46,7 +46,8 @@ pub(super) enum ServiceError {
     ReservedName,
 }
 
-/// Something about a service that its owner may not expect, and that no retry changes.
+/// A warning that a service is not registered as its owner may expect. Unlike a `Problem`, it is
+/// not reported as something that the sync will retry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub(super) enum Remark {
     #[error("the annotation consul.hashicorp.com/{name} is not one of the sync, and is ignored")]
@@ -91,19 +92,19 @@ pub(super) struct ProblemLog {
 
 impl ProblemLog {
     pub fn report_remarks(&mut self, current: SortedSet<(ObjectName, Remark)>) {
-        for (service, why) in current
-            .iter()
-            .filter(|remark| !self.remarks.contains(*remark))
-        {
-            tracing::warn!(%service, %why, "check this Kubernetes service");
+        for entry in current.iter() {
+            if !self.remarks.contains(entry) {
+                let (service, remark) = entry;
+                tracing::warn!(%service, why = %remark, "check this Kubernetes service");
+            }
         }
         self.remarks = current;
     }
 
     pub fn report<'a>(&mut self, problems: impl Iterator<Item = &'a Problem>) {
         let current: BTreeSet<String> = problems.map(Problem::to_string).collect();
-        for why in current.difference(&self.reported) {
-            tracing::warn!(why, "cannot sync everything: the sync will retry");
+        for problem in current.difference(&self.reported) {
+            tracing::warn!(why = problem, "cannot sync everything: the sync will retry");
         }
         if current.is_empty() && !self.reported.is_empty() {
             tracing::info!("the catalog matches Kubernetes again");

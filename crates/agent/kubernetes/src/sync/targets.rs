@@ -12,28 +12,29 @@ use crate::objects::{
 
 const ZONE_KEY: &str = "external-k8s-topology-zone";
 
-/// Where one instance is reached.
+/// The address and the ports at which one service instance is reached.
 pub(super) struct InstanceAddress<'a> {
     pub address: &'a str,
-    /// None if the chosen port does not exist there.
+    /// The port to register, or `None` if the service's chosen port does not exist at this address.
     pub port: Option<i64>,
-    /// The name and the number of each port at that address.
+    /// The name and the number of each port at this address.
     pub ports: Vec<(&'a str, i64)>,
-    /// Metadata about the pod or the node.
+    /// Metadata about the pod or the Kubernetes node behind this address.
     pub origin: Vec<(&'static str, &'a str)>,
 }
 
-/// A service with what else decides its targets.
+/// A Kubernetes service, together with the other inputs that determine its instances' addresses.
 pub(super) struct TargetSource<'a> {
     pub service: &'a Service,
     pub slices: &'a [&'a EndpointSlice],
-    /// The value of its annotation `service-port`.
+    /// The value of the service's annotation `service-port`.
     pub chosen_port: Option<&'a str>,
     pub addresses: Addresses,
 }
 
 impl<'a> TargetSource<'a> {
-    /// None if that depends on the nodes, and they are not known.
+    /// Returns the addresses at which the service is registered. Returns `None` if they depend on
+    /// the Kubernetes nodes, and those have not been read.
     pub fn targets(
         &self,
         nodes: Option<&'a Objects<Node>>,
@@ -49,7 +50,9 @@ impl<'a> TargetSource<'a> {
         match spec.kind {
             ServiceType::LoadBalancer => {
                 let targets = self.at_service_ports(status.load_balancer_addresses());
-                remarks.extend(targets.is_empty().then_some(Remark::NoLoadBalancer));
+                if targets.is_empty() {
+                    remarks.push(Remark::NoLoadBalancer);
+                }
                 Some(targets)
             }
             ServiceType::NodePort => Some(self.nodes(nodes?, choice, remarks)),
@@ -58,25 +61,24 @@ impl<'a> TargetSource<'a> {
     }
 
     fn pods(&self, remarks: &mut Vec<Remark>) -> Vec<InstanceAddress<'a>> {
-        let targets = self
-            .ready_endpoints()
-            .map(|(slice, endpoint, address)| InstanceAddress {
+        let mut targets = Vec::new();
+        for (slice, endpoint, address) in self.ready_endpoints() {
+            let port = self.port(|exposed| {
+                let pod_port = slice.ports.iter().find(|port| port.name == exposed.name);
+                pod_port.map(|port| port.number)
+            });
+            let ports = slice.ports.iter().map(|port| (&*port.name, port.number));
+            targets.push(InstanceAddress {
                 address,
-                port: self.port(|exposed| {
-                    let of_pods = slice.ports.iter().find(|port| port.name == exposed.name);
-                    of_pods.map(|port| port.number)
-                }),
-                ports: slice
-                    .ports
-                    .iter()
-                    .map(|port| (&*port.name, port.number))
-                    .collect::<Vec<_>>(),
+                port,
+                ports: ports.collect(),
                 origin: vec![
                     ("external-k8s-ref-name", &endpoint.target_ref.name),
                     (ZONE_KEY, &endpoint.zone),
                 ],
             });
-        let targets = Vec::from_iter(targets);
+        }
+
         if self.service.spec.kind == ServiceType::ExternalName && targets.is_empty() {
             remarks.push(Remark::ExternalName);
         } else if self.addresses == Addresses::Unset && self.differs_from_consul(&targets) {
@@ -85,15 +87,18 @@ impl<'a> TargetSource<'a> {
         targets
     }
 
+    /// Returns true if Consul's sync would register other addresses or ports than those in `pods`.
     fn differs_from_consul(&self, pods: &[InstanceAddress<'_>]) -> bool {
         let spec = &self.service.spec;
-        let is_translated = |number| {
-            pods.iter()
-                .any(|pod| pod.port.is_some_and(|port| port != number))
+        let is_exposed = matches!(spec.kind, ServiceType::NodePort | ServiceType::LoadBalancer);
+        if is_exposed || !spec.external_ips.is_empty() {
+            return true;
+        }
+        let Some(chosen) = self.chosen_number() else {
+            return false;
         };
-        matches!(spec.kind, ServiceType::NodePort | ServiceType::LoadBalancer)
-            || !spec.external_ips.is_empty()
-            || self.chosen_number().is_some_and(is_translated)
+        pods.iter()
+            .any(|pod| pod.port.is_some_and(|port| port != chosen))
     }
 
     fn at_service_ports(
@@ -105,7 +110,8 @@ impl<'a> TargetSource<'a> {
             .collect()
     }
 
-    /// A node with several of the service's pods appears once for each.
+    /// Returns the addresses of the Kubernetes nodes that run the service's ready pods. A node with
+    /// several such pods appears once for each pod.
     fn nodes(
         &self,
         nodes: &'a Objects<Node>,
@@ -138,7 +144,7 @@ impl<'a> TargetSource<'a> {
         targets
     }
 
-    /// `number` says where a port of the service is at that address.
+    /// Builds the target at `address`. `number` maps a port of the service to its number there.
     fn target(&self, address: &'a str, number: fn(&Port) -> i64) -> InstanceAddress<'a> {
         let ports = self
             .service
@@ -155,20 +161,36 @@ impl<'a> TargetSource<'a> {
         }
     }
 
-    /// Translates the chosen port of the service, or else its first. A service without ports gets
-    /// 0. A number is used as it is if the service does not list it, and always in Consul's way.
+    /// Returns the port to register: the service's chosen port, or else its first port, mapped by
+    /// `translate`. A service without ports gets port 0.
+    ///
+    /// A port that is chosen by number is used without translation if the service does not list it,
+    /// or if the addresses are `Addresses::Consul`.
     fn port(&self, translate: impl Fn(&Port) -> Option<i64>) -> Option<i64> {
-        let translates_numbers = !matches!(self.addresses, Addresses::Consul(_));
-        let exposed = self.service.spec.ports.iter().find(|port| {
-            self.chosen_port.is_none_or(|chosen| {
-                chosen == port.name || translates_numbers && chosen == port.number.to_string()
-            })
-        });
+        let exposed = self
+            .service
+            .spec
+            .ports
+            .iter()
+            .find(|port| self.is_chosen(port));
         match (exposed, self.chosen_port) {
             (Some(exposed), _) => translate(exposed),
             (None, Some(_)) => self.chosen_number(),
             (None, None) => Some(0),
         }
+    }
+
+    /// Returns true if the annotation `service-port` selects this port. Without the annotation, any
+    /// port matches.
+    fn is_chosen(&self, port: &Port) -> bool {
+        let Some(chosen) = self.chosen_port else {
+            return true;
+        };
+        if chosen == port.name {
+            return true;
+        }
+        let translates_numbers = !matches!(self.addresses, Addresses::Consul(_));
+        translates_numbers && chosen == port.number.to_string()
     }
 
     fn chosen_number(&self) -> Option<i64> {
@@ -184,7 +206,8 @@ impl<'a> TargetSource<'a> {
     }
 }
 
-/// A node port is open only in the IP families of its service.
+/// Chooses the address of a Kubernetes node. Only addresses in `families` qualify, because a node
+/// port is open only in the IP families of its service.
 fn node_address<'a>(
     node: &'a Node,
     choice: NodeAddressChoice,

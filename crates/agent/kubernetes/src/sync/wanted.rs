@@ -1,6 +1,6 @@
 //! Decides which instances the catalog should have for the services and their EndpointSlices.
 //!
-//! Invariant: a mistake in an annotation takes no ready endpoint out of the catalog.
+//! Invariant: a mistake in an annotation never removes a ready endpoint from the catalog.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -17,17 +17,20 @@ use super::problem::{Problem, Remark, ServiceError};
 use super::targets::{InstanceAddress, TargetSource};
 use crate::objects::{EndpointSlice, Node, Service};
 
+/// The desired state of the catalog: the instances to register, and those to leave untouched.
 pub(super) struct Wanted<'a> {
     options: &'a Options,
-    /// The mark of this sync's instances.
+    /// The cluster name that marks this sync's instances in the catalog.
     cluster: &'a str,
-    /// By their ids.
+    /// The instances that should be registered, by id.
     pub instances: SortedMap<String, Instance>,
     pub problems: Vec<Problem>,
     pub remarks: SortedSet<(ObjectName, Remark)>,
-    /// Services with node ports, while the nodes are not known. Their instances stay.
+    /// The `NodePort` services whose addresses are unknown, because the Kubernetes nodes have not
+    /// been read. Their registered instances are left untouched.
     pub waiting_for_nodes: SortedSet<ObjectName>,
-    /// The ids of the ready endpoints of services with a mistake.
+    /// The ids of the ready endpoints of misconfigured services. Their registered instances are
+    /// left untouched.
     kept_endpoints: BTreeSet<String>,
     kept_namespaces: BTreeSet<String>,
 }
@@ -60,7 +63,9 @@ impl<'a> Wanted<'a> {
             );
             by_service.entry(name).or_default().push(slice);
         }
-        // The order of the names decides between instances with the same id.
+
+        // Services are visited in the order of their names. If two instances get the same id, that
+        // order decides which one is kept.
         for (name, service) in services {
             let slices = by_service
                 .remove(&(&*name.namespace, &*name.name))
@@ -92,8 +97,9 @@ impl<'a> Wanted<'a> {
     /// True if the instance is from this cluster, and from a namespace that this sync follows.
     pub fn owns(&self, instance: &Instance) -> bool {
         let namespaces = &self.options.namespaces;
-        instance.cluster() == Some(self.cluster)
-            && (namespaces.is_empty() || namespaces.iter().any(|name| name == instance.namespace()))
+        let is_followed =
+            namespaces.is_empty() || namespaces.iter().any(|name| name == instance.namespace());
+        instance.cluster() == Some(self.cluster) && is_followed
     }
 
     fn add_service(
@@ -107,13 +113,17 @@ impl<'a> Wanted<'a> {
         let annotations = ServiceAnnotations(&service.metadata.annotations);
         let is_synced = match annotations.sync() {
             Ok(Some(false)) => return,
-            choice => choice.map(|choice| choice.unwrap_or(self.options.syncs_by_default)),
+            Ok(Some(true)) => Ok(true),
+            Ok(None) => Ok(self.options.syncs_by_default),
+            Err(error) => Err(error),
         };
-        // Also for a service that is not synced: the unknown one may be a misspelt `service-sync`.
+        // Unknown annotations are reported even if the service is not synced by default, because
+        // one of them may be a misspelt `service-sync`.
         remarks.extend(annotations.unknown());
         if matches!(is_synced, Ok(false)) {
             return;
         }
+
         let chosen_port = annotations.port();
         let addresses = self.options.addresses;
         let source = TargetSource {
@@ -126,6 +136,7 @@ impl<'a> Wanted<'a> {
             self.waiting_for_nodes.insert(name.clone());
             return;
         };
+
         let template = is_synced.and_then(|_| self.template(name, &annotations, remarks));
         let mut lacks_port = false;
         for target in &targets {
@@ -144,17 +155,19 @@ impl<'a> Wanted<'a> {
             };
             self.instances.insert(instance.id.clone(), instance);
         }
-        let mistake = template
-            .err()
-            .or(lacks_port.then_some(ServiceError::NoSuchPort));
-        self.problems
-            .extend(mistake.map(|why| Problem::InvalidService {
-                service: name.clone(),
-                why,
-            }));
+
+        let error = match template {
+            Err(error) => error,
+            Ok(_) if lacks_port => ServiceError::NoSuchPort,
+            Ok(_) => return,
+        };
+        self.problems.push(Problem::InvalidService {
+            service: name.clone(),
+            why: error,
+        });
     }
 
-    /// What the annotations say about each instance of a service.
+    /// Builds the part that all instances of a service share: name, tags, weights and metadata.
     fn template(
         &mut self,
         name: &ObjectName,
@@ -195,7 +208,8 @@ impl<'a> Wanted<'a> {
         }
     }
 
-    /// The sync's own keys come first, so an annotation can neither replace nor crowd them out.
+    /// Builds the metadata of an instance. The sync's own keys are inserted first, so that an
+    /// annotation can neither replace them nor push them over the limit on the number of keys.
     fn meta(
         &self,
         name: &ObjectName,
@@ -208,18 +222,21 @@ impl<'a> Wanted<'a> {
             (CLUSTER_KEY, self.cluster),
             (NAMESPACE_KEY, &name.namespace),
         ];
-        let own = marks.iter().chain(&target.origin);
-        let mut meta: TextMap = own
+        let built_in = marks.iter().chain(&target.origin);
+        let mut meta: TextMap = built_in
             .map(|&(key, value)| (key.into(), value.into()))
             .collect_map();
+
         let named = target.ports.iter().filter(|(name, _)| !name.is_empty());
         let ports = named.map(|(name, number)| (format!("port-{name}"), number.to_string()));
         for (key, value) in ports.chain(annotated.clone()) {
             match meta.get(&key) {
-                Some(own) if *own == value => {}
+                Some(existing) if *existing == value => {}
                 Some(_) => remarks.push(Remark::OwnMeta { key }),
                 None if meta.len() >= META_PAIRS_MAX => remarks.push(Remark::TooMuchMeta),
-                None => drop(meta.insert(key, value)),
+                None => {
+                    meta.insert(key, value);
+                }
             }
         }
         meta

@@ -11,7 +11,8 @@ use tribune_consul_wire::{Reply, RpcError};
 use crate::Context;
 use crate::route::{RouteRequest, RouteResponse};
 
-/// A kind of row: its routes, and the fields of the replies that contain it.
+/// A kind of ACL object, such as a token or a policy. The constants give its HTTP routes, and the
+/// names of the reply fields that contain one such object or a list of them.
 pub(super) trait Noun: Default + Serialize + DeserializeOwned + Send + Sync {
     const PATH: &'static str;
     const LIST_PATH: &'static str;
@@ -20,8 +21,8 @@ pub(super) trait Noun: Default + Serialize + DeserializeOwned + Send + Sync {
 
     fn id(&self) -> &str;
 
-    /// The agent ignores this reply, but its type must be right.
-    fn deleted(id: &str) -> Result<Reply, RpcError>;
+    /// Builds the reply to a deletion. The agent ignores the value, but its type must be right.
+    fn deletion_reply(id: &str) -> Result<Reply, RpcError>;
 }
 
 macro_rules! noun {
@@ -36,7 +37,7 @@ macro_rules! noun {
                 &self.$id
             }
 
-            fn deleted(id: &str) -> Result<Reply, RpcError> {
+            fn deletion_reply(id: &str) -> Result<Reply, RpcError> {
                 $deleted(id)
             }
         }
@@ -63,21 +64,21 @@ noun!(
     "/v1/acl/auth-method",
     "/v1/acl/auth-methods",
     "AuthMethods",
-    done
+    reply_true
 );
 noun!(
     BindingRule.id,
     "/v1/acl/binding-rule",
     "/v1/acl/binding-rules",
     "BindingRules",
-    done
+    reply_true
 );
 
-fn done(_id: &str) -> Result<Reply, RpcError> {
+fn reply_true(_id: &str) -> Result<Reply, RpcError> {
     Reply::of(&true)
 }
 
-/// One row, by its id or else by its name.
+/// Selects one ACL object. A read uses the name if one is given, and otherwise the id.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct RowName {
@@ -97,12 +98,13 @@ pub(super) async fn read<N: Noun>(context: Context, row: RowName) -> Result<Repl
     let response = request.send().await;
     let found = match response.status() {
         StatusCode::NOT_FOUND => None,
-        _ => Some(row_of::<N>(&response)?),
+        _ => Some(decode_row::<N>(&response)?),
     };
     Reply::with_meta(response.meta(), &Field(N::FIELD, found))
 }
 
-/// What the rows of a list must be linked to.
+/// Restricts a list to the objects that are linked to the given policy, role, auth method or
+/// service. An empty field does not restrict the list.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct ListFilter {
@@ -126,9 +128,9 @@ pub(super) async fn list<N: Noun>(context: Context, filter: ListFilter) -> Resul
     }
     let response = request.send().await;
     response.check()?;
-    // Unlike serde, this takes null for an empty list, as in the summary of a policy.
+    // Unlike serde, `decode` accepts null as an empty list. The summary of a policy needs that.
     let rows: Vec<N> = decode(&response.reply.body, Unknown::Ignore)
-        .map_err(|why| RpcError::failed(format!("cannot read this server's list: {why}")))?;
+        .map_err(|error| RpcError::failed(format!("cannot read this server's list: {error}")))?;
     Reply::with_meta(response.meta(), &Field(N::LIST_FIELD, rows))
 }
 
@@ -138,27 +140,21 @@ pub(super) struct SentRow<N> {
     #[serde(rename = "ACLToken", alias = "Policy", alias = "Role")]
     #[serde(alias = "BindingRule", alias = "AuthMethod")]
     row: N,
-    /// Only a token may be created with an id.
+    /// True if the object is to be created even if it has an id. Only tokens use this field.
     #[serde(rename = "Create")]
     is_new: bool,
 }
 
-/// A row without an id is created.
+/// Updates an ACL object, or creates it if it has no id.
 pub(super) async fn set<N: Noun>(context: Context, sent: SentRow<N>) -> Result<Reply, RpcError> {
-    put(
-        RouteRequest::new(&context, Method::PUT, N::PATH).name(sent.row.id()),
-        &sent.row,
-    )
-    .await
+    let request = RouteRequest::new(&context, Method::PUT, N::PATH).name(sent.row.id());
+    put(request, &sent.row).await
 }
 
 pub(super) async fn set_token(context: Context, sent: SentRow<Token>) -> Result<Reply, RpcError> {
     if sent.is_new {
-        put(
-            RouteRequest::new(&context, Method::PUT, Token::PATH),
-            &sent.row,
-        )
-        .await
+        let request = RouteRequest::new(&context, Method::PUT, Token::PATH);
+        put(request, &sent.row).await
     } else {
         set(context, sent).await
     }
@@ -171,15 +167,15 @@ pub(super) async fn clone_token(context: Context, sent: SentRow<Token>) -> Resul
 
 async fn put<N: Noun>(request: RouteRequest<'_>, row: &N) -> Result<Reply, RpcError> {
     let response = request.json(row)?.send().await;
-    Reply::of(&row_of::<N>(&response)?)
+    Reply::of(&decode_row::<N>(&response)?)
 }
 
-/// The row in a response. It uses the decoder that [`list`] needs anyway.
-fn row_of<N: Noun>(response: &RouteResponse) -> Result<N, RpcError> {
+/// Decodes the ACL object in a response, with the decoder that [`list`] needs anyway.
+fn decode_row<N: Noun>(response: &RouteResponse) -> Result<N, RpcError> {
     response.check()?;
-    decode(&response.reply.body, Unknown::Ignore).map_err(|why| {
+    decode(&response.reply.body, Unknown::Ignore).map_err(|error| {
         RpcError::failed(format!(
-            "cannot read the response of this server's API: {why}"
+            "cannot read the response of this server's API: {error}"
         ))
     })
 }
@@ -193,5 +189,5 @@ pub(super) async fn delete<N: Noun>(context: Context, row: RowName) -> Result<Re
     if response.status() != StatusCode::NOT_FOUND {
         response.check()?;
     }
-    N::deleted(&row.id)
+    N::deletion_reply(&row.id)
 }

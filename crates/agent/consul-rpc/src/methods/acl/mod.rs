@@ -72,14 +72,15 @@ async fn rules_of_token(context: Context, token: TokenSecret) -> Result<Reply, R
     legacy_rules::reply(&rights, context.home.config.security.acl_token_ttl)
 }
 
-async fn bootstrap(context: Context, sent: Bootstrap) -> Result<Reply, RpcError> {
-    let request = RouteRequest::new(&context, Verb::PUT, "/v1/acl/bootstrap").json(&sent)?;
+async fn bootstrap(context: Context, arguments: Bootstrap) -> Result<Reply, RpcError> {
+    let request = RouteRequest::new(&context, Verb::PUT, "/v1/acl/bootstrap").json(&arguments)?;
     let response = request.send().await;
     match response.json::<Token>() {
-        // The agent puts these words before the refusal itself.
-        Err(RpcError::Failed(why)) if response.status() == StatusCode::FORBIDDEN => Err(
-            RpcError::failed(why.trim_start_matches(&format!("{PERMISSION_DENIED}: "))),
-        ),
+        // The agent adds the prefix "Permission denied" itself, so it would appear twice.
+        Err(RpcError::Failed(message)) if response.status() == StatusCode::FORBIDDEN => {
+            let prefix = format!("{PERMISSION_DENIED}: ");
+            Err(RpcError::failed(message.trim_start_matches(&prefix)))
+        }
         token => Reply::of(&token?),
     }
 }
@@ -90,8 +91,8 @@ struct LoginArguments {
     auth: Login,
 }
 
-async fn login(context: Context, sent: LoginArguments) -> Result<Reply, RpcError> {
-    let request = RouteRequest::new(&context, Verb::POST, "/v1/acl/login").json(&sent.auth)?;
+async fn login(context: Context, arguments: LoginArguments) -> Result<Reply, RpcError> {
+    let request = RouteRequest::new(&context, Verb::POST, "/v1/acl/login").json(&arguments.auth)?;
     Reply::of(&request.send().await.json::<Token>()?)
 }
 

@@ -1,11 +1,12 @@
-//! Gives an agent a token, its roles and its policies, from which it decides on its own data.
+//! Resolves a token, its roles and its policies for a Consul agent, which uses them to authorise
+//! access to its local data.
 //!
-//! The agent must reach the verdict of the servers, whatever its version is. So its token has one
-//! policy: all rules that hold in this datacenter, as the servers have parsed and merged them.
-//! Old agents do not know templated policies, and when 1.8.7 merges two policies for one token, it
-//! changes what the first allows other tokens. Stored roles and policies are for the tokens that an
-//! agent still has from Consul's servers.
-//! Invariant: without `acl:read`, a token shows only its own roles and policies.
+//! Whatever its version, the agent must reach the same verdict as the servers. The token that it
+//! receives therefore has one policy, with all rules that apply in this datacenter, as the servers
+//! have parsed and merged them. Old agents do not know templated policies, and when 1.8.7 merges
+//! two policies for one token, it changes what the first policy allows for other tokens. Stored
+//! roles and policies are served for the tokens that an agent has cached from Consul's servers.
+//! Invariant: without `acl:read`, a token can see only its own roles and policies.
 
 use std::collections::BTreeSet;
 
@@ -28,10 +29,10 @@ use tribune_state::{Caller, Rights, Source, query};
 use crate::Context;
 use crate::route::RouteRequest;
 
-/// The most roles or policies in one call. Each costs a read.
+/// The maximum number of roles or policies that one call may request. Each of them costs a read.
 const IDS_MAX: usize = 10_000;
-/// The start of the id of a token's merged policy. A fingerprint of its rules follows.
-const MERGED: &str = "merged-rules-";
+/// The prefix of the id of a token's merged policy. The rest of the id is a hash of the rules.
+const MERGED_ID_PREFIX: &str = "merged-rules-";
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -63,8 +64,9 @@ pub(super) async fn token(context: Context, name: TokenName) -> Result<Reply, Rp
     let datacenter = &context.api.config.node.datacenter;
     let (token, meta) = match name.kind {
         IdKind::Accessor => by_accessor(&context, name.id.expose()).await?,
-        IdKind::Secret => match own_token(&context, &context.api, name.id.expose().into()).await? {
-            // An agent resolves a token with a stale read. Other reads are for `acl/token/self`.
+        IdKind::Secret => match by_secret(&context, &context.api, name.id.expose().into()).await? {
+            // An agent resolves a token with a stale read. Any other read comes from a client of
+            // `acl/token/self`, which must see the token as it is stored.
             Some((row, meta)) if context.options.allow_stale => {
                 (Some(token_for_agent(&context, &row, name.id).await?), meta)
             }
@@ -91,18 +93,17 @@ async fn by_accessor(context: &Context, id: &str) -> Result<(Option<Token>, Quer
         .send()
         .await;
     let is_missing = response.reply.cause == Some(ErrorCause::MissingToken);
-    Ok((
-        if is_missing {
-            None
-        } else {
-            Some(response.json()?)
-        },
-        response.meta(),
-    ))
+    let token = if is_missing {
+        None
+    } else {
+        Some(response.json()?)
+    };
+    Ok((token, response.meta()))
 }
 
-/// The token with the secret of `holder`. An agent asks for the anonymous one as `anonymous`.
-async fn own_token(
+/// Reads the token whose secret `holder` carries. An empty secret finds nothing, because an agent
+/// requests the anonymous token with the secret `anonymous`.
+async fn by_secret(
     context: &Context,
     api: &Api,
     holder: Caller,
@@ -115,7 +116,9 @@ async fn own_token(
     let mut options = context.read_options();
     options.read.caller = holder;
     let mut found = api.read(query::acl(AclQuery::OwnToken), &options).await;
-    // The token may be newer than the state of this server, and the agent would cache its absence.
+
+    // The token may have been created by a write that this server has not applied yet. The agent
+    // would cache that the token does not exist, so a stale miss is confirmed with the leader.
     if found.as_ref().is_err_and(is_unknown)
         && options.read.consistency == Consistency::Stale
         && api.cluster.contact().known_leader
@@ -123,6 +126,7 @@ async fn own_token(
         options.read.consistency = Consistency::Default;
         found = api.read(query::acl(AclQuery::OwnToken), &options).await;
     }
+
     match found {
         Ok(rows) => Ok(rows
             .first()
@@ -132,6 +136,7 @@ async fn own_token(
     }
 }
 
+/// Returns the token with all its policies, roles and identities replaced by one merged policy.
 async fn token_for_agent(
     context: &Context,
     row: &AclRow,
@@ -171,8 +176,8 @@ struct RolesReply {
 
 pub(super) async fn roles(context: Context, Ids { ids }: Ids) -> Result<Reply, RpcError> {
     let (token, meta) = caller_token(&context, &ids).await?;
-    let own = linked_ids(&token, AclKind::Role).collect_set();
-    let rows = own_rows(&context, AclKind::Role, ids, own).await?;
+    let linked_roles = linked_ids(&token, AclKind::Role).collect_set();
+    let rows = read_linked_rows(&context, AclKind::Role, ids, linked_roles).await?;
     let roles = rows.iter().map(in_api_form).collect::<Result<_, _>>()?;
     Reply::with_meta(meta, &RolesReply { roles })
 }
@@ -185,26 +190,31 @@ struct PoliciesReply {
 
 pub(super) async fn policies(context: Context, Ids { mut ids }: Ids) -> Result<Reply, RpcError> {
     let (token, meta) = caller_token(&context, &ids).await?;
-    let merged: Vec<_> = ids.extract_if(.., |id| id.starts_with(MERGED)).collect();
+    let merged: Vec<_> = ids
+        .extract_if(.., |id| id.starts_with(MERGED_ID_PREFIX))
+        .collect();
     let rights = context
         .home
         .cluster
         .rights(context.caller.clone(), Consistency::Stale)
         .await?;
-    // The rules have changed since the agent read the token, so it must read that again.
+    // A different id means that the rules have changed since the agent read the token. The denial
+    // makes the agent read the token again.
     if merged.iter().any(|id| *id != merged_id(&rights)) {
         return Err(RpcError::Denied);
     }
-    let mut own = linked_ids(&token, AclKind::Policy).collect_set();
-    for id in linked_ids(&token, AclKind::Role)
-        .filter(|_| !ids.is_empty())
-        .collect::<Vec<_>>()
-    {
-        if let Some(role) = stored_row(&context, AclKind::Role, id).await? {
-            own.extend(linked_ids(&role, AclKind::Policy));
+
+    let mut linked_policies = linked_ids(&token, AclKind::Policy).collect_set();
+    if !ids.is_empty() {
+        let role_ids: Vec<_> = linked_ids(&token, AclKind::Role).collect();
+        for id in role_ids {
+            if let Some(role) = stored_row(&context, AclKind::Role, id).await? {
+                linked_policies.extend(linked_ids(&role, AclKind::Policy));
+            }
         }
     }
-    let mut rows = own_rows(&context, AclKind::Policy, ids, own).await?;
+    let mut rows = read_linked_rows(&context, AclKind::Policy, ids, linked_policies).await?;
+
     let encode = async move {
         rows.extend(merged.into_iter().map(|id| merged_policy(id, &rights)));
         let policies = rows
@@ -213,23 +223,24 @@ pub(super) async fn policies(context: Context, Ids { mut ids }: Ids) -> Result<R
             .collect::<Result<_, _>>()?;
         Reply::with_meta(meta, &PoliciesReply { policies })
     };
-    // A policy may have thousands of rules.
+    // A policy may have thousands of rules, so encoding it can take a long time.
     context.home.long_work.run(encode).await?
 }
 
-/// The agent caches parsed rules by the hash, which follows from this text.
+/// Converts a policy for an agent, and regenerates its text from the parsed rules. The agent caches
+/// parsed rules by the policy's hash, which is computed from that text.
 fn policy_for_agent(mut row: AclRow) -> Result<Policy, RpcError> {
     if let Details::Policy(policy) = &mut row.details {
         policy.text = to_hcl(&policy.rules);
-        policy
-            .datacenters
-            .iter_mut()
-            .for_each(|name| name.make_ascii_lowercase());
+        for datacenter in &mut policy.datacenters {
+            datacenter.make_ascii_lowercase();
+        }
     }
     in_api_form(&row)
 }
 
-/// The token that authorises a call for these ids. Only this datacenter's state is read for it.
+/// Reads the token that authorises a request for these roles or policies. The token is looked up
+/// only in this server's datacenter.
 async fn caller_token(
     context: &Context,
     ids: &BTreeSet<String>,
@@ -240,7 +251,7 @@ async fn caller_token(
         )));
     }
     let holder = context.caller.or(&"anonymous".into());
-    Ok(own_token(context, &context.home, holder)
+    Ok(by_secret(context, &context.home, holder)
         .await?
         .ok_or(Denial::UnknownToken)?)
 }
@@ -252,18 +263,20 @@ fn linked_ids(row: &AclRow, wanted: AclKind) -> impl Iterator<Item = String> {
     })
 }
 
-/// The wanted rows, without deleted ones. A row of others is refused, not left out: the agent would
-/// cache it as deleted for all tokens. After a refusal it reads the token again.
-async fn own_rows(
+/// Reads the `wanted` roles or policies, and skips those that have been deleted.
+///
+/// If one of them exists but is not in `linked`, the whole call is denied. Omitting it would make
+/// the agent cache it as deleted for all tokens, whereas a denial makes it read the token again.
+async fn read_linked_rows(
     context: &Context,
     kind: AclKind,
     wanted: BTreeSet<String>,
-    own: BTreeSet<String>,
+    linked: BTreeSet<String>,
 ) -> Result<Vec<AclRow>, RpcError> {
     let mut rows = Vec::new();
     for id in wanted {
         match stored_row(context, kind, id).await? {
-            Some(row) if own.contains(&row.id) => rows.push(row),
+            Some(row) if linked.contains(&row.id) => rows.push(row),
             Some(_) => return Err(RpcError::Denied),
             None => {}
         }
@@ -271,7 +284,7 @@ async fn own_rows(
     Ok(rows)
 }
 
-/// Reads with the permissions of the server.
+/// Reads a role or a policy with the server's permissions rather than the caller's.
 async fn stored_row(
     context: &Context,
     kind: AclKind,
@@ -291,11 +304,14 @@ async fn stored_row(
     Ok(rows.first().cloned())
 }
 
-/// Tokens with the same rules share the id, and so the agent's cache.
+/// Returns the id of a token's merged policy. Tokens with the same rules get the same id, so they
+/// share one entry in the agent's cache.
 fn merged_id(rights: &Rights) -> String {
-    format!("{MERGED}{:016x}", rights.fingerprint())
+    format!("{MERGED_ID_PREFIX}{:016x}", rights.fingerprint())
 }
 
+/// Merges all rules of a token into one policy. Where two rules have the same target, the one whose
+/// access level takes precedence is kept.
 fn merged_policy(id: String, rights: &Rights) -> AclRow {
     let policies = rights
         .rules()
@@ -303,7 +319,7 @@ fn merged_policy(id: String, rights: &Rights) -> AclRow {
         .unwrap_or_default();
     let mut merged = SortedMap::new();
     for rule in policies.iter().flat_map(|policy| policy.rules.iter()) {
-        // In this order, a rule for intentions follows that of its service.
+        // The map key sorts a rule for intentions directly after the rule for the same service.
         let is_intention = rule.resource == Resource::Intention;
         let block = if is_intention {
             Resource::Service

@@ -1,6 +1,7 @@
-//! `AutoEncrypt.Sign`: the first certificate of an agent, and the CAs that it is to trust.
+//! `AutoEncrypt.Sign`: issues an agent's first certificate, and lists the CAs that it should trust.
 //!
-//! The agent renews it with `ConnectCA.Sign`. It checks servers against the configured CA.
+//! The agent later renews the certificate with `ConnectCA.Sign`. It verifies servers against the
+//! configured CA.
 //! Source: the replies of a Consul 1.8.7 server.
 
 use serde::Serialize;
@@ -25,7 +26,7 @@ struct SignedReply {
     verify_server_hostname: bool,
 }
 
-/// The agent's watch of the roots begins at this index.
+/// The CA roots together with their index, from which the agent starts to watch them for changes.
 #[derive(Serialize)]
 struct IndexedRoots {
     #[serde(flatten)]
@@ -38,14 +39,15 @@ async fn sign(context: Context, arguments: SignArguments) -> Result<Reply, RpcEr
     let issued_cert = agent_certificate(&context, &arguments.signing_request).await?;
     let (meta, roots) = current_roots(&context).await?;
     let tls = context.home.security.tls.clone();
+    let configured_cas = context
+        .home
+        .long_work
+        .run(async move { tls.configured_cas() })
+        .await?;
     Reply::of(&SignedReply {
         issued_cert,
         built_in_cas: IndexedRoots { meta, roots },
-        configured_cas: context
-            .home
-            .long_work
-            .run(async move { tls.configured_cas() })
-            .await?,
+        configured_cas,
         verify_server_hostname: context.home.config.rpc_tls.verify_server_hostname,
     })
 }

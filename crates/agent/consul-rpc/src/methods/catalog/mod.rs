@@ -1,4 +1,4 @@
-//! The methods `Catalog.*`, except the one for gateways.
+//! The methods `Catalog.*`. `Catalog.GatewayServices` is in the `gateway` module.
 
 pub(super) mod request;
 pub(super) mod rows;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use tribune_api::catalog::{
-    CatalogDeregistration, CatalogRegistration, Node, NodeServiceList, NodeServices,
+    CatalogDeregistration, CatalogRegistration, Node, NodeService, NodeServiceList, NodeServices,
 };
 use tribune_cluster::Write;
 use tribune_consul_wire::reply::{field, list_field};
@@ -36,11 +36,13 @@ pub(super) static METHODS: &[Method] = &[
     method!(Read, "Catalog.NodeServiceList", services_of_node),
 ];
 
-/// Anti-entropy calls this, and so does `PUT /v1/catalog/register`, which usually has no node id.
+/// Registers a node, a service or checks. An agent calls this for anti-entropy, and also for
+/// `PUT /v1/catalog/register`. The latter usually carries no node id, and is audited.
 async fn register(context: Context, request: CatalogRegistration) -> Result<Reply, RpcError> {
     let api = &context.api;
-    let has_own_id = |member: Member| member.tags.get("id") == Some(&request.id);
-    if own_member(&context, &request.node).is_some_and(has_own_id) {
+    let has_requested_id = |member: Member| member.tags.get("id") == Some(&request.id);
+    let is_anti_entropy = calling_member(&context, &request.node).is_some_and(has_requested_id);
+    if is_anti_entropy {
         let command = agent_registration(request, &api.config.node.datacenter)?;
         let write = Write {
             source: Source::Agent,
@@ -48,12 +50,12 @@ async fn register(context: Context, request: CatalogRegistration) -> Result<Repl
         };
         return propose(&context, CatalogCommand::Register(Box::new(command)), write).await;
     }
+
     let audit = Audit::begin(&context).await?;
     audit.notes.name("node", &request.node);
-    request
-        .service
-        .iter()
-        .for_each(|service| audit.notes.name("service", &service.service));
+    if let Some(service) = &request.service {
+        audit.notes.name("service", &service.service);
+    }
     let write = async {
         let command = checked_registration(api, &context.caller, request).await?;
         propose(
@@ -69,14 +71,13 @@ async fn register(context: Context, request: CatalogRegistration) -> Result<Repl
 async fn deregister(context: Context, request: CatalogDeregistration) -> Result<Reply, RpcError> {
     // Anti-entropy removes services and checks, but never its node.
     let removes_node = request.service_id.is_empty() && request.check_id.is_empty();
-    let (audit, options) = if !removes_node && own_member(&context, &request.node).is_some() {
-        (
-            Audit::default(),
-            Write {
-                source: Source::Agent,
-                ..context.write()
-            },
-        )
+    let is_anti_entropy = !removes_node && calling_member(&context, &request.node).is_some();
+    let (audit, options) = if is_anti_entropy {
+        let options = Write {
+            source: Source::Agent,
+            ..context.write()
+        };
+        (Audit::default(), options)
     } else {
         (Audit::begin(&context).await?, context.write_of_keys())
     };
@@ -84,12 +85,8 @@ async fn deregister(context: Context, request: CatalogDeregistration) -> Result<
     audit.notes.name("service", &request.service_id);
     audit.notes.name("check", &request.check_id);
     let write = async {
-        propose(
-            &context,
-            CatalogCommand::Deregister(deregistration(request)?),
-            options,
-        )
-        .await
+        let command = CatalogCommand::Deregister(deregistration(request)?);
+        propose(&context, command, options).await
     };
     audit.run(write).await
 }
@@ -105,21 +102,26 @@ async fn propose(
         .propose(Command::Catalog(command), write)
         .await?
     {
-        Outcome::Refused(why) => Err(why.into()),
+        Outcome::Refused(refusal) => Err(refusal.into()),
         _ => Ok(Reply::empty()),
     }
 }
 
-/// The agent of this node, if the call comes from it. Such calls keep its services correct, so a
-/// loaded server refuses them last. They need the same permissions as any other.
-fn own_member(context: &Context, node: &str) -> Option<Member> {
+/// Returns the gossip member called `node`, if the call comes from that member's address.
+///
+/// An agent's calls about its own node keep its services correct in the catalog, so a loaded server
+/// refuses them last. They need the same permissions as any other call.
+fn calling_member(context: &Context, node: &str) -> Option<Member> {
     let membership = &context.api.membership;
     if node.is_empty() || membership.is_remote {
         return None;
     }
     let member = membership.lan.watch().borrow().get(node).cloned()?;
     let address = member.address.ip().to_canonical();
-    (address == context.peer.address.ip().to_canonical()).then_some(member)
+    if address != context.peer.address.ip().to_canonical() {
+        return None;
+    }
+    Some(member)
 }
 
 async fn datacenters(context: Context, (): ()) -> Result<Reply, RpcError> {
@@ -142,7 +144,7 @@ async fn services_with_tags(context: Context, request: CatalogRequest) -> Result
         .await
 }
 
-/// Gateways watch this.
+/// Lists the names of all services. Gateways watch this list.
 async fn service_names(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
@@ -176,7 +178,8 @@ async fn instances(context: Context, request: CatalogRequest) -> Result<Reply, R
         .await
 }
 
-/// DNS asks for this if no node has the address, and uses only the first instance.
+/// Finds the service instances at an IP address. An agent's DNS server asks for them in a reverse
+/// lookup if no node has the address, and uses only the first instance.
 async fn instance_at_address(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
     let address = request.service_address.parse();
     let address = address.map_err(|_| RpcError::failed("ServiceAddress is not an IP address"))?;
@@ -205,30 +208,46 @@ async fn services_by_id(context: Context, request: CatalogRequest) -> Result<Rep
         .await
 }
 
-/// Anti-entropy compares this with the agent's own services. An old agent would take a virtual
-/// address for a difference, and register its proxies again at each full sync.
+/// Lists the services of a node, which anti-entropy compares with the agent's local services.
+///
+/// Virtual addresses are hidden from an old agent. It would mistake them for a difference, and
+/// register its proxies again at each full sync.
 async fn services_of_node(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
     let wanted = query::node(request.node_name()?);
     let is_old_agent = request.is_from_old_agent();
     let Some(found) = request.read(&context, wanted, &NODE_SERVICE).await? else {
         return without_rows(&context).await;
     };
-    let service = move |row: &Arc<ServiceRow>| {
-        let mut service = rows::service(row);
-        if is_old_agent && let Some(addresses) = &mut service.tagged_addresses {
-            addresses.remove(VIRTUAL_TAG);
-        }
-        service
-    };
-    // With a filter, an empty list is not nil.
     let is_filtered = !context.options.filter.is_empty();
     let encode = move |found: &query::NodeServices| {
-        let list = found.as_ref().map(|(node, services)| NodeServiceList {
+        let Some((node, services)) = found else {
+            return field("NodeServices", &NodeServiceList::default());
+        };
+        // An empty list is encoded as nil, unless the call has a filter.
+        let services = if is_filtered || !services.is_empty() {
+            Some(
+                services
+                    .iter()
+                    .map(|row| service_for_agent(row, is_old_agent))
+                    .collect(),
+            )
+        } else {
+            None
+        };
+        let list = NodeServiceList {
             node: Some(node.as_ref().into()),
-            services: (is_filtered || !services.is_empty())
-                .then(|| services.iter().map(service).collect()),
-        });
-        field("NodeServices", &list.unwrap_or_default())
+            services,
+        };
+        field("NodeServices", &list)
     };
-    context.own_reply(&found, encode).await
+    context.unshared_reply(&found, encode).await
+}
+
+/// Converts a service, and removes its virtual address if the agent is too old to know it.
+fn service_for_agent(row: &ServiceRow, is_old_agent: bool) -> NodeService {
+    let mut service = rows::service(row);
+    if is_old_agent && let Some(addresses) = &mut service.tagged_addresses {
+        addresses.remove(VIRTUAL_TAG);
+    }
+    service
 }

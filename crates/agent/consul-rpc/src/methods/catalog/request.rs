@@ -1,4 +1,4 @@
-//! The arguments of reads of the catalog and of health, and the queries that they stand for.
+//! The arguments of catalog and health reads, and their conversion to queries.
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -17,7 +17,7 @@ use tribune_state::{NodeName, Query, Source};
 
 use crate::Context;
 
-/// The fields of all these reads. Each method gets only some of them.
+/// The arguments of all catalog and health reads. An agent sets only those that the method uses.
 ///
 /// Source: the recordings in `testdata/`, and calls of Consul 1.8.7.
 #[derive(Debug, Default, Deserialize)]
@@ -25,9 +25,10 @@ use crate::Context;
 pub(crate) struct CatalogRequest {
     pub node: String,
     pub service_name: String,
-    /// In place of the name, for a reverse lookup in DNS.
+    /// A reverse DNS lookup sends this address instead of `service_name`.
     pub service_address: String,
-    /// The tags count only with this. Without it, DNS sends one empty tag.
+    /// True if `service_tag` and `service_tags` apply. When this is false, the agent's DNS server
+    /// still sends one empty tag, which must be ignored.
     pub tag_filter: bool,
     pub service_tag: String,
     pub service_tags: Vec<String>,
@@ -37,12 +38,13 @@ pub(crate) struct CatalogRequest {
     pub state: String,
     pub node_meta_filters: TextMap,
     pub source: QuerySource,
-    /// Agents of versions without cluster peering do not send it.
+    /// The cluster peer to read from. Agents that predate cluster peering do not send this field.
     pub peer_name: Option<String>,
     pub sameness_group: String,
 }
 
-/// Old agents do not send it, and filter the reply themselves.
+/// Selects instances by their health. Old agents do not send this filter, and filter the reply
+/// themselves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(from = "u8")]
 pub(crate) enum HealthFilter {
@@ -62,7 +64,7 @@ impl From<u8> for HealthFilter {
     }
 }
 
-/// The node from which distances count.
+/// The node from which network distances are measured, to sort the results.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct QuerySource {
@@ -84,7 +86,7 @@ impl CatalogRequest {
         Ok(self.node.as_str().into())
     }
 
-    /// The instances with the name and the tags, whatever their health is.
+    /// Builds the read for all instances with the requested name and tags, whatever their health.
     pub fn service_read(&self) -> Result<ServiceRead, RpcError> {
         if self.service_name.is_empty() {
             return Err(RpcError::failed(MUST_PROVIDE_SERVICE));
@@ -92,10 +94,12 @@ impl CatalogRequest {
         if !self.sameness_group.is_empty() {
             return Err(RpcError::failed(messages::SAMENESS_GROUPS_ENTERPRISE));
         }
-        let tags = match (self.tag_filter, self.service_tag.is_empty()) {
-            (false, _) => Vec::new(),
-            (true, false) => vec![self.service_tag.clone()],
-            (true, true) => limit_tags(self.service_tags.clone())?,
+        let tags = if !self.tag_filter {
+            Vec::new()
+        } else if self.service_tag.is_empty() {
+            limit_tags(self.service_tags.clone())?
+        } else {
+            vec![self.service_tag.clone()]
         };
         let service = self.service_name.as_str().into();
         Ok(ServiceRead {
@@ -106,8 +110,8 @@ impl CatalogRequest {
         })
     }
 
-    /// Reads `rows` with the filters and the order of the request, and replies with them. `model`
-    /// has the fields that a filter may use.
+    /// Runs the query `rows` with the request's filters and sort order, and builds the reply.
+    /// `model` describes the fields that a filter expression may use.
     pub async fn answer<T: 'static>(
         self,
         context: &Context,
@@ -121,7 +125,8 @@ impl CatalogRequest {
         }
     }
 
-    /// None for the rows of a peer, since there are no peers.
+    /// Runs the query `rows` with the request's filters and sort order. Returns `None` if the
+    /// request asks for the data of a cluster peer, because Tribune has no peers.
     pub async fn read<T>(
         self,
         context: &Context,
@@ -132,25 +137,19 @@ impl CatalogRequest {
             return Ok(None);
         }
         let mut options = context.read_options();
-        if context.options.allow_stale && super::own_member(context, &self.node).is_some() {
+        if context.options.allow_stale && super::calling_member(context, &self.node).is_some() {
             options.read.source = Source::Agent;
         }
-        let query = self.into_query(context, rows.query, model)?;
-        Ok(Some(
-            context
-                .api
-                .read(
-                    TypedQuery {
-                        query,
-                        rows: rows.rows,
-                    },
-                    &options,
-                )
-                .await?,
-        ))
+        let query = TypedQuery {
+            query: self.into_query(context, rows.query, model)?,
+            rows: rows.rows,
+        };
+        let found = context.api.read(query, &options).await?;
+        Ok(Some(found))
     }
 
-    /// Drops all else, so that a blocking call does not keep it.
+    /// Builds the query. This consumes the request, so that a blocking call does not keep the other
+    /// arguments in memory while it waits.
     fn into_query(
         self,
         context: &Context,
@@ -160,17 +159,23 @@ impl CatalogRequest {
         let QuerySource {
             datacenter, node, ..
         } = self.source;
-        let is_here = is_same_datacenter(&datacenter, &context.api.config.node.datacenter);
+        let is_local_source = is_same_datacenter(&datacenter, &context.api.config.node.datacenter);
+        let filter = context.filter(model)?;
+        let near = if is_local_source && !node.is_empty() {
+            Some(node.into())
+        } else {
+            None
+        };
         Ok(Query::Catalog(CatalogQuery {
             what,
             node_meta: self.node_meta_filters,
-            filter: context.filter(model)?,
-            near: (is_here && !node.is_empty()).then(|| node.into()),
+            filter,
+            near,
         }))
     }
 }
 
-/// A reply with only an index. A blocking call waits for it.
+/// Builds a reply that contains an index but no rows. A blocking call waits first, as usual.
 pub(crate) async fn without_rows(context: &Context) -> Result<Reply, RpcError> {
     let nothing = context.read(query::nothing()).await?;
     Reply::with_meta(context.meta(nothing.shared()), &TextMap::new())

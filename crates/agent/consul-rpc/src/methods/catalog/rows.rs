@@ -1,7 +1,8 @@
 //! Converts rows of the catalog to the structs that Consul's agents read.
 //!
-//! Invariant: a service comes back as its agent sent it. The agent compares the two, where nil
-//! differs from empty and a float from an integer, and registers again if they differ.
+//! Invariant: a service is returned exactly as its agent sent it. The agent compares the two, and
+//! registers the service again if they differ. In that comparison, nil differs from an empty
+//! value, and a float differs from an integer.
 
 use serde_json::{Map, Value};
 use tribune_api::catalog::NodeService;
@@ -13,19 +14,21 @@ pub(crate) fn service(row: &ServiceRow) -> NodeService {
     if row.tagged_addresses.is_some() {
         service.tagged_addresses.get_or_insert_default();
     }
+
     let proxy = &mut service.proxy;
-    let mut settings = vec![&mut proxy.config];
-    if let Some(upstreams) = &mut proxy.upstreams {
-        settings.extend(upstreams.iter_mut().map(|upstream| &mut upstream.config));
+    if let Some(config) = &mut proxy.config {
+        numbers_as_floats(config);
     }
-    if let Some(extensions) = &mut proxy.envoy_extensions {
-        settings.extend(
-            extensions
-                .iter_mut()
-                .map(|extension| &mut extension.arguments),
-        );
+    for upstream in proxy.upstreams.iter_mut().flatten() {
+        if let Some(config) = &mut upstream.config {
+            numbers_as_floats(config);
+        }
     }
-    settings.into_iter().flatten().for_each(numbers_as_floats);
+    for extension in proxy.envoy_extensions.iter_mut().flatten() {
+        if let Some(arguments) = &mut extension.arguments {
+            numbers_as_floats(arguments);
+        }
+    }
     service
 }
 
@@ -41,7 +44,8 @@ pub(crate) fn instance(instance: &Instance) -> CheckServiceNode {
     }
 }
 
-/// An agent reads free-form settings from JSON, where Go makes a float of every number.
+/// Turns every number in free-form settings into a float. An agent reads such settings from JSON,
+/// and Go decodes every JSON number as a float.
 pub(crate) fn numbers_as_floats(settings: &mut Map<String, Value>) {
     settings.values_mut().for_each(number_as_float);
 }

@@ -1,7 +1,7 @@
-//! The methods `ConfigEntry.*`. Their arguments and replies are values wrapped in a string, and
-//! the entries have the form that Consul's snapshots have.
+//! The methods `ConfigEntry.*`. Their arguments and replies are sequences of MessagePack values
+//! wrapped in one string, and the entries have the same form as in Consul's snapshots.
 //!
-//! Invariant: a reply has only entries of the kind that the agent has named, and no private key.
+//! Invariant: a reply contains only entries of the requested kind, and never a private key.
 
 mod resolve;
 
@@ -38,7 +38,8 @@ struct ReadArguments {
     name: String,
 }
 
-/// The reply has the kind, the entry and the index. Without an entry, the kind is empty.
+/// Reads one configuration entry. The reply contains its kind, the entry and the query metadata. If
+/// the entry does not exist, the kind is empty and the entry is omitted.
 async fn get(context: Context, arguments: ReadArguments) -> Result<Reply, RpcError> {
     let ReadArguments { kind, name } = arguments;
     check_kind(&kind)?;
@@ -48,8 +49,9 @@ async fn get(context: Context, arguments: ReadArguments) -> Result<Reply, RpcErr
     let encode = |rows: &Vec<Arc<EntryRow>>| {
         let mut out = Vec::new();
         msgpack::append(&mut out, rows.first().map_or("", |row| &row.kind))?;
-        rows.iter()
-            .try_for_each(|row| append_entry(&mut out, row))?;
+        for row in rows {
+            append_entry(&mut out, row)?;
+        }
         Ok(out.into())
     };
     let entry = context.shared_fields(&rows, "", encode).await?;
@@ -57,15 +59,17 @@ async fn get(context: Context, arguments: ReadArguments) -> Result<Reply, RpcErr
     Reply::of(&RawBytes(&[entry, meta].concat()))
 }
 
-/// The reply has the number of entries, their kind, and a struct with them and the index.
+/// Lists the configuration entries of one kind. The reply contains their number, their kind, and a
+/// struct with the entries and the query metadata.
 async fn list(context: Context, arguments: ReadArguments) -> Result<Reply, RpcError> {
     let kind = arguments.kind;
     check_kind(&kind)?;
     let filter = context.filter(&DEFAULTS)?;
     if filter.is_some() && kind != kind::DEFAULTS {
-        let why = format!("filtering not supported for config entry kind={kind}");
-        return Err(RpcError::failed(why));
+        let message = format!("filtering not supported for config entry kind={kind}");
+        return Err(RpcError::failed(message));
     }
+
     let rows = context
         .read(query::entries(EntryQuery::List(kind.clone())))
         .await?;
@@ -73,32 +77,34 @@ async fn list(context: Context, arguments: ReadArguments) -> Result<Reply, RpcEr
         let matches = matching_defaults(filter, &rows)?;
         (matches.len(), encode_list(&kind, &matches)?)
     } else {
-        let listed = kind.clone();
-        let encode = move |rows: &Vec<Arc<EntryRow>>| Ok(encode_list(&listed, rows)?);
-        (
-            rows.len(),
-            context.shared_fields(&rows, &kind, encode).await?,
-        )
+        let list_kind = kind.clone();
+        let encode = move |rows: &Vec<Arc<EntryRow>>| Ok(encode_list(&list_kind, rows)?);
+        let fields = context.shared_fields(&rows, &kind, encode).await?;
+        (rows.len(), fields)
     };
-    let mut before = Vec::new();
-    msgpack::append(&mut before, &count)?;
-    msgpack::append(&mut before, &kind)?;
-    Reply::with_encoded(context.meta(rows.shared()), &fields)?.packed(&before)
+
+    let mut leading_values = Vec::new();
+    msgpack::append(&mut leading_values, &count)?;
+    msgpack::append(&mut leading_values, &kind)?;
+    Reply::with_encoded(context.meta(rows.shared()), &fields)?.packed(&leading_values)
 }
 
+/// Encodes a struct with the two fields `Kind` and `Entries`.
 fn encode_list(kind: &str, rows: &[Arc<EntryRow>]) -> Result<Bytes, CodecError> {
     let mut out = Vec::new();
     rmp::encode::write_map_len(&mut out, 2).map_err(CodecError::invalid)?;
-    ["Kind", kind, "Entries"]
-        .iter()
-        .try_for_each(|text| msgpack::append(&mut out, text))?;
+    msgpack::append(&mut out, "Kind")?;
+    msgpack::append(&mut out, kind)?;
+    msgpack::append(&mut out, "Entries")?;
     let count = u32::try_from(rows.len()).map_err(CodecError::invalid)?;
     rmp::encode::write_array_len(&mut out, count).map_err(CodecError::invalid)?;
-    rows.iter()
-        .try_for_each(|row| append_entry(&mut out, row))?;
+    for row in rows {
+        append_entry(&mut out, row)?;
+    }
     Ok(out.into())
 }
 
+/// Appends one encoded entry to `out`. An inline certificate is written without its private key.
 fn append_entry(out: &mut Vec<u8>, row: &EntryRow) -> Result<(), CodecError> {
     if row.kind != InlineCertificate::KIND {
         return put_entry(out, row).map_err(CodecError::invalid);
@@ -107,17 +113,15 @@ fn append_entry(out: &mut Vec<u8>, row: &EntryRow) -> Result<(), CodecError> {
         private_key: String::new(),
         ..read_row(row)
     };
-    put_entry(
-        out,
-        &EntryRow {
-            json: Entry::from(public).to_row().json,
-            ..row.clone()
-        },
-    )
-    .map_err(CodecError::invalid)
+    let public_row = EntryRow {
+        json: Entry::from(public).to_row().json,
+        ..row.clone()
+    };
+    put_entry(out, &public_row).map_err(CodecError::invalid)
 }
 
-/// An agent cannot decode a list of several kinds, so the empty kind is refused too.
+/// Refuses any kind of entry that Consul does not have. The empty kind, which would select all
+/// entries, is refused too, because an agent cannot decode a list of several kinds.
 fn check_kind(name: &str) -> Result<(), RpcError> {
     if Entry::KINDS.contains(&name) && !kind::OWN.contains(&name) {
         return Ok(());
@@ -132,8 +136,10 @@ async fn apply(context: Context, packed: Bytes) -> Result<Reply, RpcError> {
     let entry = codec::encode(sent.entry.as_field());
     let request = RouteRequest::new(&context, HttpMethod::PUT, "/v1/config").json(&entry)?;
     let cas = sent.condition;
-    // They take much more memory than the JSON, and many writes may wait.
-    drop((sent, entry));
+    // Free the decoded forms of the entry before waiting. They take much more memory than the JSON
+    // in the request, and many writes may be waiting at once.
+    drop(sent);
+    drop(entry);
     Reply::of(&send(request, cas).await.json::<bool>()?)
 }
 
@@ -149,11 +155,12 @@ async fn delete(context: Context, packed: Bytes) -> Result<Reply, RpcError> {
     let cas = sent.condition;
     drop(sent);
     let response = send(request, cas).await;
-    // The response is a boolean only with a condition.
+    // The route responds with a boolean only if the deletion is a check-and-set.
     let deleted = if cas.is_some() {
         response.json()?
     } else {
-        response.check().map(|()| true)?
+        response.check()?;
+        true
     };
     Reply::of(&Deletion { deleted })
 }

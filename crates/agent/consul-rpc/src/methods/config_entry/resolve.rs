@@ -1,7 +1,8 @@
-//! The central defaults of one service. Its agent merges them into the registration of its proxy.
+//! Resolves the central defaults of one service, which the service's agent merges into the
+//! registration of its proxy.
 //!
-//! Source: the calls of Consul 1.8.7. Later versions name their upstreams in a form that is not
-//! recorded, so they get only the defaults of the service itself.
+//! Source: the calls of Consul 1.8.7. Later versions send their upstreams in a form for which there
+//! is no recording, so they receive only the defaults of the service itself.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use tribune_state::query;
 use crate::Context;
 use crate::methods::catalog::rows::numbers_as_floats;
 
-/// More upstreams than a machine has ports to spare for.
+/// The maximum number of upstreams in one call. No machine has spare ports for that many.
 const UPSTREAMS_MAX: usize = 10_000;
 
 #[derive(Default, Deserialize)]
@@ -63,19 +64,23 @@ pub(super) async fn resolve(
             "{name:?} has more than {UPSTREAMS_MAX} upstreams"
         )));
     }
-    // An error would fail the whole registration, so an unreadable upstream only gets no defaults.
+
+    // An upstream that the caller may not read gets no defaults. Returning an error instead would
+    // fail the whole registration.
     let rights = context.rights().await?;
     let mut upstreams: Vec<_> = upstreams
         .into_iter()
         .map(|upstream| upstream.name)
         .collect();
     upstreams.retain(|upstream| rights.allows(Resource::Service.read(upstream)));
+
     let chains = upstreams.iter().chain([&name]).cloned().collect();
-    let which = EntryQuery::Related {
+    let entry_query = EntryQuery::Related {
         chains,
         destinations: Vec::new(),
     };
-    let rows = context.read(query::entries(which)).await?;
+    let rows = context.read(query::entries(entry_query)).await?;
+
     let variant = format!("{name:?} {upstreams:?}");
     let encode =
         move |rows: &Vec<Arc<EntryRow>>| Ok(msgpack::encode(&merge(name, upstreams, rows))?);
@@ -85,6 +90,8 @@ pub(super) async fn resolve(
         .packed(&[])
 }
 
+/// Computes the defaults of a service and its upstreams, by applying the configuration entries to a
+/// proxy that has no settings of its own.
 fn merge(name: String, upstreams: Vec<String>, rows: &[Arc<EntryRow>]) -> ServiceConfig {
     let upstream = |destination_name| Upstream {
         destination_name,
@@ -96,29 +103,30 @@ fn merge(name: String, upstreams: Vec<String>, rows: &[Arc<EntryRow>]) -> Servic
         ..ConnectProxy::default()
     };
     let merged = with_defaults(&bare, &EntryTables::of(rows));
-    let upstreams = merged
-        .upstreams
-        .unwrap_or_default()
-        .into_iter()
-        .filter_map(|upstream| {
-            let config = as_agents_have_it(upstream.config?);
-            Some(UpstreamConfig {
-                upstream: ServiceId {
-                    name: upstream.destination_name,
-                },
-                config,
-            })
+
+    let mut upstreams = Vec::new();
+    for upstream in merged.upstreams.unwrap_or_default() {
+        let Some(config) = upstream.config else {
+            continue;
+        };
+        upstreams.push(UpstreamConfig {
+            upstream: ServiceId {
+                name: upstream.destination_name,
+            },
+            config: with_float_numbers(config),
         });
+    }
     ServiceConfig {
-        proxy_config: merged.config.map(as_agents_have_it),
-        upstreams: upstreams.collect(),
+        proxy_config: merged.config.map(with_float_numbers),
+        upstreams,
         mesh_gateway: merged.mesh_gateway,
         expose: merged.expose,
     }
 }
 
-/// The agent compares its merged registration with the catalog's, type by type.
-fn as_agents_have_it(mut config: RawConfig) -> RawConfig {
+/// Turns all numbers into floats, as in the catalog's replies. The agent compares its merged
+/// registration with the one in the catalog, and treats a float and an integer as different.
+fn with_float_numbers(mut config: RawConfig) -> RawConfig {
     numbers_as_floats(&mut config);
     config
 }

@@ -1,6 +1,6 @@
 //! The methods `ConnectCA.*`: the roots of the built-in CA, its settings, and certificates.
 //!
-//! Invariant: no reply has a private key, not even one that an operator has configured.
+//! Invariant: no reply contains a private key, not even one that an operator has configured.
 
 pub(super) mod sign;
 
@@ -26,7 +26,7 @@ pub(super) static METHODS: &[Method] = &[
 const CONFIGURATION_ROUTE: &str = "/v1/connect/ca/configuration";
 
 async fn roots(context: Context, (): ()) -> Result<Reply, RpcError> {
-    // An agent with `auto_encrypt` watches the roots, with or without a mesh.
+    // An agent with `auto_encrypt` watches the roots even if the mesh is disabled.
     if !context.api.config.security.signs_certificates {
         context
             .api
@@ -34,8 +34,9 @@ async fn roots(context: Context, (): ()) -> Result<Reply, RpcError> {
             .require_enabled()
             .map_err(HttpError::from)?;
     }
+
     let stored = StoredRoots::read(&context.api, context.read_options()).await?;
-    let own = stored.own.share();
+    let rows = stored.own.share();
     let meta = stored.meta.clone();
     let api = context.api.clone();
     let ids: Vec<_> = stored
@@ -50,13 +51,11 @@ async fn roots(context: Context, (): ()) -> Result<Reply, RpcError> {
         stored.trust.chain.concat()
     );
     let encode = move |_: &_| Ok(msgpack::encode(&for_agents(stored.shown(&api)))?);
-    Reply::with_encoded(
-        meta.into(),
-        &context.shared_fields(&own, &variant, encode).await?,
-    )
+    let fields = context.shared_fields(&rows, &variant, encode).await?;
+    Reply::with_encoded(meta.into(), &fields)
 }
 
-/// The roots as they are now, whatever index the call has.
+/// Reads the current CA roots without blocking, even if the call carries an index to wait for.
 pub(super) async fn current_roots(context: &Context) -> Result<(QueryMeta, CaRoots), RpcError> {
     let mut options = context.read_options();
     options.read.wait = None;
@@ -69,8 +68,8 @@ fn for_agents(mut roots: CaRoots) -> CaRoots {
     let cluster_id = cluster_id(&roots);
     for root in &mut roots.roots {
         root.external_trust_domain.clone_from(&cluster_id);
-        // An agent renews its leaves until this is the id of their issuer's key. In a secondary
-        // datacenter, that is not the key of the root.
+        // An agent keeps renewing its leaf certificates until `signing_key_id` is the id of their
+        // issuer's key. In a secondary datacenter, the issuer is an intermediate and not the root.
         let issuer = root
             .intermediate_certs
             .as_ref()
@@ -88,7 +87,7 @@ fn cluster_id(roots: &CaRoots) -> String {
 
 #[derive(Serialize)]
 struct ConfigurationReply {
-    /// The HTTP API does not have it.
+    /// Agents expect the cluster id here, but the response of the HTTP route does not contain it.
     #[serde(rename = "ClusterID")]
     cluster_id: String,
     #[serde(flatten)]
@@ -103,7 +102,8 @@ async fn configuration(context: Context, (): ()) -> Result<Reply, RpcError> {
     if let Some(config) = &mut configuration.config {
         config.retain(|key, _| !is_same_field(key, "PrivateKey"));
     }
-    let cluster_id = cluster_id(&current_roots(&context).await?.1);
+    let (_, roots) = current_roots(&context).await?;
+    let cluster_id = cluster_id(&roots);
     Reply::of(&ConfigurationReply {
         cluster_id,
         configuration,

@@ -1,7 +1,8 @@
 //! Signs the requests that Consul's agents make for their services and for themselves.
 //!
-//! Invariant: a request only says which identity is wanted. The server checks it as for Tribune's
-//! agents and writes the names itself, so that nothing but the key enters the certificate.
+//! Invariant: a signing request only states which identity is wanted. The server checks that
+//! identity as it does for Tribune's agents, and writes the names itself. Only the public key is
+//! copied from the request into the certificate.
 
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, Serialize};
@@ -23,7 +24,7 @@ use tribune_state::{Caller, Command, Index};
 use super::current_roots;
 use crate::Context;
 
-/// Every agent's certificate has this name, and no gateway's does.
+/// A DNS name that every agent's certificate contains, and that no gateway's certificate contains.
 const LOCALHOST: &str = "localhost";
 
 #[derive(Default, Deserialize)]
@@ -33,12 +34,14 @@ pub(in crate::methods) struct SignArguments {
     pub signing_request: String,
 }
 
+/// A signed certificate, in the form that Consul's agents expect.
+///
 /// Source: the recordings in `testdata/`.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(in crate::methods) struct IssuedCertificate {
     serial_number: String,
-    /// The certificate, and those that lead to a root.
+    /// The certificate in PEM, followed by the intermediate certificates that lead to a root.
     #[serde(rename = "CertPEM")]
     chain: String,
     service: String,
@@ -53,9 +56,9 @@ pub(in crate::methods) struct IssuedCertificate {
     modify_index: u64,
 }
 
-/// An agent renews its own certificate with this method too.
+/// Signs the certificate of a service, or renews the certificate of the calling agent.
 pub(super) async fn sign(context: Context, arguments: SignArguments) -> Result<Reply, RpcError> {
-    let (uri, names) = requested(&context, &arguments.signing_request)?;
+    let (uri, names) = parse_request(&context, &arguments.signing_request)?;
     let issued = match ServiceIdentity::parse(&uri) {
         Some(identity) if uri.contains("/ns/default/dc/") => {
             sign_for_service(&context, identity, names).await?
@@ -65,24 +68,24 @@ pub(super) async fn sign(context: Context, arguments: SignArguments) -> Result<R
     Reply::of(&issued)
 }
 
-/// The same for a request that must be for an agent.
+/// Signs a certificate for an agent. A request for any other identity is refused.
 pub(in crate::methods) async fn agent_certificate(
     context: &Context,
     signing_request: &str,
 ) -> Result<IssuedCertificate, RpcError> {
-    let (uri, names) = requested(context, signing_request)?;
+    let (uri, names) = parse_request(context, signing_request)?;
     sign_for_agent(context, &uri, names).await
 }
 
-/// The only URI of a request, and its other names.
-fn requested(context: &Context, pem: &str) -> Result<(String, RequestedNames), RpcError> {
+/// Parses a signing request, and returns its single URI and its other requested names.
+fn parse_request(context: &Context, pem: &str) -> Result<(String, RequestedNames), RpcError> {
     if context.api.membership.is_remote {
         return Err(RpcError::failed(
             "a server signs only for its own datacenter",
         ));
     }
     let mut names =
-        RequestedNames::parse_pem(pem).map_err(|why| RpcError::failed(why.to_string()))?;
+        RequestedNames::parse_pem(pem).map_err(|error| RpcError::failed(error.to_string()))?;
     match names.uris.pop() {
         Some(uri) if names.uris.is_empty() => Ok((uri, names)),
         _ => Err(RpcError::failed(
@@ -102,12 +105,12 @@ async fn sign_for_service(
         service,
     } = identity;
     let (_, roots) = current_roots(context).await?;
-    let own_domain = roots.trust_domain;
-    let own_datacenter = &context.api.config.node.datacenter;
-    if trust_domain != own_domain || !is_same_datacenter(&datacenter, own_datacenter) {
+    let local_domain = roots.trust_domain;
+    let local_datacenter = &context.api.config.node.datacenter;
+    if trust_domain != local_domain || !is_same_datacenter(&datacenter, local_datacenter) {
         return Err(RpcError::failed(format!(
             "the signing request is for {trust_domain:.64} in {datacenter:.64}, but this CA signs \
-             for {own_domain} in {own_datacenter}"
+             for {local_domain} in {local_datacenter}"
         )));
     }
     if !names.addresses.is_empty() {
@@ -115,6 +118,7 @@ async fn sign_for_service(
             "the certificate of a service cannot have an IP address",
         ));
     }
+
     let request = LeafRequest {
         service: service.clone(),
         host_names: host_names(&names.dns_names),
@@ -123,7 +127,7 @@ async fn sign_for_service(
     let control = context.api.mesh();
     let signed = leaves::sign_request(&control, &context.caller, &request).await;
     let Signature { pem, trust, index } = signed.map_err(HttpError::from)?;
-    let (issued, service_uri) = issued(context, pem + &trust.chain.concat(), index).await?;
+    let (issued, service_uri) = finish_issuing(context, pem + &trust.chain.concat(), index).await?;
     Ok(IssuedCertificate {
         service,
         service_uri,
@@ -131,7 +135,8 @@ async fn sign_for_service(
     })
 }
 
-/// An ingress gateway asks for its hosts as they are written, with ports and final dots.
+/// Normalizes the requested DNS names. An ingress gateway requests its hosts as they are written in
+/// its configuration, which may include ports and trailing dots.
 fn host_names(requested: &[String]) -> Vec<String> {
     let hosts = requested.iter().filter_map(|name| name.split(':').next());
     let mut hosts: Vec<_> = hosts
@@ -143,7 +148,8 @@ fn host_names(requested: &[String]) -> Vec<String> {
     hosts
 }
 
-/// A new agent cannot know the trust domain yet, so that of the URI does not count.
+/// Signs the certificate of an agent. The trust domain in `uri` is ignored, because a new agent
+/// cannot know it yet.
 async fn sign_for_agent(
     context: &Context,
     uri: &str,
@@ -173,12 +179,14 @@ async fn sign_for_agent(
         ));
     }
     let node = percent_decode_str(node).decode_utf8_lossy().into_owned();
-    // The server adds these itself.
+
+    // The server adds `localhost` and the loopback addresses to the certificate itself.
     names.dns_names.retain(|name| name != LOCALHOST);
     names
         .addresses
         .retain(|address| !["127.0.0.1", "::1"].contains(&&*address.to_string()));
-    // Consul's servers sign any name. A refusal would cut the agent off when its certificate ends.
+    // Consul's servers sign any name. Names that a client may not have are dropped rather than
+    // refused, because a refusal would cut the agent off when its current certificate expires.
     let (dns_names, left_out): (Vec<_>, Vec<_>) = names
         .dns_names
         .into_iter()
@@ -192,19 +200,21 @@ async fn sign_for_agent(
         dns_names,
         addresses: names.addresses,
     };
+
     let signed = leaves::await_signature(|| async {
         let call = ServerCall::SignAgent(request.clone().into());
         match context.api.cluster.call(call, Caller::Server).await? {
             CallOutcome::Mesh(outcome) => Ok(outcome),
-            CallOutcome::Failed(why) => Err(ControlError::Failed(why)),
+            CallOutcome::Failed(reason) => Err(ControlError::Failed(reason)),
             _ => Err(ClusterError::UnknownRequest.into()),
         }
     });
     let Signature { pem, index, .. } = signed.await.map_err(|error| match error {
-        ControlError::Failed(why) => RpcError::Uncertified(why),
+        ControlError::Failed(reason) => RpcError::Uncertified(reason),
         error => HttpError::from(error).into(),
     })?;
-    let (issued, agent_uri) = issued(context, pem, index).await?;
+    let (issued, agent_uri) = finish_issuing(context, pem, index).await?;
+
     context
         .home
         .membership
@@ -227,11 +237,11 @@ async fn sign_for_agent(
     })
 }
 
-/// The reply for a certificate that was signed at this index, and its URI.
+/// Builds the reply for a certificate that was signed at `signed_at`, and also returns its URI.
 ///
-/// An agent passes a renewed certificate to its proxies only if the index has risen. A signature is
-/// not a write here, so an empty one follows it.
-async fn issued(
+/// An agent passes a renewed certificate to its proxies only if the index has increased. Signing is
+/// not a write in Tribune, so this function proposes an empty write to advance the index.
+async fn finish_issuing(
     context: &Context,
     chain: String,
     signed_at: Index,

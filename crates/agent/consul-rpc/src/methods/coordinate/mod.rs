@@ -42,9 +42,9 @@ async fn node(context: Context, request: NodeRequest) -> Result<Reply, RpcError>
     read(&context, CoordinateQuery::Node(request.node.into(), None)).await
 }
 
-/// The agent selects a segment itself.
-async fn read(context: &Context, which: CoordinateQuery) -> Result<Reply, RpcError> {
-    let rows = context.read(query::coordinates(which)).await?;
+/// Reads the coordinates of all network segments. The agent filters them by segment itself.
+async fn read(context: &Context, selection: CoordinateQuery) -> Result<Reply, RpcError> {
+    let rows = context.read(query::coordinates(selection)).await?;
     context
         .shared_reply(&rows, |rows| {
             list_field("Coordinates", rows.iter().map(|row| entry(row)))

@@ -26,7 +26,7 @@ use crate::table::{Method, method};
 
 pub(super) static METHODS: &[Method] = &[method!(LongRead, "DiscoveryChain.Get", get)];
 
-/// The filter that no instance passes.
+/// A filter expression that matches no service instance.
 const NO_INSTANCE: &str = r#"Service.ID == """#;
 
 #[derive(Debug, Default, Deserialize)]
@@ -52,17 +52,19 @@ async fn get(context: Context, mut arguments: ChainArguments) -> Result<Reply, R
         return Err(RpcError::failed(MUST_PROVIDE_SERVICE));
     }
     api.mesh().require_enabled().map_err(HttpError::from)?;
-    let which = EntryQuery::Related {
+
+    let entry_query = EntryQuery::Related {
         chains: vec![service.clone()],
         destinations: Vec::new(),
     };
-    let rows = context.read(query::entries(which)).await?;
+    let rows = context.read(query::entries(entry_query)).await?;
     let facts = ChainFacts::read(api, &context.caller, service).await?;
     if arguments.evaluate_in_datacenter.is_empty() {
         arguments
             .evaluate_in_datacenter
             .clone_from(&api.config.node.datacenter);
     }
+
     let variant = format!("{arguments:?} {facts:?}");
     let home = context.home.clone();
     let encode = move |rows: &Vec<Arc<EntryRow>>| {
@@ -74,69 +76,98 @@ async fn get(context: Context, mut arguments: ChainArguments) -> Result<Reply, R
     context.variant_reply(&rows, &variant, encode).await
 }
 
-/// Agents send their defaults as overrides. Consul 1.8.7 counts only an override that changes the
-/// chain. Their hash is in the names of Envoy's clusters, which a move must not change.
+/// Compiles the chain with only those overrides that change it, as Consul 1.8.7 does.
+///
+/// Agents send their defaults as overrides. A hash of the applied overrides is part of the names of
+/// Envoy's clusters, and a migration from Consul must not change those names.
 fn compile(
     arguments: &ChainArguments,
     facts: &ChainFacts,
     rows: &[Arc<EntryRow>],
     agents_datacenter: &str,
 ) -> Result<ApiChain, HttpError> {
-    let service = &arguments.name;
-    let datacenter = &arguments.evaluate_in_datacenter;
-    let with = |overrides| -> Result<ApiChain, HttpError> {
-        let request = ChainRequest {
-            service,
-            subset: "",
-            datacenter,
-            overrides,
-        };
-        let mut chain = facts.compile(rows, &request)?;
-        adapt_targets(&mut chain, agents_datacenter);
-        Ok(chain)
+    let compiler = ChainCompiler {
+        arguments,
+        facts,
+        rows,
+        agents_datacenter,
     };
-    let none = ChainOverrides::default;
-    let plain = with(none())?;
-    let has_effect = |overrides: ChainOverrides| -> Result<bool, HttpError> {
-        Ok(overrides.is_set()
-            && ApiChain {
-                customization_hash: String::new(),
-                ..with(overrides)?
-            } != plain)
-    };
+    let plain = compiler.compile(ChainOverrides::default())?;
+    let mut effective = ChainOverrides::default();
+
     let protocol = Keyword::parse(&arguments.override_protocol.to_lowercase());
+    let only_protocol = ChainOverrides {
+        protocol: protocol.clone(),
+        ..ChainOverrides::default()
+    };
+    if compiler.has_effect(only_protocol, &plain)? {
+        effective.protocol = protocol;
+    }
+
     let connect_timeout = arguments.override_connect_timeout;
+    let only_connect_timeout = ChainOverrides {
+        connect_timeout,
+        ..ChainOverrides::default()
+    };
+    if compiler.has_effect(only_connect_timeout, &plain)? {
+        effective.connect_timeout = connect_timeout;
+    }
+
     let mesh_gateway = MeshGateway {
         mode: Keyword::parse(&arguments.override_mesh_gateway.mode),
     };
-    let mut counted = none();
-    if has_effect(ChainOverrides {
-        protocol: protocol.clone(),
-        ..none()
-    })? {
-        counted.protocol = protocol;
-    }
-    if has_effect(ChainOverrides {
-        connect_timeout,
-        ..none()
-    })? {
-        counted.connect_timeout = connect_timeout;
-    }
-    if has_effect(ChainOverrides {
+    let only_mesh_gateway = ChainOverrides {
         mesh_gateway: mesh_gateway.clone(),
-        ..none()
-    })? {
-        counted.mesh_gateway = mesh_gateway;
+        ..ChainOverrides::default()
+    };
+    if compiler.has_effect(only_mesh_gateway, &plain)? {
+        effective.mesh_gateway = mesh_gateway;
     }
-    if counted.is_set() {
-        with(counted)
+
+    if effective.is_set() {
+        compiler.compile(effective)
     } else {
         Ok(plain)
     }
 }
 
-/// Version 1.8 leaves it to the server which targets need a mesh gateway. It also knows no peers,
-/// and would call the local service of the same name.
+/// Compiles the discovery chain of one service repeatedly, with different overrides.
+struct ChainCompiler<'a> {
+    arguments: &'a ChainArguments,
+    facts: &'a ChainFacts,
+    rows: &'a [Arc<EntryRow>],
+    agents_datacenter: &'a str,
+}
+
+impl ChainCompiler<'_> {
+    fn compile(&self, overrides: ChainOverrides) -> Result<ApiChain, HttpError> {
+        let request = ChainRequest {
+            service: &self.arguments.name,
+            subset: "",
+            datacenter: &self.arguments.evaluate_in_datacenter,
+            overrides,
+        };
+        let mut chain = self.facts.compile(self.rows, &request)?;
+        adapt_targets(&mut chain, self.agents_datacenter);
+        Ok(chain)
+    }
+
+    /// Returns true if `overrides` make the chain differ from `plain` in more than its hash.
+    fn has_effect(&self, overrides: ChainOverrides, plain: &ApiChain) -> Result<bool, HttpError> {
+        if !overrides.is_set() {
+            return Ok(false);
+        }
+        let mut chain = self.compile(overrides)?;
+        chain.customization_hash = String::new();
+        Ok(chain != *plain)
+    }
+}
+
+/// Adapts the targets of a chain to the agents of Consul 1.8.
+///
+/// Those agents leave it to the server to decide which targets need a mesh gateway, so a target in
+/// their own datacenter gets none. They also do not know cluster peers, and would call the local
+/// service of the same name, so the target of a peer gets a filter that matches no instance.
 fn adapt_targets(chain: &mut ApiChain, agents_datacenter: &str) {
     for target in chain.targets.values_mut() {
         if !target.peer.is_empty() {

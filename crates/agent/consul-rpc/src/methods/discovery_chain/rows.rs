@@ -1,4 +1,4 @@
-//! A discovery chain with all its fields, and with durations as numbers.
+//! A discovery chain as Consul's agents read it: every field is present, and durations are numbers.
 //!
 //! Source: the recordings in `testdata/`, and the calls of Consul 1.8.7.
 
@@ -86,7 +86,8 @@ struct ChainSubset {
     only_passing: bool,
 }
 
-/// Parts of entries, in the form that they have in entries.
+/// Serializes a part of a configuration entry as it appears in the entry, with durations as numbers
+/// of nanoseconds.
 struct WithNanos<T>(T);
 
 impl<T: Field> Serialize for WithNanos<T> {

@@ -1,4 +1,4 @@
-//! The method `Internal.EventFire`. The agent has encoded the event, and the server spreads it.
+//! The method `Internal.EventFire`. The agent encodes the event, and the server gossips it.
 
 use bytes::Bytes;
 use serde::Deserialize;

@@ -46,11 +46,17 @@ async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply
     let gateway = arguments.gateway;
     context.require(Resource::Service.read(&gateway)).await?;
     let all_entries = || query::entries(EntryQuery::List(String::new()));
-    let mut at_once = context.read_options();
-    at_once.read.wait = None;
-    // Only a gateway with a wildcard has to wake for changes of the catalog.
+    let mut non_blocking = context.read_options();
+    non_blocking.read.wait = None;
     let mut options = context.read_options();
-    if !has_wildcard(&context.api.read(all_entries(), &at_once).await?, &gateway) {
+
+    // Only a gateway with a wildcard depends on the catalog. For any other gateway, a blocking call
+    // waits for changes of the configuration entries alone.
+    let uses_wildcard = has_wildcard(
+        &context.api.read(all_entries(), &non_blocking).await?,
+        &gateway,
+    );
+    if !uses_wildcard {
         let entries = context.read(all_entries()).await?;
         if !has_wildcard(&entries, &gateway) {
             let rights = context.rights().await?;
@@ -60,18 +66,19 @@ async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply
             };
             return context.variant_reply(&entries, &variant, encode).await;
         }
-        options = at_once;
+        // The gateway gained a wildcard while the call waited, so the call must not wait again.
+        options = non_blocking;
     }
     reply_with_catalog(&context, &options, gateway, encode_links).await
 }
 
 fn encode_links(links: Vec<GatewayService>, _catalog: &[Instance]) -> Result<Bytes, RpcError> {
-    Ok(msgpack::encode(&Services {
-        services: (!links.is_empty()).then_some(links),
-    })?)
+    let services = if links.is_empty() { None } else { Some(links) };
+    Ok(msgpack::encode(&Services { services })?)
 }
 
-/// One instance of a linked service. A service without instances has one row, with only its link.
+/// One instance of a service that is linked to a gateway. A service without instances is shown as
+/// one row in which only `gateway_service` is set.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct LinkedInstance<'a> {
@@ -108,20 +115,35 @@ fn encode_dump(links: Vec<GatewayService>, catalog: &[Instance]) -> Result<Bytes
             .or_default()
             .push(instance);
     }
+
     let mut dump = Vec::new();
     for link in &links {
-        let row = |instance: Option<&Instance>| LinkedInstance {
-            gateway_service: link,
-            node: instance.map(|instance| Node::from(&*instance.node)),
-            service: instance.map(|instance| rows::service(&instance.service)),
-            checks: instance.map(checks_of).unwrap_or_default(),
-        };
-        let found = instances_by_service.get(&link.service.name.to_ascii_lowercase());
-        let mut instances = found.into_iter().flatten().copied();
-        dump.push(row(instances.next()));
-        dump.extend(instances.map(Some).map(row));
+        match instances_by_service.get(&link.service.name.to_ascii_lowercase()) {
+            Some(instances) => {
+                dump.extend(
+                    instances
+                        .iter()
+                        .map(|instance| linked_instance(link, instance)),
+                );
+            }
+            None => dump.push(LinkedInstance {
+                gateway_service: link,
+                node: None,
+                service: None,
+                checks: Vec::new(),
+            }),
+        }
     }
     Ok(msgpack::encode(&Dump { dump })?)
+}
+
+fn linked_instance<'a>(link: &'a GatewayService, instance: &Instance) -> LinkedInstance<'a> {
+    LinkedInstance {
+        gateway_service: link,
+        node: Some(Node::from(&*instance.node)),
+        service: Some(rows::service(&instance.service)),
+        checks: checks_of(instance),
+    }
 }
 
 fn checks_of(instance: &Instance) -> Vec<HealthCheck> {
@@ -132,7 +154,8 @@ fn checks_of(instance: &Instance) -> Vec<HealthCheck> {
         .collect()
 }
 
-/// Waits for a change of the catalog or of the entries.
+/// Builds a reply from both the catalog and the configuration entries. A blocking call waits until
+/// either of them changes.
 async fn reply_with_catalog(
     context: &Context,
     options: &Options,
@@ -154,12 +177,11 @@ async fn reply_with_catalog(
     let encode = move |catalog: &Vec<Instance>| {
         encode(links(&rights, &entries, catalog, &gateway)?, catalog)
     };
-    Reply::with_encoded(
-        meta.into(),
-        &context.shared_fields(&catalog, &variant, encode).await?,
-    )
+    let fields = context.shared_fields(&catalog, &variant, encode).await?;
+    Reply::with_encoded(meta.into(), &fields)
 }
 
+/// Lists the services that are linked to a gateway, and fails if they exceed `ANSWER_BYTES_MAX`.
 fn links(
     rights: &Rights,
     entries: &[Arc<EntryRow>],
@@ -167,10 +189,13 @@ fn links(
     gateway: &str,
 ) -> Result<Vec<GatewayService>, HttpError> {
     let mut bytes_left = ANSWER_BYTES_MAX;
-    let mut take = |bytes: usize| {
-        let too_many = || HttpError::bad(format!("the gateway {gateway:?} has too many services"));
-        bytes_left = bytes_left.checked_sub(bytes).ok_or_else(too_many)?;
+    linked_services(rights, entries, catalog, gateway, &mut |bytes: usize| {
+        let Some(remaining) = bytes_left.checked_sub(bytes) else {
+            return Err(HttpError::bad(format!(
+                "the gateway {gateway:?} has too many services"
+            )));
+        };
+        bytes_left = remaining;
         Ok(())
-    };
-    linked_services(rights, entries, catalog, gateway, &mut take)
+    })
 }

@@ -30,12 +30,15 @@ async fn instances(context: Context, request: CatalogRequest) -> Result<Reply, R
         passing,
         ..request.service_read()?
     };
-    // Without this permission the state finds nothing, which is what old agents expect.
-    if (request.connect || request.ingress) && !request.is_from_old_agent() {
+    // Without permission to read the service, the query returns an empty result. Old agents expect
+    // that. Newer ones get an explicit denial when they ask for mesh or ingress instances.
+    let is_mesh_read = request.connect || request.ingress;
+    if is_mesh_read && !request.is_from_old_agent() {
         context
             .require(Resource::Service.read(&read.service))
             .await?;
     }
+
     let wanted = if request.ingress {
         query::ingress(read)
     } else {

@@ -1,6 +1,7 @@
-//! The methods `Intention.*`. Agents decide on connections by the reply to `Match`.
+//! The methods `Intention.*`. Agents authorise connections with the reply to `Intention.Match`.
 //!
-//! Invariant: an agent that overlooks a field of an intention allows no call because of it.
+//! Invariant: if an agent ignores a field of an intention that it does not know, that never makes
+//! it allow a connection.
 
 mod restriction;
 mod rows;
@@ -37,7 +38,8 @@ pub(super) static METHODS: &[Method] = &[
 
 const ROUTE: &str = "/v1/connect/intentions";
 const ROUTE_BY_NAMES: &str = "/v1/connect/intentions/exact";
-/// An agent gives status 400 for an error with the word `UUID`.
+/// The error for a malformed intention id. It must contain the word `UUID`, which makes the agent
+/// respond to its client with status 400.
 const NOT_AN_ID: &str = "failed intention lookup: index error: UUID must be 36 characters";
 
 #[derive(Default, Deserialize)]
@@ -48,7 +50,7 @@ struct ReadArguments {
     #[serde(rename = "Match")]
     matcher: Matcher,
     check: IntentionRow,
-    /// The names of the intention that is wanted, if there is no id.
+    /// Selects an intention by its source and destination names, instead of by its id.
     exact: Option<IntentionRow>,
 }
 
@@ -94,62 +96,62 @@ async fn matches(context: Context, arguments: ReadArguments) -> Result<Reply, Rp
 }
 
 async fn match_sources(context: &Context, services: Vec<String>) -> Result<Reply, RpcError> {
-    let which = EntryQuery::Intentions {
+    let entry_query = EntryQuery::Intentions {
         services: services.clone(),
         by_source: true,
     };
-    let rows = context.read(query::entries(which)).await?;
+    let rows = context.read(query::entries(entry_query)).await?;
     let encode = move |rows: &Vec<Arc<EntryRow>>| {
-        let all = deciding(Intention::all(rows));
-        let of_source = |name: &String| -> Vec<Intention> {
-            all.iter()
-                .filter(|intention| intention.is_from(name))
-                .cloned()
-                .collect()
-        };
-        encode_matches(&services.iter().map(of_source).collect::<Vec<_>>())
+        let all = without_peers(Intention::all(rows));
+        let mut lists = Vec::with_capacity(services.len());
+        for name in &services {
+            let from_service = all.iter().filter(|intention| intention.is_from(name));
+            lists.push(from_service.cloned().collect());
+        }
+        encode_matches(&lists)
     };
-    context.own_reply(&rows, encode).await
+    context.unshared_reply(&rows, encode).await
 }
 
-/// Sidecars and terminating gateways ask this, usually for one service.
+/// Returns the intentions whose destination is one of `services`. Sidecars and terminating gateways
+/// request them, usually for a single service.
 async fn match_destinations(context: &Context, services: Vec<String>) -> Result<Reply, RpcError> {
-    let rows = context
-        .read(query::entries(destination_query(context, &services).await?))
-        .await?;
-    // Replies for the same rows are cached under this key.
+    let entry_query = destination_query(context, &services).await?;
+    let rows = context.read(query::entries(entry_query)).await?;
+    // Calls that read the same rows for the same services share one encoded reply.
     let variant = format!("{services:?}");
     let encode = move |rows: &Vec<Arc<EntryRow>>| {
         let entries = EntryTables::of(rows);
-        let of_destination = |name: &String| {
-            restriction::denial(&entries, name)
-                .unwrap_or_else(|| deciding(Intention::to(&entries, name)))
-        };
-        Ok(encode_matches(
-            &services.iter().map(of_destination).collect::<Vec<_>>(),
-        )?)
+        let mut lists = Vec::with_capacity(services.len());
+        for name in &services {
+            let intentions = restriction::denial(&entries, name)
+                .unwrap_or_else(|| without_peers(Intention::to(&entries, name)));
+            lists.push(intentions);
+        }
+        Ok(encode_matches(&lists)?)
     };
     context.variant_reply(&rows, &variant, encode).await
 }
 
-/// Includes the defaults of the destinations, as part of their chains, if the caller may read them.
-/// Any other caller gets no denial, but is no proxy either: a proxy has `service:write`.
+/// Builds the query for the intentions of these destinations.
+///
+/// If the caller may read the destinations' defaults, the query includes them as part of the
+/// discovery chains, because `restriction::denial` needs them. Any other caller does not see that
+/// denial. This is safe, because such a caller is not a proxy: a proxy has `service:write`.
 async fn destination_query(context: &Context, services: &[String]) -> Result<EntryQuery, RpcError> {
-    let may_read_all = |rights: Rights| {
-        services.iter().all(|name| {
-            rights.allows(Resource::Intention.read(name))
-                && rights.allows(Resource::Service.read(name))
-        })
-    };
-    let mut may_read_defaults = context.rights().await.is_ok_and(may_read_all);
+    let mut may_read_defaults = context
+        .rights()
+        .await
+        .is_ok_and(|rights| may_read_all(&rights, services));
     if !may_read_defaults {
-        // The token or its permissions may be newer than the state of this server.
+        // The token or its permissions may come from a write that this server has not applied yet.
         let newest = context
             .api
             .cluster
             .rights(context.caller.clone(), Consistency::Default);
-        may_read_defaults = may_read_all(newest.await?);
+        may_read_defaults = may_read_all(&newest.await?, services);
     }
+
     if may_read_defaults {
         return Ok(EntryQuery::Related {
             chains: services.to_vec(),
@@ -162,8 +164,15 @@ async fn destination_query(context: &Context, services: &[String]) -> Result<Ent
     })
 }
 
-/// Leaves out the intentions for peers. Version 1.8 would apply them to local services.
-fn deciding(mut all: Vec<Intention>) -> Vec<Intention> {
+fn may_read_all(rights: &Rights, services: &[String]) -> bool {
+    services.iter().all(|name| {
+        rights.allows(Resource::Intention.read(name)) && rights.allows(Resource::Service.read(name))
+    })
+}
+
+/// Removes the intentions whose source is in a cluster peer. An agent of Consul 1.8 would apply
+/// them to the local services of the same name.
+fn without_peers(mut all: Vec<Intention>) -> Vec<Intention> {
     all.retain(|intention| intention.source.peer.is_empty());
     all
 }
@@ -174,12 +183,15 @@ fn encode_matches(lists: &[Vec<Intention>]) -> Result<Bytes, CodecError> {
     struct Matches {
         matches: Vec<Option<Vec<IntentionRow>>>,
     }
-    let rows = |list: &Vec<Intention>| {
-        (!list.is_empty()).then(|| list.iter().map(IntentionRow::for_proxies).collect())
-    };
-    msgpack::encode(&Matches {
-        matches: lists.iter().map(rows).collect(),
-    })
+    let matches = lists.iter().map(|list| rows_or_nil(list)).collect();
+    msgpack::encode(&Matches { matches })
+}
+
+fn rows_or_nil(intentions: &[Intention]) -> Option<Vec<IntentionRow>> {
+    if intentions.is_empty() {
+        return None;
+    }
+    Some(intentions.iter().map(IntentionRow::for_proxies).collect())
 }
 
 async fn check(context: Context, arguments: ReadArguments) -> Result<Reply, RpcError> {
@@ -190,12 +202,8 @@ async fn check(context: Context, arguments: ReadArguments) -> Result<Reply, RpcE
     }
     let request = RouteRequest::get(&context, "/v1/connect/intentions/check")
         .param("source-type", &arguments.check.source_type);
-    Reply::of(
-        &with_names(request, &arguments.check)
-            .send()
-            .await
-            .json::<Verdict>()?,
-    )
+    let response = with_names(request, &arguments.check).send().await;
+    Reply::of(&response.json::<Verdict>()?)
 }
 
 async fn get(context: Context, arguments: ReadArguments) -> Result<Reply, RpcError> {
@@ -217,7 +225,7 @@ fn list_reply(response: &RouteResponse, found: Vec<ApiIntention>) -> Result<Repl
     #[serde(rename_all = "PascalCase")]
     struct Intentions {
         intentions: Vec<IntentionRow>,
-        /// They are stored as configuration entries.
+        /// Always `config`, because Tribune stores intentions as configuration entries.
         data_origin: &'static str,
     }
     let intentions = found.into_iter().map(IntentionRow::from).collect();
@@ -246,7 +254,8 @@ enum Operation {
     Delete,
 }
 
-/// Returns the id, which is empty for a write by names.
+/// Creates, updates or deletes an intention. The reply is the intention's id, which is empty if the
+/// write selects the intention by its source and destination.
 async fn apply(context: Context, arguments: ApplyArguments) -> Result<Reply, RpcError> {
     #[derive(Deserialize)]
     struct Created {
@@ -254,29 +263,41 @@ async fn apply(context: Context, arguments: ApplyArguments) -> Result<Reply, Rpc
         id: String,
     }
     let ApplyArguments { op, intention } = arguments;
-    let id = intention.id.clone();
-    let sent = ApiIntention::from(&intention);
-    let target = |method| match (id.is_empty(), intention.destination_name.is_empty()) {
-        (false, _) => with_id(RouteRequest::new(&context, method, ROUTE), &id),
-        (true, false) => Ok(with_names(
-            RouteRequest::new(&context, method, ROUTE_BY_NAMES),
-            &intention,
-        )),
-        (true, true) => Err(RpcError::failed(
-            "the intention has no ID, so this agent's version cannot change it: send the request \
-             to a server, or use `tribune intention`",
-        )),
-    };
-    let request = match op.ok_or_else(|| RpcError::failed("the write has no operation"))? {
+    let body = ApiIntention::from(&intention);
+    let operation = op.ok_or_else(|| RpcError::failed("the write has no operation"))?;
+    let request = match operation {
         Operation::Create => {
-            let request = RouteRequest::new(&context, HttpMethod::POST, ROUTE).json(&sent)?;
+            let request = RouteRequest::new(&context, HttpMethod::POST, ROUTE).json(&body)?;
             return Reply::of(&request.send().await.json::<Created>()?.id);
         }
-        Operation::Update | Operation::Upsert => target(HttpMethod::PUT)?.json(&sent)?,
-        Operation::Delete => target(HttpMethod::DELETE)?,
+        Operation::Update | Operation::Upsert => {
+            write_request(&context, HttpMethod::PUT, &intention)?.json(&body)?
+        }
+        Operation::Delete => write_request(&context, HttpMethod::DELETE, &intention)?,
     };
     request.send().await.check()?;
-    Reply::of(&id)
+    Reply::of(&intention.id)
+}
+
+/// Starts a request that selects an intention by its id, or by its names if it has no id.
+fn write_request<'a>(
+    context: &'a Context,
+    method: HttpMethod,
+    intention: &IntentionRow,
+) -> Result<RouteRequest<'a>, RpcError> {
+    if !intention.id.is_empty() {
+        return with_id(RouteRequest::new(context, method, ROUTE), &intention.id);
+    }
+    if intention.destination_name.is_empty() {
+        return Err(RpcError::failed(
+            "the intention has no ID, so this agent's version cannot change it: send the request \
+             to a server, or use `tribune intention`",
+        ));
+    }
+    Ok(with_names(
+        RouteRequest::new(context, method, ROUTE_BY_NAMES),
+        intention,
+    ))
 }
 
 fn with_id<'a>(request: RouteRequest<'a>, id: &str) -> Result<RouteRequest<'a>, RpcError> {

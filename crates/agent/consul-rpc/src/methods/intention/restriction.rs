@@ -14,7 +14,7 @@ use tribune_mesh_rules::intention::Intention;
 use tribune_mesh_rules::plan::{self, PlanInputs};
 
 /// Returns the intentions that replace all others for a destination, if its `service-defaults` or
-/// the `proxy-defaults` have a protection that cannot be passed on.
+/// the `proxy-defaults` contain a protection that Tribune cannot pass on to Consul's agents.
 pub(super) fn denial(entries: &EntryTables, destination: &str) -> Option<Vec<Intention>> {
     let description = reason(entries, destination)?;
     let source = IntentionSource {
@@ -27,15 +27,17 @@ pub(super) fn denial(entries: &EntryTables, destination: &str) -> Option<Vec<Int
     Some(Intention::of_row(&Arc::new(entry.to_row())))
 }
 
-/// Plans a sidecar that has no intentions and allows by default. Any rule in that plan that denies
-/// comes from the defaults, and its name is the reason.
+/// Returns the reason why all callers of `service` must be denied, if there is one.
+///
+/// This builds the plan of a sidecar that has no intentions and allows by default. Any deny rule in
+/// that plan must come from the defaults, and the name of the rule is the reason.
 fn reason(entries: &EntryTables, service: &str) -> Option<String> {
     let sidecar = Registration {
         id: String::new(),
         kind: ProxyKind::Sidecar,
         service: service.to_owned(),
         address: String::new(),
-        // Only a sidecar with a port takes calls.
+        // A sidecar accepts inbound connections only if it has a port.
         port: 1,
         proxy: ConnectProxy {
             destination_service_name: service.into(),
@@ -62,8 +64,8 @@ fn reason(entries: &EntryTables, service: &str) -> Option<String> {
     None
 }
 
-/// The defaults that Consul's agents do not get. The global `Config` is left out, because they get
-/// it whole and enforce it.
+/// Returns the defaults entries that Consul's agents do not receive. The `Config` of the global
+/// `proxy-defaults` is left out, because the agents receive all of it and enforce it themselves.
 fn withheld_defaults(entries: &EntryTables, service: &str) -> Vec<Arc<EntryRow>> {
     let global = ProxyDefaults {
         name: kind::GLOBAL.to_owned(),
@@ -71,6 +73,8 @@ fn withheld_defaults(entries: &EntryTables, service: &str) -> Vec<Arc<EntryRow>>
         ..entries.proxy_defaults()
     };
     let mut rows = vec![Arc::new(Entry::from(global).to_row())];
-    rows.extend(entries.get(kind::DEFAULTS, service).cloned());
+    if let Some(service_defaults) = entries.get(kind::DEFAULTS, service) {
+        rows.push(service_defaults.clone());
+    }
     rows
 }

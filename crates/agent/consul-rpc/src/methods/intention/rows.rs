@@ -28,7 +28,8 @@ pub(super) struct IntentionRow {
     pub source_peer: String,
     source_sameness_group: String,
     pub source_type: String,
-    /// Empty if there are permissions. Version 1.8 has none, and denies unless this is `allow`.
+    /// The action is empty if the intention has HTTP permissions. Consul 1.8 does not know those
+    /// permissions, and denies the connection unless the action is `allow`.
     action: String,
     permissions: Vec<Permission>,
     meta: StringMap,
@@ -41,7 +42,8 @@ pub(super) struct IntentionRow {
 }
 
 impl IntentionRow {
-    /// One that needs a JWT denies, as it does in Tribune's own proxies.
+    /// Converts an intention for the proxies of a Consul agent. An intention that requires a JWT
+    /// becomes a denial, as it does in Tribune's own proxies.
     pub fn for_proxies(intention: &Intention) -> IntentionRow {
         let mut shown = intention.shown();
         if intention.needs_jwt {
@@ -84,7 +86,7 @@ impl From<ApiIntention> for IntentionRow {
     }
 }
 
-/// Only the fields that a client sets.
+/// Converts an intention that an agent has sent. Only the fields that a client may set are copied.
 impl From<&IntentionRow> for ApiIntention {
     fn from(sent: &IntentionRow) -> ApiIntention {
         ApiIntention {

@@ -1,4 +1,5 @@
-//! `Internal.KeyringOperation`: lists and changes the keys of gossip, through their route.
+//! `Internal.KeyringOperation`: lists and changes the gossip encryption keys, through the HTTP
+//! route `/v1/operator/keyring`.
 //!
 //! Source: the replies of a Consul 1.8.7 server. Client agents of that version do not call it.
 
@@ -36,7 +37,8 @@ struct KeyringReply {
     responses: Vec<PoolKeyring>,
 }
 
-/// If a pool fails, the whole call fails, with the text that names it.
+/// Runs a keyring operation. If the operation fails in one gossip pool, the whole call fails, with
+/// an error that says which pool.
 pub(super) async fn run(context: Context, call: KeyringCall) -> Result<Reply, RpcError> {
     let method = match call.operation {
         Operation::List => Method::GET,

@@ -1,4 +1,5 @@
-//! The methods `Internal.*` for the agent's web UI and for keys, and the lists of mesh gateways.
+//! The methods `Internal.*` for the agent's web UI and the gossip keyring, and the methods that
+//! list mesh gateways.
 //!
 //! Source: the recordings in `testdata/`, and recordings of Consul 1.8.7.
 
@@ -61,7 +62,7 @@ async fn one_node(mut context: Context, request: CatalogRequest) -> Result<Reply
 #[serde(rename_all = "PascalCase")]
 struct NodeDump {
     dump: Option<Vec<DumpedNode>>,
-    /// The nodes of peers.
+    /// The nodes of cluster peers. This is always nil, because Tribune has no peers.
     imported_dump: (),
 }
 
@@ -81,38 +82,44 @@ struct DumpedNode {
 }
 
 fn node_dump(found: &[NodeInfo]) -> Result<Bytes, CodecError> {
-    let dumped = |info: &NodeInfo| {
-        let Node {
-            id,
-            node,
-            address,
-            tagged_addresses,
-            meta,
-            ..
-        } = info.node.as_ref().into();
-        DumpedNode {
-            id,
-            node,
-            partition: "",
-            peer_name: "",
-            address,
-            tagged_addresses,
-            meta,
-            services: info.services.iter().map(|row| rows::service(row)).collect(),
-            checks: info.checks.iter().map(|row| row.as_ref().into()).collect(),
-        }
+    let dump = if found.is_empty() {
+        None
+    } else {
+        Some(found.iter().map(dump_node).collect())
     };
-    let dump = (!found.is_empty()).then(|| found.iter().map(dumped).collect());
     msgpack::encode(&NodeDump {
         dump,
         imported_dump: (),
     })
 }
 
+fn dump_node(info: &NodeInfo) -> DumpedNode {
+    let Node {
+        id,
+        node,
+        address,
+        tagged_addresses,
+        meta,
+        ..
+    } = info.node.as_ref().into();
+    DumpedNode {
+        id,
+        node,
+        partition: "",
+        peer_name: "",
+        address,
+        tagged_addresses,
+        meta,
+        services: info.services.iter().map(|row| rows::service(row)).collect(),
+        checks: info.checks.iter().map(|row| row.as_ref().into()).collect(),
+    }
+}
+
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct InstanceSelection {
-    /// The kind counts only with this, since the usual kind is empty.
+    /// True if `service_kind` applies. An empty `service_kind` cannot mean "any kind", because
+    /// ordinary services have the empty kind.
     use_service_kind: bool,
     service_kind: String,
     peer_name: Option<String>,
@@ -122,13 +129,14 @@ struct InstanceSelection {
 #[serde(rename_all = "PascalCase")]
 struct ServiceDump {
     nodes: Vec<CheckServiceNode>,
-    /// The instances of peers.
+    /// The instances of cluster peers. This is always nil, because Tribune has no peers.
     imported_nodes: (),
-    /// Which gateway serves which service. The UI of a newer agent would show it in its list.
+    /// The links between gateways and services, which the UI of a newer agent would show in its
+    /// list of services. This is always nil.
     gateways: (),
 }
 
-/// Proxies ask for one kind, to find the mesh gateways.
+/// Lists all service instances, or those of one kind. Proxies use the latter to find mesh gateways.
 async fn all_instances(context: Context, selection: InstanceSelection) -> Result<Reply, RpcError> {
     let InstanceSelection {
         use_service_kind,
@@ -145,15 +153,15 @@ async fn all_instances(context: Context, selection: InstanceSelection) -> Result
     else {
         return without_rows(&context).await;
     };
-    let wanted = use_service_kind.then_some(service_kind);
-    let variant = format!("{wanted:?}");
+
+    let wanted_kind = use_service_kind.then_some(service_kind);
+    let variant = format!("{wanted_kind:?}");
     let encode = move |found: &Vec<Instance>| {
-        let is_wanted = |instance: &&Instance| {
-            wanted
-                .as_ref()
-                .is_none_or(|kind| instance.service.kind == *kind)
-        };
-        Ok(service_dump(found.iter().filter(is_wanted))?)
+        let instances = found.iter().filter(|instance| match &wanted_kind {
+            Some(kind) => instance.service.kind == *kind,
+            None => true,
+        });
+        Ok(service_dump(instances)?)
     };
     context.variant_reply(&found, &variant, encode).await
 }
@@ -173,18 +181,19 @@ struct FederationGateways {
     datacenter_nodes: HashMap<String, Vec<CheckServiceNode>>,
 }
 
-/// Only this datacenter's gateways: Tribune's servers reach each other directly, so a gateway finds
-/// the others with `Internal.ServiceDump`.
+/// Lists the mesh gateways for WAN federation, but only those of this datacenter. Tribune's servers
+/// reach each other directly, so a gateway finds the remote ones with `Internal.ServiceDump`.
 async fn federation_gateways(context: Context, (): ()) -> Result<Reply, RpcError> {
     let found = context.read(query::all_instances()).await?;
     let datacenter = context.api.config.node.datacenter.clone();
     let encode = move |found: &Vec<Instance>| {
         let gateways = found.iter().filter(|instance| carries_federation(instance));
         let gateways: Vec<_> = gateways.map(rows::instance).collect();
-        let own = (!gateways.is_empty()).then_some((datacenter, gateways));
-        Ok(msgpack::encode(&FederationGateways {
-            datacenter_nodes: own.into_iter().collect(),
-        })?)
+        let mut datacenter_nodes = HashMap::new();
+        if !gateways.is_empty() {
+            datacenter_nodes.insert(datacenter, gateways);
+        }
+        Ok(msgpack::encode(&FederationGateways { datacenter_nodes })?)
     };
     context
         .variant_reply(&found, &context.api.config.node.datacenter, encode)

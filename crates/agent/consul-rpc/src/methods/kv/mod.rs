@@ -23,7 +23,7 @@ pub(super) static METHODS: &[Method] = &[
     method!(Read, "KVS.ListKeys", keys),
 ];
 
-/// A key in a request, where `B` is [`Bytes`], or in a reply, where it is [`RawBytes`].
+/// A KV entry. `B` is [`Bytes`] in a request, and [`RawBytes`] in a reply.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(
     default,
@@ -67,7 +67,7 @@ struct WriteRequest {
 struct ReadRequest {
     key: Bytes,
     prefix: Bytes,
-    /// Agents spell it like this.
+    /// Consul's agents send this field with the misspelled name.
     #[serde(rename = "Seperator")]
     separator: Bytes,
 }
@@ -88,7 +88,7 @@ enum Operation {
 }
 
 impl Operation {
-    /// The same words as for the operation in a transaction.
+    /// Returns the operation's label in the audit log. Transactions use the same labels.
     fn audit_label(self) -> &'static str {
         match self {
             Operation::Set => "set key",
@@ -103,11 +103,12 @@ impl Operation {
     }
 }
 
-/// Replies whether the condition held. The agent ignores the reply to a write without one.
+/// Applies a write to the KV store, and replies whether its condition held. The agent ignores the
+/// reply to an unconditional write.
 async fn apply(context: Context, request: WriteRequest) -> Result<Reply, RpcError> {
     let audit = Audit::begin(&context).await?;
     let notes = audit.notes.clone();
-    // The empty prefix stands for all keys.
+    // An empty prefix selects all keys, so the audit log shows it as `/`.
     let key = if request.entry.key.is_empty() {
         &b"/"[..]
     } else {
@@ -122,7 +123,7 @@ async fn apply(context: Context, request: WriteRequest) -> Result<Reply, RpcErro
             .propose(command, context.write_of_keys())
             .await?
         {
-            Outcome::Refused(why) => Err(why.into()),
+            Outcome::Refused(refusal) => Err(refusal.into()),
             Outcome::Flag(false) => {
                 notes.failed();
                 Reply::of(&false)
@@ -172,8 +173,8 @@ fn checked(set: KvSet, config: &RuntimeConfig) -> Result<KvSet, RpcError> {
         )));
     }
     match key_complaint(set.key.as_bytes()) {
-        Some(why) if !config.http.disable_kv_key_validation => Err(RpcError::failed(format!(
-            "{why}: to accept such keys, set disable_kv_key_validation = true on the servers"
+        Some(reason) if !config.http.disable_kv_key_validation => Err(RpcError::failed(format!(
+            "{reason}: to accept such keys, set disable_kv_key_validation = true on the servers"
         ))),
         _ => Ok(set),
     }
@@ -197,12 +198,8 @@ fn entries(rows: &[Arc<KvRow>]) -> Result<Bytes, CodecError> {
 }
 
 async fn keys(context: Context, request: ReadRequest) -> Result<Reply, RpcError> {
-    let keys = context
-        .read(query::kv_keys(
-            Key(request.prefix),
-            request.separator.into(),
-        ))
-        .await?;
+    let query = query::kv_keys(Key(request.prefix), request.separator.into());
+    let keys = context.read(query).await?;
     context
         .shared_reply(&keys, |keys| {
             list_field("Keys", keys.iter().map(|key| RawBytes(key.as_bytes())))

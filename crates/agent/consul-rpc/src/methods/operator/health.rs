@@ -1,4 +1,4 @@
-//! The health of the servers, in the two forms from which agents make their responses.
+//! The health of the servers, for `Operator.ServerHealth` and `Operator.AutopilotState`.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,10 @@ use tribune_ordering::Order as _;
 use crate::Context;
 use crate::route::RouteRequest;
 
-/// The numbers of a member's status in the gossip pool.
+/// The numeric codes with which Consul reports that a gossip member is alive or has failed.
 const SERF_ALIVE: u8 = 1;
 const SERF_FAILED: u8 = 4;
-/// The version of Raft in Consul's cluster.
+/// The Raft protocol version that Consul's servers report.
 const RAFT_VERSION: u8 = 3;
 
 #[derive(Serialize)]
@@ -89,12 +89,12 @@ pub(super) async fn of_servers(context: Context, (): ()) -> Result<Reply, RpcErr
 struct AutopilotState {
     healthy: bool,
     failure_tolerance: u64,
-    /// By the ids of their nodes.
+    /// The state of each server, by its node id.
     #[serde(serialize_with = "tribune_consul_wire::reply::as_map")]
     servers: Vec<(String, ServerState)>,
     leader: String,
     voters: Vec<String>,
-    /// For Consul Enterprise.
+    /// Only Consul Enterprise uses this field, so it is always nil.
     ext: (),
 }
 
@@ -191,7 +191,8 @@ pub(super) async fn autopilot_state(context: Context, (): ()) -> Result<Reply, R
     })
 }
 
-/// Unlike `autopilot/health`, this route also succeeds while a server is not healthy.
+/// Reads the autopilot state. Unlike `autopilot/health`, this route also succeeds while a server is
+/// unhealthy.
 async fn state(context: &Context) -> Result<wire::AutopilotState, RpcError> {
     RouteRequest::new(context, Method::GET, "/v1/operator/autopilot/state")
         .send()

@@ -1,4 +1,4 @@
-//! The methods `Operator.*`, through their routes.
+//! The methods `Operator.*`. Each of them calls the corresponding route of the HTTP API.
 //!
 //! Source: the recordings in `testdata/`, and recordings of Consul 1.8.7.
 
@@ -43,7 +43,7 @@ async fn raft_configuration(context: Context, (): ()) -> Result<Reply, RpcError>
     Reply::of(&response.json::<RaftConfiguration>()?)
 }
 
-/// One of the two is set.
+/// Selects a Raft peer. The agent sets either the id or the address.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct PeerName {
@@ -72,7 +72,7 @@ async fn autopilot_configuration(context: Context, (): ()) -> Result<Reply, RpcE
 #[serde(default, rename_all = "PascalCase")]
 struct AutopilotChange {
     config: AutopilotConfiguration,
-    /// True if the `ModifyIndex` of the settings must be the stored one.
+    /// True if the write applies only when `ModifyIndex` in `config` equals the stored index.
     #[serde(rename = "CAS")]
     is_cas: bool,
 }
@@ -88,7 +88,7 @@ async fn configure_autopilot(context: Context, change: AutopilotChange) -> Resul
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Usage {
-    /// By datacenter.
+    /// The catalog usage of each datacenter, by the datacenter's name.
     usage: BTreeMap<String, CatalogUsage>,
 }
 

@@ -26,7 +26,7 @@ pub(super) static METHODS: &[Method] = &[
     method!(Read, "PreparedQuery.Execute", execute),
 ];
 
-/// Results with more instances are encoded on the threads for long work.
+/// A result with more instances than this is encoded on the threads for long-running work.
 const QUICK_INSTANCES_MAX: usize = 64;
 
 #[derive(Debug, Default, Deserialize)]
@@ -50,7 +50,8 @@ struct ExecuteRequest {
     name: String,
     limit: i64,
     connect: bool,
-    /// Its node is the value of `near`, and its address that of the agent's client.
+    /// `source.node` is the value of the `near` parameter, and `source.ip` is the address of the
+    /// agent's client.
     source: QuerySource,
     agent: QuerySource,
 }
@@ -78,7 +79,7 @@ async fn apply(context: Context, request: WriteRequest) -> Result<Reply, RpcErro
     audit.run(write(context, request)).await
 }
 
-/// Replies with the id of the query.
+/// Creates, updates or deletes a prepared query, and replies with its id.
 async fn write(
     context: Context,
     WriteRequest { op, query }: WriteRequest,
@@ -110,17 +111,17 @@ async fn list(context: Context, (): ()) -> Result<Reply, RpcError> {
     queries(&context, PreparedRead::List).await
 }
 
-async fn queries(context: &Context, which: PreparedRead) -> Result<Reply, RpcError> {
-    let (queries, meta) = definitions(&context.api, which, &context.read_options()).await?;
+async fn queries(context: &Context, selection: PreparedRead) -> Result<Reply, RpcError> {
+    let (queries, meta) = definitions(&context.api, selection, &context.read_options()).await?;
     Reply::with_encoded(meta.into(), &list_field("Queries", queries.iter())?)
 }
 
-/// This and `execute` never block.
+/// Replies with the prepared query that a name resolves to. Like `execute`, this never blocks.
 async fn explain(context: Context, request: ExecuteRequest) -> Result<Reply, RpcError> {
     let mut options = context.read_options();
     options.read.wait = None;
-    let which = PreparedRead::Resolve(request.name);
-    let (mut queries, meta) = definitions(&context.api, which, &options).await?;
+    let selection = PreparedRead::Resolve(request.name);
+    let (mut queries, meta) = definitions(&context.api, selection, &options).await?;
     let query = queries.pop().unwrap_or_default();
     Reply::with_encoded(Meta { index: 1, ..meta }.into(), &field("Query", &query)?)
 }
@@ -131,7 +132,7 @@ async fn execute(context: Context, request: ExecuteRequest) -> Result<Reply, Rpc
         near: request.source.node,
         agent: request.agent.node.into(),
         agent_datacenter: request.agent.datacenter,
-        // The agent translates addresses itself.
+        // The agent translates addresses to WAN addresses itself.
         uses_wan_addresses: false,
         client: request.source.ip.parse().ok(),
         limit: usize::try_from(request.limit).unwrap_or_default(),

@@ -22,7 +22,8 @@ use crate::table::{Method, method};
 
 pub(super) static METHODS: &[Method] = &[
     method!(Write, "Session.Apply", apply),
-    // A second renewal does no harm, and a failed one may cost a lock.
+    // Renewal is declared as a read so that the agent retries it. A second renewal does no harm,
+    // whereas a failed one may cause the loss of a lock.
     method!(Read, "Session.Renew", renew),
     method!(Read, "Session.Get", get),
     method!(Read, "Session.NodeSessions", of_node),
@@ -54,7 +55,7 @@ enum Operation {
     Unknown,
 }
 
-/// Replies with the id of a new session.
+/// Creates or destroys a session. The reply to a creation is the id of the new session.
 async fn apply(
     context: Context,
     WriteRequest { op, session }: WriteRequest,
@@ -96,7 +97,7 @@ async fn create(
     Reply::of(&id)
 }
 
-/// Succeeds for an invalid id, as for an unknown one.
+/// Destroys a session. A malformed id succeeds, just as an unknown id does.
 async fn destroy(context: &Context, id: &str) -> Result<Reply, RpcError> {
     let Some(id) = parse_id(id) else {
         return Reply::of("");
@@ -108,12 +109,12 @@ async fn destroy(context: &Context, id: &str) -> Result<Reply, RpcError> {
         .propose(command, context.write_of_keys())
         .await?
     {
-        Outcome::Refused(why) => Err(why.into()),
+        Outcome::Refused(refusal) => Err(refusal.into()),
         _ => Reply::of(""),
     }
 }
 
-/// Without a session in the reply, the agent answers its client with status 404.
+/// Renews a session. If the reply contains no session, the agent gives its client status 404.
 async fn renew(context: Context, request: ReadRequest) -> Result<Reply, RpcError> {
     let row = extend(&context.api, &request.id, &context.caller).await?;
     let index = row.as_ref().map_or(0, |row| row.modify_index.0);
@@ -122,11 +123,8 @@ async fn renew(context: Context, request: ReadRequest) -> Result<Reply, RpcError
 }
 
 async fn get(context: Context, request: ReadRequest) -> Result<Reply, RpcError> {
-    read(
-        &context,
-        parse_id(&request.id).map_or(SessionQuery::None, SessionQuery::Info),
-    )
-    .await
+    let selection = parse_id(&request.id).map_or(SessionQuery::None, SessionQuery::Info);
+    read(&context, selection).await
 }
 
 async fn of_node(context: Context, request: ReadRequest) -> Result<Reply, RpcError> {
@@ -137,8 +135,8 @@ async fn list(context: Context, (): ()) -> Result<Reply, RpcError> {
     read(&context, SessionQuery::List).await
 }
 
-async fn read(context: &Context, which: SessionQuery) -> Result<Reply, RpcError> {
-    let rows = context.read(query::sessions(which)).await?;
+async fn read(context: &Context, selection: SessionQuery) -> Result<Reply, RpcError> {
+    let rows = context.read(query::sessions(selection)).await?;
     context.shared_reply(&rows, |rows| sessions(rows)).await
 }
 

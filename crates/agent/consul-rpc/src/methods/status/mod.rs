@@ -17,7 +17,7 @@ pub(super) static METHODS: &[Method] = &[
     method!(Read, "Status.RaftStats", raft_stats),
 ];
 
-/// An agent sends this to check a server before it changes to it.
+/// An agent pings a server to check it before switching to that server.
 async fn ping(_: Context, (): ()) -> Result<Reply, RpcError> {
     Ok(Reply::empty())
 }
@@ -38,7 +38,8 @@ async fn status(context: &Context) -> Result<Status, RpcError> {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct RaftStats {
-    /// A duration, `0` on the leader, or `never` without one.
+    /// The time since this server last heard from the leader. It is `0` on the leader, and `never`
+    /// if there is no leader.
     last_contact: String,
     last_index: u64,
     last_term: u64,

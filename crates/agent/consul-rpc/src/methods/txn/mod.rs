@@ -1,5 +1,6 @@
 //! The methods `Txn.*`. They check operations as `PUT /v1/txn` does.
-//! Invariant: a transaction whose reply is too long or lacks memory is refused before it writes.
+//! Invariant: if a transaction's reply would be too long, or there is no memory for it, the
+//! transaction is refused before it writes anything.
 
 use std::sync::Arc;
 
@@ -37,7 +38,7 @@ pub(super) static METHODS: &[Method] = &[
     method!(Read, "Txn.Read", read),
 ];
 
-/// Longer replies are encoded on the threads for long work.
+/// A reply that is longer than this is encoded on the threads for long-running work.
 const QUICK_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Debug, Default, Deserialize)]
@@ -90,7 +91,7 @@ impl From<SentKvOp> for KvOp {
     fn from(SentKvOp { verb, entry }: SentKvOp) -> KvOp {
         KvOp {
             verb,
-            // The agent has read it from JSON, so it is text.
+            // The agent has read the key from JSON, so it is valid UTF-8 and nothing is lost.
             key: String::from_utf8_lossy(&entry.key).into_owned(),
             value: Base64(entry.value),
             flags: entry.flags,
@@ -104,9 +105,11 @@ impl From<SentKvOp> for KvOp {
 async fn apply(context: Context, request: TxnRequest) -> Result<Reply, RpcError> {
     let audit = Audit::begin(&context).await?;
     let notes = audit.notes.clone();
-    audit
-        .run(async { run(&context, plan(&context, request, &notes)?, &notes).await })
-        .await
+    let write = async {
+        let plan = plan(&context, request, &notes)?;
+        run(&context, plan, &notes).await
+    };
+    audit.run(write).await
 }
 
 async fn read(context: Context, request: TxnRequest) -> Result<Reply, RpcError> {
@@ -120,25 +123,29 @@ async fn read(context: Context, request: TxnRequest) -> Result<Reply, RpcError> 
     run(&context, plan, &notes).await
 }
 
+/// Converts the operations of a request, checks their number and size, and adds them to the notes
+/// for the audit log.
 fn plan(
     context: &Context,
     request: TxnRequest,
     notes: &AuditNotes,
 ) -> Result<TxnOperations, RpcError> {
     let limits = &context.home.config.limits;
-    // Before the conversion, which makes each operation several times larger.
+    // Check the number of operations before converting them, which makes each several times larger.
     if request.ops.len() > OPS_MAX {
         return Err(RpcError::failed(messages::txn_too_many_ops(
             request.ops.len(),
             OPS_MAX,
         )));
     }
+
     let ops = request
         .ops
         .into_iter()
         .map(TxnOp::try_from)
         .collect::<Result<Vec<_>, _>>()?;
     name_operations(notes, &ops);
+
     check_sizes(&ops, limits.kv_value_bytes_max)?;
     let kv_ops = ops.iter().filter_map(|op| op.kv.as_ref());
     let bytes: usize = kv_ops.map(|op| op.key.len() + op.value.0.len()).sum();
@@ -169,12 +176,14 @@ async fn run(
         };
         return Reply::with_encoded(meta.into(), &encode(&outcome)?);
     }
+
     let bytes = answer_bytes(api, &write, &plan.ops).await?;
     if bytes > ANSWER_BYTES_MAX {
         return Err(ClusterError::AnswerTooLong.into());
     }
     let transfer = Arc::new(Transfer::of(context.peer.address));
     let _memory = api.budgets.reserve_answer(&transfer, bytes).await?;
+
     let outcome = if plan.writes {
         match api
             .cluster
@@ -182,7 +191,7 @@ async fn run(
             .await?
         {
             Outcome::Txn(outcome) => *outcome,
-            Outcome::Refused(why) => return Err(why.into()),
+            Outcome::Refused(refusal) => return Err(refusal.into()),
             _ => return Err(ClusterError::UnknownRequest.into()),
         }
     } else {
@@ -193,15 +202,17 @@ async fn run(
         meta.is_filtered = found.shared().answer().is_filtered;
         TxnOutcome::clone(&found)
     };
-    if outcome
+
+    let is_denied = outcome
         .errors
         .iter()
-        .any(|(_, why)| why.starts_with(PERMISSION_DENIED))
-    {
+        .any(|(_, message)| message.starts_with(PERMISSION_DENIED));
+    if is_denied {
         notes.denied();
     } else if !outcome.errors.is_empty() {
         notes.failed();
     }
+
     let fields = if bytes > QUICK_BYTES_MAX {
         api.long_work.run(async move { encode(&outcome) }).await??
     } else {
@@ -213,7 +224,7 @@ async fn run(
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct TxnReply<'a> {
-    /// None if there are errors.
+    /// The results of the operations, or `None` if any operation has failed.
     results: Option<Vec<OpResult<'a>>>,
     errors: Option<Vec<TxnError>>,
 }
@@ -229,11 +240,18 @@ struct OpResult<'a> {
 }
 
 fn encode(outcome: &TxnOutcome) -> Result<Bytes, CodecError> {
-    let has_failed = !outcome.errors.is_empty();
-    msgpack::encode(&TxnReply {
-        results: (!has_failed).then(|| outcome.results.iter().map(result).collect()),
-        errors: has_failed.then(|| outcome.errors.iter().map(error).collect()),
-    })
+    let reply = if outcome.errors.is_empty() {
+        TxnReply {
+            results: Some(outcome.results.iter().map(result).collect()),
+            errors: None,
+        }
+    } else {
+        TxnReply {
+            results: None,
+            errors: Some(outcome.errors.iter().map(error).collect()),
+        }
+    };
+    msgpack::encode(&reply)
 }
 
 fn result(result: &TxnResult) -> OpResult<'_> {
