@@ -13,7 +13,6 @@ use tribune_pki::{Authority, PemPair, keys};
 use tribune_state::connect::{CaRoot, SettingValue, SharedSettings};
 
 use crate::CaError;
-use crate::signing::check_trust_domain;
 
 const YEAR: Duration = Duration::from_hours(8760);
 const LEAF_TTL_MIN: Duration = Duration::from_hours(1);
@@ -191,11 +190,7 @@ impl CaSettings {
     /// # Errors
     /// Fails if `active` has no trust domain, or if the supplied key or certificate is unsuitable.
     pub fn new_root(&self, active: &CaRoot) -> Result<CaRoot, CaError> {
-        check_trust_domain(&active.root_cert)?;
-        // If the id in an imported root is not a UUID, the services' certificates use the
-        // nil UUID (see `signing::trust_domain`). The new root must use it too, or the
-        // trust domain would change.
-        let cluster = built_in::cluster_of(&active.root_cert).unwrap_or_default();
+        let cluster = built_in::trust_domain_id(&active.root_cert).ok_or(CaError::NoTrustDomain)?;
 
         let key = if self.private_key.is_empty() {
             None

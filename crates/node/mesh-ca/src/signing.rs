@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use rcgen::{CertificateParams, KeyPair};
-use tribune_pki::{Authority, CertificateInfo, LeafSpec, built_in, keys, requested_key};
+use tribune_pki::{Authority, LeafSpec, built_in, keys, requested_key};
 use tribune_state::connect::CaRoot;
 
 use crate::CaError;
@@ -22,10 +22,7 @@ pub fn promoted_root(
     earlier: &str,
     life: Duration,
 ) -> Result<CaRoot, CaError> {
-    check_trust_domain(earlier)?;
-    // If the id in an imported root is not a UUID, the services' certificates use the nil UUID (see
-    // `trust_domain`). The new root must use it too, or the trust domain would change.
-    let cluster = built_in::cluster_of(earlier).unwrap_or_default();
+    let cluster = built_in::trust_domain_id(earlier).ok_or(CaError::NoTrustDomain)?;
 
     let mut spec = built_in::root_spec(cluster, life);
     let mut key = None;
@@ -39,26 +36,10 @@ pub fn promoted_root(
 }
 
 /// Returns the trust domain, `<cluster id>.consul`, of the services under a root certificate.
-///
-/// A root that was imported from a Consul snapshot may contain an id that is not a UUID. The nil
-/// UUID then takes the place of that id. Servers and agents of all versions must compute the same
-/// trust domain, so this fallback cannot change.
+/// Without a root, the id is the nil UUID.
 pub fn trust_domain(root: &str) -> String {
-    format!("{}.consul", built_in::cluster_of(root).unwrap_or_default())
-}
-
-/// Checks that `root` is a certificate with a SPIFFE URI, so that a root that replaces it has a
-/// trust domain to continue. The id in the URI need not be a UUID.
-pub(crate) fn check_trust_domain(root: &str) -> Result<(), CaError> {
-    let certificates = CertificateInfo::parse_pem(root.as_bytes());
-    let mut uris = certificates
-        .iter()
-        .flat_map(|certificate| &certificate.uris);
-    if uris.any(|uri| uri.starts_with("spiffe://")) {
-        Ok(())
-    } else {
-        Err(CaError::NoTrustDomain)
-    }
+    let id = built_in::trust_domain_id(root).unwrap_or_default();
+    format!("{id}.consul")
 }
 
 /// Returns a CA that signs with the private key of `root`. `certificate` must belong to that key:

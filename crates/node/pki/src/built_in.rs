@@ -114,6 +114,22 @@ pub fn cluster_of(root: &str) -> Option<Uuid> {
     cluster_id.parse().ok()
 }
 
+/// Returns the id in the trust domain, `<id>.consul`, of the certificates under a root and under
+/// its successors. Returns `None` if the root has no SPIFFE URI.
+///
+/// The id is the root's cluster id. If an imported root has an id that is not a UUID, all versions
+/// of Tribune use the nil UUID in its place.
+pub fn trust_domain_id(root: &str) -> Option<Uuid> {
+    let has_spiffe_uri = CertificateInfo::parse_pem(root.as_bytes())
+        .iter()
+        .flat_map(|certificate| &certificate.uris)
+        .any(|uri| uri.starts_with("spiffe://"));
+    if !has_spiffe_uri {
+        return None;
+    }
+    Some(cluster_of(root).unwrap_or(Uuid::nil()))
+}
+
 /// Returns when a certificate of this CA was signed, in seconds since 1970. That is later than its
 /// `not_before_s`, which is backdated to allow for clock skew.
 pub fn made_at_s(not_before_s: i64) -> i64 {
@@ -167,7 +183,7 @@ pub fn sign(
         return Err(SignError::ForbiddenName(name.clone()));
     }
     let key = requested_key(&request.signing_request).map_err(SignError::InvalidRequest)?;
-    let cluster = cluster_of(&root.root_cert).ok_or(SignError::NoClusterId)?;
+    let cluster = trust_domain_id(&root.root_cert).ok_or(SignError::NoClusterId)?;
 
     let id = uri_part(node);
     let loopback = [

@@ -11,7 +11,7 @@ use tribune_http_api::options::Options;
 use tribune_http_api::{Api, HttpError, convert, lookup};
 use tribune_mesh_model::codec::Opaque;
 use tribune_mesh_model::settings::RawConfig;
-use tribune_pki::built_in::cluster_of;
+use tribune_pki::built_in::trust_domain_id;
 use tribune_state::connect::{PublicCaRoot, Trust};
 use tribune_state::{Caller, query};
 use uuid::Uuid;
@@ -55,7 +55,10 @@ impl StoredRoots {
             },
             trust => Trust::clone(&*trust?),
         };
-        let cluster_id = match trust.active().and_then(|root| cluster_of(&root.root_cert)) {
+        let cluster_id = match trust
+            .active()
+            .and_then(|root| trust_domain_id(&root.root_cert))
+        {
             Some(id) => id,
             None => lookup::system(api).await?.cluster_id,
         };

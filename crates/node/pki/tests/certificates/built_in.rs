@@ -198,16 +198,20 @@ fn a_root_belongs_to_the_cluster_in_its_trust_domain() {
 
 #[test]
 fn a_root_without_a_cluster_id_signs_no_agent_certificate() {
-    for uri in [None, Some("spiffe://example.consul")] {
-        let mut spec = root_spec(CLUSTER.parse().unwrap(), DAY);
-        spec.uri = uri.map(str::to_owned);
-        let root = root_row(spec.create(None).unwrap()).unwrap();
-        let result = sign(&root, &request(), HOUR);
-        assert!(
-            matches!(result, Err(SignError::NoClusterId)),
-            "{uri:?}: {result:?}"
-        );
-    }
+    let mut spec = root_spec(CLUSTER.parse().unwrap(), DAY);
+    spec.uri = None;
+    let root = root_row(spec.create(None).unwrap()).unwrap();
+    let result = sign(&root, &request(), HOUR);
+    assert!(matches!(result, Err(SignError::NoClusterId)), "{result:?}");
+}
+
+#[test]
+fn an_imported_root_whose_id_is_not_a_uuid_signs_agent_certificates() {
+    let mut spec = root_spec(CLUSTER.parse().unwrap(), DAY);
+    spec.uri = Some("spiffe://example.consul".to_owned());
+    let root = root_row(spec.create(None).unwrap()).unwrap();
+    let result = sign(&root, &request(), HOUR);
+    assert!(result.is_ok(), "{result:?}");
 }
 
 #[test]

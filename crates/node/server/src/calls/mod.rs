@@ -372,7 +372,7 @@ async fn rotate_root(server: &Server) -> Result<CallOutcome, ClusterError> {
 /// Creates a root for the same trust domain as the certificate `active_pem`. The error is a message
 /// for the operator.
 fn next_root(active_pem: &str, valid_for: Duration) -> Result<CaRoot, String> {
-    let Some(cluster_id) = built_in::cluster_of(active_pem) else {
+    let Some(cluster_id) = built_in::trust_domain_id(active_pem) else {
         return Err("the certificate of the active root does not contain a cluster id".to_owned());
     };
     built_in::new_root(cluster_id, valid_for).map_err(|error| error.to_string())
