@@ -20,24 +20,21 @@ Shows the datacenters, nodes and services of the catalog.
     ..Command::PARENT
 };
 
-/// Adds the options of a command's flags.
-fn read<T>(read: Read<T>, flags: &Parsed) -> Read<T> {
-    let read = if let Some(filter) = flags.given("filter") {
-        read.filter(filter)
-    } else {
-        read
-    };
-    let read = if let Some(node) = flags.given("near") {
-        read.near(node)
-    } else {
-        read
-    };
-    flags
-        .map("node-meta")
-        .fold(read, |read, (key, value)| read.node_meta(key, value))
+/// Applies the flags `-filter`, `-near` and `-node-meta` to a read of the catalog.
+fn with_flags<T>(mut read: Read<T>, flags: &Parsed) -> Read<T> {
+    if let Some(filter) = flags.given("filter") {
+        read = read.filter(filter);
+    }
+    if let Some(node) = flags.given("near") {
+        read = read.near(node);
+    }
+    for (key, value) in flags.map("node-meta") {
+        read = read.node_meta(key, value);
+    }
+    read
 }
 
-/// `catalog datacenters`: their names.
+/// `catalog datacenters`: lists the names of the known datacenters.
 pub const DATACENTERS: Command = Command {
     name: "catalog datacenters",
     synopsis: "Lists the datacenters",
@@ -57,39 +54,42 @@ fn datacenters(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `catalog nodes`: all nodes, or the ones that run a service.
+/// `catalog nodes`: lists all nodes, or the ones that run a service.
 pub const NODES: Command = Command {
     name: "catalog nodes",
     synopsis: "Lists the nodes",
     help: "
-Lists the nodes of the catalog. With -service, there is a row for each
-instance of the service.
+Lists the nodes in the catalog. With -service, it lists one row for each
+instance of that service, so a node can appear more than once.
 
     $ {program} catalog nodes -near=_agent
     $ {program} catalog nodes -service=web -detailed
     $ {program} catalog nodes -service=web -datacenter='*'
 ",
     flags: &[
-        Flag::bool("detailed", "Show addresses and metadata too."),
+        Flag::bool(
+            "detailed",
+            "Also show full ids, tagged addresses and metadata.",
+        ),
         Flag::text(
             "filter",
-            "Only nodes for which this filter expression is true.",
+            "List only the nodes that match this filter expression.",
         ),
         Flag::text(
             "near",
-            "Sort by round-trip time from this node; _agent is the agent.",
+            "Sort by round-trip time from this node. Use _agent for the agent's node.",
         ),
         Flag::map(
             "node-meta",
-            "Only nodes with this metadata; may be repeated.",
+            "List only the nodes that have this metadata; may be repeated.",
         ),
-        Flag::text("service", "The nodes of this service's instances."),
+        Flag::text("service", "List only the nodes that run this service."),
     ],
     run: Run::Flags(nodes),
     ..Command::FOR_SERVERS
 };
 
-/// Enough of an id to know it by.
+/// Without `-detailed`, a node id is cut to this many characters, which is enough to recognize it.
 const ID_CHARS: usize = 8;
 
 fn nodes(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -103,33 +103,39 @@ fn nodes(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     require_all_datacenters(&meta)
 }
 
-/// A script must not take a partial list for the whole one.
+/// Fails with exit code 2 if a datacenter did not answer, so that a script does not mistake a
+/// partial list for a complete one.
 fn require_all_datacenters(meta: &Meta) -> Result<(), Failure> {
     let missing = &meta.unanswered_datacenters;
+    if missing.is_empty() {
+        return Ok(());
+    }
     let text = format!(
         "These datacenters did not answer, or rejected the token: {}",
         missing.join(", ")
     );
-    if missing.is_empty() {
-        Ok(())
-    } else {
-        Err(Failure {
-            code: 2,
-            ..Failure::text(text)
-        })
-    }
+    Err(Failure {
+        code: 2,
+        ..Failure::text(text)
+    })
 }
 
 async fn find_nodes(client: &Client, flags: &Parsed) -> Result<(Vec<Node>, Meta), Error> {
     let service = flags.text_or("service", "");
     if service.is_empty() {
-        let found = read(client.catalog().nodes(), flags).answer().await?;
+        let found = with_flags(client.catalog().nodes(), flags).answer().await?;
         return Ok((found.value, found.meta));
     }
-    let found = read(client.catalog().service(service), flags)
+    let found = with_flags(client.catalog().service(service), flags)
         .answer()
         .await?;
-    let node = |instance: ServiceNode| Node {
+    // A node with two instances is listed twice, because scripts count the rows.
+    let nodes = found.value.into_iter().map(node_of).collect();
+    Ok((nodes, found.meta))
+}
+
+fn node_of(instance: ServiceNode) -> Node {
+    Node {
         id: instance.id,
         node: instance.node,
         address: instance.address,
@@ -137,9 +143,7 @@ async fn find_nodes(client: &Client, flags: &Parsed) -> Result<(Vec<Node>, Meta)
         tagged_addresses: instance.tagged_addresses,
         meta: instance.node_meta,
         ..Node::default()
-    };
-    // Scripts count the rows: a node with two instances has two.
-    Ok((found.value.into_iter().map(node).collect(), found.meta))
+    }
 }
 
 fn rows(nodes: &[Node], detailed: bool) -> Vec<Vec<String>> {
@@ -149,7 +153,7 @@ fn rows(nodes: &[Node], detailed: bool) -> Vec<Vec<String>> {
         &["Node", "ID", "Address", "DC"]
     };
     let mut rows = vec![head.iter().map(ToString::to_string).collect::<Vec<_>>()];
-    rows.extend(nodes.iter().map(|node| {
+    for node in nodes {
         let id: String = if detailed {
             node.id.clone()
         } else {
@@ -165,8 +169,8 @@ fn rows(nodes: &[Node], detailed: bool) -> Vec<Vec<String>> {
             row.push(pairs(node.tagged_addresses.as_ref()));
             row.push(pairs(node.meta.as_ref()));
         }
-        row
-    }));
+        rows.push(row);
+    }
     rows
 }
 
@@ -178,29 +182,33 @@ fn pairs(map: Option<&BTreeMap<String, String>>) -> String {
     pairs.collect::<Vec<_>>().join(", ")
 }
 
-/// `catalog services`: their names, perhaps with tags, perhaps of one node.
+/// `catalog services`: lists the names of all services, or of the services on one node.
 pub const SERVICES: Command = Command {
     name: "catalog services",
     synopsis: "Lists the services",
     help: "
-Lists the services of the catalog, or of one node.
+Lists the services in the catalog, or the services on one node.
 
     $ {program} catalog services -tags
     $ {program} catalog services -node=node1
     $ {program} catalog services -filter='ServiceMeta.version == 2'
 
-A filter sees instances with their nodes (ServiceTags, NodeMeta, ...); with
--node, instances alone (Tags, Meta, ...).
+A filter can use the fields of an instance and of its node (ServiceTags,
+NodeMeta, ...). With -node, it can use only the fields of the instance, under
+their short names (Tags, Meta, ...).
 ",
     flags: &[
         Flag::text(
             "filter",
-            "Only services of instances for which this expression is true.",
+            "List only the services with an instance that matches this filter expression.",
         ),
-        Flag::text("node", "Only services of this node, by name or id."),
+        Flag::text(
+            "node",
+            "List only the services on the node with this name or id.",
+        ),
         Flag::map(
             "node-meta",
-            "Only services of nodes with this metadata; may be repeated.",
+            "List only the services on nodes that have this metadata; may be repeated.",
         ),
         Flag::bool("tags", "Show each service's tags."),
     ],
@@ -225,15 +233,15 @@ fn services(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             }
         })
         .collect();
-    // As in Consul, the last line has no blanks at its end.
+    // As in Consul, the last line has no trailing spaces.
     console.print(&format!("{}\n", columns(&rows, TAGS_GAP).trim_end()));
     require_all_datacenters(&meta)
 }
 
-/// The blanks before the tags, observed with Consul 1.8.7.
+/// The number of spaces between the column of names and the tags, as observed with Consul 1.8.7.
 const TAGS_GAP: usize = 6;
 
-/// The name of the node with an id, if there is one.
+/// Returns the name of the node whose id is `id`, if there is such a node.
 async fn name_of(client: &Client, id: &str) -> Result<Option<String>, Error> {
     if !is_id(id) {
         return Ok(None);
@@ -246,7 +254,7 @@ async fn name_of(client: &Client, id: &str) -> Result<Option<String>, Error> {
     Ok(nodes.into_iter().next().map(|found| found.node))
 }
 
-/// Whether a string can be the id of a node. Only such a string is safe in a filter.
+/// Whether `text` has the form of a node id. Only such a string is safe to insert into a filter.
 fn is_id(text: &str) -> bool {
     let groups: Vec<usize> = text.split('-').map(str::len).collect();
     groups == [8, 4, 4, 4, 12] && text.chars().all(|c| c.is_ascii_hexdigit() || c == '-')
@@ -257,17 +265,21 @@ async fn find_services(
     flags: &Parsed,
 ) -> Result<(BTreeMap<String, Vec<String>>, Meta), Error> {
     let node = flags.text_or("node", "");
-    let (mut services, mut meta) = <(BTreeMap<String, Vec<String>>, Meta)>::default();
+    let mut services: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    let mut meta = Meta::default();
     if node.is_empty() {
-        let found = read(client.catalog().services(), flags).answer().await?;
+        let found = with_flags(client.catalog().services(), flags)
+            .answer()
+            .await?;
         services = found.value;
         meta = found.meta;
     } else {
-        let mut found = read(client.catalog().node(node), flags).await?;
+        let mut found = with_flags(client.catalog().node(node), flags).await?;
+        // If no node has this name, the value of `-node` may be a node id.
         if found.node.is_none()
-            && let Some(named) = name_of(client, node).await?
+            && let Some(name) = name_of(client, node).await?
         {
-            found = read(client.catalog().node(&named), flags).await?;
+            found = with_flags(client.catalog().node(&name), flags).await?;
         }
         for service in found.services.unwrap_or_default() {
             let tags = services.entry(service.service).or_default();

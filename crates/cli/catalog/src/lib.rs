@@ -1,4 +1,4 @@
-//! The commands for nodes and services: they list, register and explain them.
+//! The commands that list, register and explain nodes and services.
 
 #![forbid(unsafe_code)]
 

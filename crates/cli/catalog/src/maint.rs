@@ -10,9 +10,9 @@ pub const COMMAND: Command = Command {
     name: "maint",
     synopsis: "Puts the node or a service into maintenance",
     help: "
-Puts the node of this agent, or one of its services, into maintenance: it then
-counts as critical, and clients no longer find it. Without -enable and
--disable the command lists what is in maintenance.
+Puts this agent's node, or one of its services, into maintenance. The node or
+service then counts as critical, and clients no longer find it. Without
+-enable or -disable, the command lists everything that is in maintenance.
 
     $ {program} maint -enable -reason=\"disk is being replaced\"
     $ {program} maint -enable -service=web1
@@ -23,9 +23,12 @@ counts as critical, and clients no longer find it. Without -enable and
         Flag::bool("enable", "Begin maintenance."),
         Flag::text(
             "reason",
-            "The reason, which the check shows. With -enable only.",
+            "The reason to show in the maintenance check. Requires -enable.",
         ),
-        Flag::text("service", "The id of a service; the whole node if absent."),
+        Flag::text(
+            "service",
+            "The id of a service. Without this flag, the whole node is affected.",
+        ),
     ],
     word_rule: WordRule::Tolerated(HarmlessWords::NoneWithFlags(&["enable", "disable"])),
     run: Run::Flags(run),
@@ -55,39 +58,44 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let agent = client.agent();
     let reason = enable.then_some(reason);
-    let (what, sent) = match service {
+    let (target, request) = match service {
         "" => ("node", agent.maintenance(reason)),
         id => ("service", agent.service_maintenance(id, reason)),
     };
     let verb = if enable { "enabling" } else { "disabling" };
-    console.wait(sent, &format!("Error {verb} {what} maintenance"))?;
+    console.wait(request, &format!("Error {verb} {target} maintenance"))?;
+
     let state = if enable { "enabled" } else { "disabled" };
-    console.line(&match service {
+    let confirmation = match service {
         "" => format!("Node maintenance is now {state}"),
         id => format!("Service maintenance is now {state} for {id:?}"),
-    });
+    };
+    console.line(&confirmation);
     Ok(())
 }
 
 fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let checks = console.wait(client.agent().checks(), "Error getting checks")?;
+    // The checks are sorted by id, which puts the node's maintenance before that of the services.
     let shown: Vec<String> = checks.values().filter_map(block).collect();
     console.print(&shown.concat());
     Ok(())
 }
 
-/// The text for a check of maintenance, with an empty line after it. By its id, the node's comes
-/// first.
+/// Formats a maintenance check as a block of lines followed by an empty line. Returns `None` for
+/// any other check.
 fn block(check: &HealthCheck) -> Option<String> {
     let reason = visible::line(&check.notes);
     if check.check_id == NODE_MAINTENANCE_CHECK {
         let name = visible::line(&check.node);
         return Some(format!("Node:\n  Name:   {name}\n  Reason: {reason}\n\n"));
     }
+    if !check.check_id.starts_with(SERVICE_MAINTENANCE_CHECK) {
+        return None;
+    }
     let id = visible::line(&check.service_id);
-    let is_maintenance = check.check_id.starts_with(SERVICE_MAINTENANCE_CHECK);
-    is_maintenance.then(|| format!("Service:\n  ID:     {id}\n  Reason: {reason}\n\n"))
+    Some(format!("Service:\n  ID:     {id}\n  Reason: {reason}\n\n"))
 }
 
 #[cfg(test)]

@@ -11,15 +11,16 @@ pub const COMMAND: Command = Command {
     synopsis: "Estimates the round-trip time between two nodes",
     arguments: "[options] NODE1 [NODE2]",
     help: "
-Estimates the round-trip time between two nodes from their coordinates.
-Nothing is sent between them. The second node defaults to the agent's own.
+Estimates the round-trip time between two nodes from their network
+coordinates, without sending anything between them. NODE2 defaults to the
+agent's own node.
 
     $ {program} rtt node1 node2
     $ {program} rtt -wan server1.dc1 server2.dc2
 ",
     flags: &[Flag::bool(
         "wan",
-        "Between servers of all datacenters, as server.datacenter.",
+        "Use the WAN coordinates of two servers, each named as SERVER.DATACENTER.",
     )],
     run: Run::Flags(run),
     ..Command::FOR_AGENT
@@ -37,8 +38,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         }
     };
     if flags.bool("wan") && flags.words.iter().any(|name| !name.contains('.')) {
-        let why = "Node names must be specified as <node name>.<datacenter> with -wan";
-        return Err(Failure::text(why));
+        let message = "Node names must be specified as <node name>.<datacenter> with -wan";
+        return Err(Failure::text(message));
     }
     let client = console.client(flags)?;
     let line = runtime()?.block_on(estimate(&client, first, second, flags.bool("wan")))?;
@@ -54,22 +55,15 @@ async fn estimate(
 ) -> Result<String, Failure> {
     let second = match second {
         Some(name) => name.to_owned(),
-        None => own_name(client, wan)
+        None => agent_name(client, wan)
             .await
             .map_err(|error| Failure::text(format!("Unable to look up agent info: {error}")))?,
     };
-    let known = coordinates(client, wan).await;
-    let known =
-        known.map_err(|error| Failure::text(format!("Error getting coordinates: {error}")))?;
-    let find = |name: &str| {
-        let found = known
-            .iter()
-            .find(|(known, _)| known.eq_ignore_ascii_case(name))
-            .map(|(_, coord)| coord);
-        found.ok_or_else(|| Failure::text(format!("Could not find a coordinate for node {name:?}")))
-    };
-    let from = find(first)?;
-    let to = find(&second)?;
+    let known = coordinates(client, wan)
+        .await
+        .map_err(|error| Failure::text(format!("Error getting coordinates: {error}")))?;
+    let from = find_coordinate(&known, first)?;
+    let to = find_coordinate(&known, &second)?;
     let ms = round_trip_ms(from, to).ok_or_else(|| {
         Failure::text(format!(
             "the coordinates of {first:?} and {second:?} are not comparable"
@@ -81,14 +75,26 @@ async fn estimate(
     ))
 }
 
-/// None if the coordinates differ in their dimensions, or are too far apart for a number.
+fn find_coordinate<'a>(
+    known: &'a [(String, Coordinate)],
+    name: &str,
+) -> Result<&'a Coordinate, Failure> {
+    known
+        .iter()
+        .find(|(node, _)| node.eq_ignore_ascii_case(name))
+        .map(|(_, coordinate)| coordinate)
+        .ok_or_else(|| Failure::text(format!("Could not find a coordinate for node {name:?}")))
+}
+
+/// Returns `None` if the coordinates have different dimensions, or if their distance is not finite.
 fn round_trip_ms(from: &Coordinate, to: &Coordinate) -> Option<f64> {
     round_trip_s(from, to)
         .map(|seconds| seconds * 1000.0)
         .filter(|ms| ms.is_finite())
 }
 
-async fn own_name(client: &Client, wan: bool) -> Result<String, Error> {
+/// Returns the node name of the agent, followed by `.datacenter` if `wan` is set.
+async fn agent_name(client: &Client, wan: bool) -> Result<String, Error> {
     let agent_config = client.agent().itself().await?.config;
     Ok(if wan {
         format!("{}.{}", agent_config.node_name, agent_config.datacenter)
@@ -97,30 +103,30 @@ async fn own_name(client: &Client, wan: bool) -> Result<String, Error> {
     })
 }
 
-/// The coordinates of nodes, or of servers as `name.datacenter`.
+/// Returns the coordinate of each node with its name. With `wan`, returns those of the servers of
+/// all datacenters instead, named `name.datacenter`.
 async fn coordinates(client: &Client, wan: bool) -> Result<Vec<(String, Coordinate)>, Error> {
-    let named = |entry: CoordinateEntry, suffix: &str| {
-        entry
-            .coord
-            .map(|coordinate| (format!("{}{suffix}", entry.node), coordinate))
-    };
     if !wan {
         let nodes = client.coordinate().nodes().await?;
-        return Ok(nodes
-            .into_iter()
-            .filter_map(|entry| named(entry, ""))
-            .collect());
+        return Ok(named_coordinates(nodes, ""));
     }
     let mut servers = Vec::new();
-    for of in client.coordinate().datacenters().await? {
-        let suffix = format!(".{}", of.datacenter);
-        servers.extend(
-            of.coordinates
-                .into_iter()
-                .filter_map(|entry| named(entry, &suffix)),
-        );
+    for area in client.coordinate().datacenters().await? {
+        let suffix = format!(".{}", area.datacenter);
+        servers.extend(named_coordinates(area.coordinates, &suffix));
     }
     Ok(servers)
+}
+
+/// Pairs each coordinate with its node's name plus `suffix`. Skips entries without a coordinate.
+fn named_coordinates(entries: Vec<CoordinateEntry>, suffix: &str) -> Vec<(String, Coordinate)> {
+    let mut named = Vec::new();
+    for entry in entries {
+        if let Some(coordinate) = entry.coord {
+            named.push((format!("{}{suffix}", entry.node), coordinate));
+        }
+    }
+    named
 }
 
 #[cfg(test)]

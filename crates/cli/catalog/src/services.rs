@@ -1,4 +1,4 @@
-//! `services`: registers services of files and flags with the agent.
+//! `services`: registers and deregisters services with the agent, from definition files or flags.
 
 use std::path::Path;
 
@@ -10,8 +10,8 @@ pub const COMMAND: Command = Command {
     name: "services",
     synopsis: "Registers and deregisters services",
     help: "
-Registers and deregisters services with the agent of this machine: the ones
-in definition files, or one that flags describe.
+Registers and deregisters services with the agent on this machine. Define the
+services in files, or describe a single service with flags.
 
     $ {program} services register web.hcl
     $ {program} services register -name=web -port=8080
@@ -20,7 +20,7 @@ in definition files, or one that flags describe.
     ..Command::PARENT
 };
 
-/// One definition in the spelling of the HTTP API.
+/// A service definition as JSON, with the field names of the HTTP API.
 struct Definition(Value);
 
 impl Definition {
@@ -28,7 +28,7 @@ impl Definition {
         self.text("Name")
     }
 
-    /// The id on the agent: the name by default.
+    /// The id under which the agent stores the service. It defaults to the service's name.
     fn id(&self) -> &str {
         match self.text("ID") {
             "" => self.name(),
@@ -41,11 +41,11 @@ impl Definition {
     }
 }
 
-/// The services defined by a command's flags or by the files that it names. `command` and
-/// `alternative` are for its errors.
+/// Returns the services that the command line defines, either by flags or by naming files.
+/// `command` and `alternative` are only used in error messages.
 ///
 /// Source: transcripts/cli/services.txt.
-fn given(
+fn given_services(
     flags: &Parsed,
     from_flags: Option<Definition>,
     command: &str,
@@ -78,13 +78,13 @@ fn may_be_definition(word: &str) -> bool {
     path.exists()
         || path
             .extension()
-            .is_some_and(|ending| ending == "hcl" || ending == "json")
+            .is_some_and(|extension| extension == "hcl" || extension == "json")
 }
 
-/// All services of the files, in their order.
+/// Reads all service definitions from the files at `paths`, in order.
 ///
-/// Service definitions of files in the form of the agent's configuration: HCL or JSON, one
-/// `service` or many. Other settings of a file have no effect.
+/// The files have the format of the agent's configuration: HCL or JSON, with one or more services.
+/// Any other settings in them have no effect.
 fn read(paths: &[String]) -> Result<Vec<Definition>, Failure> {
     let args = AgentArgs {
         config_paths: paths.to_vec(),
@@ -96,14 +96,14 @@ fn read(paths: &[String]) -> Result<Vec<Definition>, Failure> {
     Ok(found.into_iter().map(Definition).collect())
 }
 
-/// `services deregister`: the services defined in files, or one by its id.
+/// `services deregister`: removes the services that files define, or one service by its id.
 pub const DEREGISTER: Command = Command {
     name: "services deregister",
     synopsis: "Deregisters services from the agent",
     arguments: "[options] [FILE...]",
     help: "
-Deregisters services from the agent of this machine: the ones in definition
-files, by their ids, or the one with -id.
+Deregisters services from the agent on this machine. Name the files that
+define the services, or give the id of a single service with -id.
 
     $ {program} services deregister web.hcl
     $ {program} services deregister -id=web
@@ -116,9 +116,9 @@ files, by their ids, or the one with -id.
 /// Source: transcripts/cli/services.txt.
 fn deregister(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let id = flags.given("id");
-    // By its id alone a service has no name to show.
+    // With `-id`, the service's name is not known, so the messages show the id instead.
     let from_flags = id.map(|id| Definition(json!({ "ID": id, "Name": id })));
-    let services = given(flags, from_flags, "deregistration", "-id")?;
+    let services = given_services(flags, from_flags, "deregistration", "-id")?;
     let client = console.client(flags)?;
     for service in &services {
         let name = service.name();
@@ -129,14 +129,14 @@ fn deregister(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `services register`: from files, or one service from flags.
+/// `services register`: registers the services that files define, or one service given by flags.
 pub const REGISTER: Command = Command {
     name: "services register",
     synopsis: "Registers services with the agent",
     arguments: "[options] [FILE...]",
     help: "
-Registers the services in definition files, or one service that flags
-describe. A service that is already registered takes the new definition.
+Registers the services that the given files define, or a single service that
+you describe with flags. Registering a service again replaces its definition.
 
     $ {program} services register web.hcl api.json
     $ {program} services register -name=web -port=8080 -tag=blue -tag=v2
@@ -147,17 +147,23 @@ without checks; to add checks, define them in a file.
     flags: &[
         Flag::text(
             "address",
-            "Where clients reach it; the node's address if absent.",
+            "The address at which clients reach the service; the node's address by default.",
         ),
-        Flag::text("id", "Its id on this agent; its name if absent."),
+        Flag::text(
+            "id",
+            "The id of the service on this agent; its name by default.",
+        ),
         Flag::text(
             "kind",
-            "Its kind in the mesh; empty for an ordinary service.",
+            "The kind of the service in the mesh. Leave it empty for an ordinary service.",
         ),
-        Flag::map("meta", "Metadata; may be repeated."),
-        Flag::text("name", "Its name."),
-        Flag::port("port", "Where it listens."),
-        Flag::list("tag", "A tag; may be repeated."),
+        Flag::map(
+            "meta",
+            "Metadata to attach to the service; may be repeated.",
+        ),
+        Flag::text("name", "The name of the service."),
+        Flag::port("port", "The port on which the service listens."),
+        Flag::list("tag", "A tag to attach to the service; may be repeated."),
         Flag::map(
             "tagged-address",
             "An additional named address, such as wan=203.0.113.5:80; may be repeated.",
@@ -169,23 +175,28 @@ without checks; to add checks, define them in a file.
 
 /// Source: transcripts/cli/services.txt.
 fn register(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let from_flags = REGISTER
+    let has_service_flags = REGISTER
         .flags
         .iter()
         .any(|flag| flags.text(flag.name).is_some());
-    let from_flags = from_flags.then(|| definition(flags)).transpose()?;
-    let services = given(flags, from_flags, "registration", "flags")?;
+    let from_flags = if has_service_flags {
+        Some(definition(flags)?)
+    } else {
+        None
+    };
+    let services = given_services(flags, from_flags, "registration", "flags")?;
     let client = console.client(flags)?;
     for service in &services {
         let name = service.name();
-        // The definition of the file itself: a type of ours could lose fields that it lacks.
-        let sent = client.put("/v1/agent/service/register", service.0.to_string());
-        console.wait(sent, &format!("Error registering service {name:?}"))?;
+        // The JSON is sent as it is, because decoding it into one of our types could drop fields.
+        let request = client.put("/v1/agent/service/register", service.0.to_string());
+        console.wait(request, &format!("Error registering service {name:?}"))?;
         console.line(&format!("Registered service: {name}"));
     }
     Ok(())
 }
 
+/// Builds a service definition from the flags of `services register`.
 fn definition(flags: &Parsed) -> Result<Definition, Failure> {
     let mut members = Map::new();
     for (flag, key) in [
@@ -213,8 +224,9 @@ fn definition(flags: &Parsed) -> Result<Definition, Failure> {
     }
     let mut addresses = Map::new();
     for (name, address) in flags.map("tagged-address") {
-        let refuse = |why| Failure::text(format!("Invalid Tagged Address: {why}"));
-        addresses.insert(name.to_owned(), tagged_address(address).map_err(refuse)?);
+        let address = tagged_address(address)
+            .map_err(|error| Failure::text(format!("Invalid Tagged Address: {error}")))?;
+        addresses.insert(name.to_owned(), address);
     }
     if !addresses.is_empty() {
         members.insert("TaggedAddresses".to_owned(), addresses.into());
@@ -222,7 +234,7 @@ fn definition(flags: &Parsed) -> Result<Definition, Failure> {
     Ok(Definition(members.into()))
 }
 
-/// Why an address is invalid. The first two messages match Go's.
+/// Why a tagged address is invalid. The first two messages match those of Go's address parser.
 #[derive(Debug, thiserror::Error)]
 enum AddressError {
     #[error("address {0}: too many colons in address")]
@@ -233,7 +245,7 @@ enum AddressError {
     Port(String),
 }
 
-/// An address as `host:port` or `[host]:port`.
+/// Parses `host:port` or `[host]:port` into the JSON form of a tagged address.
 fn tagged_address(text: &str) -> Result<Value, AddressError> {
     let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((host, after)) => (host, after.strip_prefix(':')),

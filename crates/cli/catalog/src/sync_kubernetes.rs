@@ -12,8 +12,9 @@ pub const COMMAND: Command = Command {
     synopsis: "Registers the endpoints of Kubernetes services",
     help: "
 Registers the ready endpoints of each Kubernetes service that has the
-annotation consul.hashicorp.com/service-sync=true, until a signal ends it.
-The instances stay when it ends, or when Kubernetes does not answer.
+annotation consul.hashicorp.com/service-sync=true, and keeps them up to date
+until a signal stops the command. The instances stay in the catalog after the
+command exits, and while Kubernetes does not answer.
 
     $ {program} sync-kubernetes -k8s-namespace=shop
 ",
@@ -21,15 +22,17 @@ The instances stay when it ends, or when Kubernetes does not answer.
         Flag::bool("add-namespace-suffix", "Name each service NAME-NAMESPACE."),
         Flag::text(
             "addresses",
-            "pods (the default), or consul for load balancers and node ports.",
+            "Which addresses to register: pods (the default), or consul for those of load \
+             balancers and node ports.",
         ),
         Flag::bool(
             "all",
-            "Sync every service whose annotation does not say false.",
+            "Sync every service, unless its annotation is set to false.",
         ),
         Flag::text(
             "cluster-name",
-            "Marks the instances; a hash of the cluster's CA by default.",
+            "The name that marks the instances as this cluster's; a hash of the cluster's CA by \
+             default.",
         ),
         Flag::list(
             "k8s-namespace",
@@ -37,19 +40,26 @@ The instances stay when it ends, or when Kubernetes does not answer.
         ),
         Flag::text(
             "kubeconfig",
-            "The kubeconfig file. Also KUBECONFIG; not needed in a pod.",
+            "The kubeconfig file. You can also set KUBECONFIG. Neither is needed in a pod.",
         ),
         Flag::bool("log-json", "Write the log as JSON."),
-        Flag::text("log-level", "debug, info (the default), warn or error."),
+        Flag::text(
+            "log-level",
+            "The log level: debug, info (the default), warn or error.",
+        ),
         Flag::text(
             "node-address",
-            "ExternalFirst (the default), ExternalOnly or InternalOnly.",
+            "Which address of a node -addresses=consul uses: ExternalFirst (the default), \
+             ExternalOnly or InternalOnly.",
         ),
         Flag::text(
             "node-name",
-            "The catalog's node for the instances; k8s-sync by default.",
+            "The catalog node on which the instances are registered; k8s-sync by default.",
         ),
-        Flag::text("selector", "Like -all, for the services with these labels."),
+        Flag::text(
+            "selector",
+            "Like -all, but only for the services that match this label selector.",
+        ),
         Flag::text("service-prefix", "A prefix for the names of the services."),
     ],
     run: Run::Flags(run),
@@ -65,9 +75,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let namespaces = flags
         .list("k8s-namespace")
         .iter()
-        .flat_map(|it| it.split(','));
+        .flat_map(|list| list.split(','));
     let options = sync::Options {
-        namespaces: namespaces.map(|it| it.trim().to_owned()).collect(),
+        namespaces: namespaces.map(|name| name.trim().to_owned()).collect(),
         selector: flags.text_or("selector", "").to_owned(),
         syncs_by_default: flags.bool("all") || flags.given("selector").is_some(),
         node: flags.given("node-name").unwrap_or("k8s-sync").to_owned(),
@@ -81,28 +91,29 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             "-k8s-namespace is empty: leave it out for all namespaces",
         ));
     }
-    if !options
+    let is_valid_prefix = options
         .name_prefix
         .bytes()
-        .all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
-    {
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    if !is_valid_prefix {
         return Err(Failure::text(
             "-service-prefix may contain only letters, digits, - and _",
         ));
     }
-    let failed = |why: &dyn std::fmt::Display| Failure::text(format!("Error: {why}"));
-    let kubernetes = Kubernetes::new(flags.given("kubeconfig")).map_err(|why| failed(&why))?;
+
+    let failed = |error: &dyn std::fmt::Display| Failure::text(format!("Error: {error}"));
+    let kubernetes = Kubernetes::new(flags.given("kubeconfig")).map_err(|error| failed(&error))?;
     let syncing = sync::run(kubernetes, console.client(flags)?, options);
     let (log, _) = install_log(flags.text_or("log-level", "info"), flags.bool("log-json"))?;
-    let ended = runtime()?.block_on(async {
-        let mut ends = Ends::listen().map_err(|why| failed(&why))?;
+    let outcome = runtime()?.block_on(async {
+        let mut signals = Ends::listen().map_err(|error| failed(&error))?;
         tokio::select! {
-            Err(why) = syncing => Err(failed(&why)),
-            () = ends.next() => Ok(()),
+            Err(error) = syncing => Err(failed(&error)),
+            () = signals.next() => Ok(()),
         }
     });
     log.flush();
-    ended
+    outcome
 }
 
 fn addresses(flags: &Parsed) -> Result<Addresses, Failure> {

@@ -1,4 +1,4 @@
-//! `why`: explains the answers of the agent. Consul has no such command.
+//! `why` and `why service`: explain the agent's answers. Consul has no such commands.
 
 use std::collections::HashMap;
 
@@ -16,7 +16,7 @@ pub const COMMAND: Command = Command {
     name: "why",
     synopsis: "Explains why a service, a call or a datacenter fails",
     help: "
-Explains the answers of the agent.
+Explains why the agent gives the answers that it does.
 
     $ {program} why service web
     $ {program} why datacenter west
@@ -24,23 +24,27 @@ Explains the answers of the agent.
     ..Command::PARENT
 };
 
-/// `why service`: whether the answers for `passing` and of DNS contain each instance, and why.
+/// `why service`: shows whether `passing` queries and DNS return each instance, and if not, why.
 pub const SERVICE: Command = Command {
     name: "why service",
     synopsis: "Explains why clients do or do not find each instance",
     arguments: "[options] NAME",
     help: "
-Shows each instance of a service, whether clients find it among the passing
-ones and by DNS, and if not, why; and each check with its last runs. Only the
-agent that runs a check knows its runs, so ask the agent on the machine of the
-service. Exits 1 if there is no such service.
+Shows whether health queries for passing instances and DNS return each
+instance of a service, and gives the reason if they do not. It also shows each
+check with its recent runs. Only the agent that runs a check knows about those
+runs, so ask the agent on the service's machine. The command exits with 1 if
+there is no such service.
 
     $ {program} why service web
     $ {program} why service -tag=v2 web
 ",
     flags: &[
         FORMAT_FLAG,
-        Flag::list("tag", "A tag that clients ask for; may be repeated."),
+        Flag::list(
+            "tag",
+            "Explain the answers to clients that ask for this tag; may be repeated.",
+        ),
     ],
     run: Run::Flags(service),
     ..Command::FOR_SERVERS
@@ -75,7 +79,7 @@ fn service(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Err(Failure::text(format!("No service {name:?} is known{hint}")))
 }
 
-/// A load balancer, with its instances by node and id.
+/// A load balancer, with its instances indexed by node name and service id.
 struct IndexedBalancer<'a> {
     balancer: &'a BalancedService,
     instances: HashMap<(&'a str, &'a str), &'a BalancedInstance>,
@@ -111,33 +115,29 @@ fn instance(instance: &WhyInstance, balancers: &[IndexedBalancer<'_>]) -> String
         "{} on {}, {}:{}",
         instance.id, instance.node, instance.address, instance.port
     )];
-    for (name, read) in [("passing:", &instance.passing), ("DNS:    ", &instance.dns)] {
-        lines.push(format!("  {name} {}", outcome(read)));
-        lines.extend(
-            read.notes
-                .iter()
-                .map(|note| format!("           but {note}")),
-        );
+    for (label, eligibility) in [("passing:", &instance.passing), ("DNS:    ", &instance.dns)] {
+        lines.push(format!("  {label} {}", outcome(eligibility)));
+        for note in &eligibility.notes {
+            lines.push(format!("           but {note}"));
+        }
     }
     if instance.weight == 0 && instance.dns.r#in {
         lines.push("           with weight 0, which clients that use weights avoid".to_owned());
     }
-    lines.extend(
-        balancers
-            .iter()
-            .map(|balancer| balanced(instance, balancer)),
-    );
+    for balancer in balancers {
+        lines.push(balanced(instance, balancer));
+    }
     for check in &instance.checks {
         lines.extend(self::check(check));
     }
-    // Texts of checks, agents and operators must not add lines.
+    // Escape control characters, so that text from checks, agents or operators cannot add lines.
     lines
         .iter()
         .map(|line| format!("{}\n", visible::line(line)))
         .collect()
 }
 
-/// What a load balancer knows of an instance.
+/// Returns a line that says whether a load balancer uses an instance, with its request statistics.
 fn balanced(instance: &WhyInstance, indexed: &IndexedBalancer<'_>) -> String {
     let balancer = indexed.balancer;
     let found = indexed
@@ -150,24 +150,25 @@ fn balanced(instance: &WhyInstance, indexed: &IndexedBalancer<'_>) -> String {
         Some(known) if known.out.is_empty() => "in".to_owned(),
         Some(known) => format!("out: {}", known.out),
     };
-    let counts = found.filter(|known| known.requests > 0).map(|known| {
-        let BalancedInstance {
-            requests,
-            errors,
-            open,
-            p50,
-            p99,
-            ..
-        } = known;
-        let p50 = short(*p50);
-        let p99 = short(*p99);
-        format!("; {requests} requests, {errors} failed, {open} open, p50 {p50}, p99 {p99}")
-    });
-    format!(
-        "  load balancer at {}: {text}{}",
-        balancer.listen,
-        counts.unwrap_or_default()
-    )
+    let statistics = match found {
+        Some(known) if known.requests > 0 => request_statistics(known),
+        _ => String::new(),
+    };
+    format!("  load balancer at {}: {text}{statistics}", balancer.listen)
+}
+
+fn request_statistics(instance: &BalancedInstance) -> String {
+    let BalancedInstance {
+        requests,
+        errors,
+        open,
+        p50,
+        p99,
+        ..
+    } = instance;
+    let p50 = short(*p50);
+    let p99 = short(*p99);
+    format!("; {requests} requests, {errors} failed, {open} open, p50 {p50}, p99 {p99}")
 }
 
 fn outcome(eligibility: &WhyEligibility) -> String {
@@ -193,16 +194,19 @@ fn reason(reason: &Reason) -> String {
 }
 
 fn check(check: &WhyCheck) -> Vec<String> {
-    let of = if check.service_id.is_empty() {
+    let scope = if check.service_id.is_empty() {
         ", of the node"
     } else {
         ""
     };
-    let mut lines = vec![format!("  check {}{of}: {}", check.check_id, check.status)];
+    let mut lines = vec![format!(
+        "  check {}{scope}: {}",
+        check.check_id, check.status
+    )];
     if let Some(first) = check.output.lines().next() {
         lines.push(format!("    output: {first}"));
     }
-    // A maintenance check does not run.
+    // A maintenance check has no runs to show, so the output says how to end the maintenance.
     if check.check_id == NODE_MAINTENANCE_CHECK {
         lines.push("    to end it, run `tribune maint -disable`".to_owned());
     } else if check.check_id.starts_with(SERVICE_MAINTENANCE_CHECK) {
@@ -264,8 +268,8 @@ fn runs_text(runs: &WhyRuns, kind: &str) -> String {
     parts.join(", ")
 }
 
-/// A rounded span: to seconds from ten on, to tenths below, then to milliseconds, then to
-/// microseconds.
+/// Rounds a duration for display: to whole seconds from 10 s, to tenths of a second from 1 s, to
+/// milliseconds from 1 ms, and to microseconds below that.
 fn short(span: GoDuration) -> GoDuration {
     let unit = match span.0 {
         10_000_000_000.. => 1_000_000_000,
@@ -273,12 +277,12 @@ fn short(span: GoDuration) -> GoDuration {
         1_000_000.. => 1_000_000,
         _ => 1_000,
     };
-    // Rounded half up, but never to zero.
+    // Round half up, but keep the exact duration if it would round to zero.
     let rounded = span.0.saturating_add(unit / 2) / unit * unit;
     GoDuration(if rounded == 0 { span.0 } else { rounded })
 }
 
-/// The kind of checks that wait for reports.
+/// The kind of a TTL check, which waits for the application to report instead of running a probe.
 const TTL: &str = "ttl";
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! What the commands read from an agent's HTTP API, in Consul's form. Tribune answers the same.
+//! Requests to an agent's HTTP API, and the parts of its responses that the migration needs.
+//! Tribune answers in the same format as Consul, so these functions work with both.
 //!
 //! Source: answers of Consul 1.8.7.
 
@@ -17,16 +18,19 @@ use tribune_cli_base::{Failure, failed};
 use tribune_client::{Client, Config, Error, raw};
 use tribune_ordering::Order as _;
 
-/// For questions that an agent answers from its memory.
+/// The timeout for requests that an agent answers from memory.
 pub(crate) const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
-/// The longest time without any bytes of a snapshot. Consul first writes all of it to its disk.
+/// How long a snapshot download may deliver no data. The limit is generous, because Consul writes
+/// the whole snapshot to its disk before it sends the first byte.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
 const KEYRING_ATTEMPTS_MAX: u32 = 5;
+
+// The values of a member's `Status` in the response of `/v1/agent/members`.
 const ALIVE: i64 = 1;
 const LEAVING: i64 = 2;
 const LEFT: i64 = 3;
 
-/// The answer of `agent/self`.
+/// The parts of the response of `/v1/agent/self` that the migration uses.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct AgentInfo {
@@ -59,14 +63,15 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// The address from which the agent calls servers, unless it lets its machine choose one.
+    /// The address from which the agent connects to servers. `None` if it binds all addresses, in
+    /// which case the operating system chooses one.
     pub fn bind_ip(&self) -> Option<IpAddr> {
         let ip: IpAddr = self.bind_addr.as_ref()?.parse().ok()?;
         (!ip.is_unspecified()).then_some(ip)
     }
 }
 
-/// Consul shows all of these as strings.
+/// The statistics of an agent. Consul reports every value as a string, even numbers and booleans.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Stats {
@@ -100,7 +105,8 @@ impl Member {
         self.status == ALIVE
     }
 
-    /// It still answers gossip, but the agent has heard that a member of its name leaves.
+    /// Whether the member is marked as leaving. Such a member still answers gossip, but the agent
+    /// that lists it has heard that a member with this name is leaving.
     pub fn is_leaving(&self) -> bool {
         self.status == LEAVING
     }
@@ -109,23 +115,25 @@ impl Member {
         self.status == LEFT
     }
 
-    /// In Consul's own list of members, the tag `build` names Tribune's agents.
+    /// Whether the member runs Tribune. In the member list of a Consul agent, the `build` tag of
+    /// Tribune's agents ends with `:tribune`.
     pub fn has_tribune_tag(&self) -> bool {
         self.tags
             .get("build")
             .is_some_and(|build| build.ends_with(":tribune"))
     }
 
-    /// In the same list: the id of the cluster, if this is a server with `serve_consul_agents`.
+    /// Returns the id of the member's cluster if it is a Tribune server with `serve_consul_agents`.
+    /// This relies on the tags as they appear in the member list of a Consul agent.
     pub fn cluster_for_consul_agents(&self) -> Option<&str> {
-        let tag = self
-            .tags
-            .get("tribune_serves")
-            .and(self.tags.get("cluster"))?;
+        if !self.tags.contains_key("tribune_serves") {
+            return None;
+        }
+        let tag = self.tags.get("cluster")?;
         tag.split(' ').next().filter(|id| *id != "none")
     }
 
-    /// True if agents take it for a server.
+    /// Whether agents treat this member as a server, which they decide by its `role` tag.
     pub fn is_server(&self) -> bool {
         self.tags.get("role").is_some_and(|role| role == "consul")
     }
@@ -135,7 +143,7 @@ impl Member {
         self.tags.get("use_tls").is_some_and(|value| value == "1")
     }
 
-    /// Such as `1.8.7` or `1.17.0+ent`.
+    /// The Consul version that the member announces, such as `1.8.7` or `1.17.0+ent`.
     pub fn version(&self) -> &str {
         let build = self.tags.get("build").map_or("", String::as_str);
         build.split(':').next().unwrap_or_default()
@@ -171,13 +179,13 @@ async fn body_of(client: &Client, path: &str) -> Result<Bytes, Error> {
 pub(crate) fn decode<T: DeserializeOwned>(path: &str, body: &[u8]) -> Result<T, Error> {
     match serde_json::from_slice(body) {
         Ok(answer) => Ok(answer),
-        Err(why) => Err(Error::Invalid(format!(
-            "the answer of {path} has an unknown form: {why}"
+        Err(error) => Err(Error::Invalid(format!(
+            "the answer of {path} has an unknown form: {error}"
         ))),
     }
 }
 
-/// As [`get`], with an error for the operator.
+/// Reads and decodes `path` like [`get`], but turns an error into a message for the operator.
 pub(crate) async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, Failure> {
     get(client, path).await.map_err(failed(format!(
         "Cannot read {path} from {}",
@@ -185,7 +193,7 @@ pub(crate) async fn read<T: DeserializeOwned>(client: &Client, path: &str) -> Re
     )))
 }
 
-/// As [`failed`], and names the permission if the token was refused.
+/// Converts an error like [`failed`], and adds the required `permission` if the status is 403.
 pub(crate) fn failed_without(what: &str, permission: &str) -> impl FnOnce(Error) -> Failure {
     move |error| match error.status() {
         Some(403) => Failure::text(format!("{what}: {error}. Your token needs {permission}")),
@@ -199,7 +207,8 @@ pub(crate) async fn members(client: &Client) -> Result<Vec<Member>, Failure> {
     Ok(members)
 }
 
-/// Only a leader with a quorum answers this, and only once it knows all that is committed.
+/// Checks by a consistent read that the cluster has a leader. Only a leader with a quorum answers
+/// such a read, and only once it knows every committed entry.
 pub(crate) async fn confirm_leader(client: &Client) -> Result<(), Error> {
     client
         .get("/v1/catalog/node/-")
@@ -208,8 +217,9 @@ pub(crate) async fn confirm_leader(client: &Client) -> Result<(), Error> {
         .map(drop)
 }
 
-/// Consul refuses a snapshot while the last entry of its log is a change of its servers. This adds
-/// an entry that changes nothing: no key has the index 1. If it fails, the snapshot tells why.
+/// Adds a harmless entry to Consul's log, because Consul refuses to take a snapshot while the last
+/// entry is a change of its Raft membership. The entry deletes a key only if its index is 1, which
+/// is true of no key. An error is ignored, since the snapshot request then reports the cause.
 pub(crate) async fn allow_snapshot(client: &Client) {
     let _ = client
         .delete("/v1/kv/tribune-migrate")
@@ -218,7 +228,7 @@ pub(crate) async fn allow_snapshot(client: &Client) {
         .await;
 }
 
-/// The length of a list.
+/// Returns the number of items in the JSON list at `path`.
 pub(crate) async fn count(client: &Client, path: &str, is_stale: bool) -> Result<usize, Error> {
     let request = client.get(path).timeout(ANSWER_TIME_MAX);
     let body = if is_stale {
@@ -230,7 +240,7 @@ pub(crate) async fn count(client: &Client, path: &str, is_stale: bool) -> Result
     Ok(list.map_or(0, |list| list.len()))
 }
 
-/// The gossip keys of the datacenter. The one that most agents encrypt with comes first.
+/// Returns the keys of the LAN gossip pool. The key that most agents encrypt with comes first.
 pub(crate) async fn gossip_keys(client: &Client) -> Result<Vec<String>, Failure> {
     let answer = keyring(client, "GET", &Value::Null).await;
     let pools = answer.map_err(failed("Cannot list the gossip keys"))?;
@@ -260,11 +270,15 @@ pub(crate) async fn change_key(
         .map_err(failed(cannot))
 }
 
-/// The agent asks all members by gossip, and fails if it misses one by chance. Every operation on
-/// the keys can be repeated.
+/// Sends a keyring request, and retries it after a 500. The agent asks all members by gossip, and
+/// fails if one reply happens to get lost. Every keyring operation is safe to repeat.
 async fn keyring(client: &Client, method: &'static str, body: &Value) -> Result<Value, Error> {
-    // The WAN pool takes long to notice that the old servers have stopped. Only a list can skip it.
-    let params = Vec::from_iter((method == "GET").then_some(("local-only", "true")));
+    // Skip the WAN pool, which takes a long time to notice that the old servers have stopped. Only
+    // the request that lists the keys accepts this parameter.
+    let mut params = Vec::new();
+    if method == "GET" {
+        params.push(("local-only", "true"));
+    }
     let mut attempts = 1;
     loop {
         match raw::send_with(client, method, ("/v1/operator/keyring", ""), &params, body).await {
@@ -276,10 +290,13 @@ async fn keyring(client: &Client, method: &'static str, body: &Value) -> Result<
     }
 }
 
-/// With `is_stale`, the server answers from its own state, also without a leader.
+/// Downloads a snapshot. With `is_stale`, the server uses its own state, even without a leader.
 pub(crate) async fn snapshot(client: &Client, is_stale: bool) -> Result<Bytes, Failure> {
     let cannot = || format!("Cannot save a snapshot from {}", address(client));
-    let params = Vec::from_iter(is_stale.then_some(("stale", "")));
+    let mut params = Vec::new();
+    if is_stale {
+        params.push(("stale", ""));
+    }
     let mut download = raw::stream(client, "/v1/snapshot", &params)
         .await
         .map_err(failed(cannot()))?;
@@ -308,7 +325,7 @@ pub(crate) fn address(client: &Client) -> &str {
     }
 }
 
-/// A client with the same token and certificates, and with other settings.
+/// Returns a new client whose configuration is a copy of that of `client`, modified by `change`.
 pub(crate) fn changed(client: &Client, change: impl FnOnce(&mut Config)) -> Result<Client, Error> {
     let mut config = raw::config(client).clone();
     change(&mut config);

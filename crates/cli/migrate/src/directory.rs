@@ -1,4 +1,5 @@
-//! The directory of a migration: its journals, its snapshot, and the files for servers.
+//! The working directory of a migration, which holds its journals, its snapshot, and the
+//! configuration files that it generates for servers.
 //!
 //! Invariants: one command at a time uses it, only its owner can read it, and after a crash each
 //! file has either its old content or its new one.
@@ -13,7 +14,8 @@ use tribune_disk::{DirLock, LockError, private_file};
 
 pub(crate) const FLAG: Flag = Flag::text(
     "dir",
-    "Directory for written files, the journal and the snapshot; tribune-migration by default.",
+    "Directory for the generated files, the journal and the snapshot; tribune-migration by \
+     default.",
 );
 
 pub(crate) struct Directory {
@@ -46,7 +48,7 @@ impl Directory {
         self.path.join(name)
     }
 
-    /// None if the file does not exist.
+    /// Returns the content of the file `name`, or `None` if the file does not exist.
     pub fn read(&self, name: &str) -> Result<Option<Vec<u8>>, Failure> {
         let path = self.path(name);
         private_file::read_up_to(&path, tribune_state::backup::RESTORE_BYTES_MAX)

@@ -1,4 +1,5 @@
-//! Waits for many futures at once, with one copy of the machinery for all their types.
+//! Waits for many futures at once. The futures are boxed, so that the code that polls them is
+//! compiled only once instead of once for each type.
 
 use std::cell::RefCell;
 

@@ -3,6 +3,9 @@
 //!
 //! Invariant: wherever a command is killed, at most one cluster accepts writes, and the one that
 //! accepts them next has every acknowledged write.
+//!
+//! In this crate, the *move* is the migration to Tribune, and the *way back* is the return to
+//! Consul. The *gap* is the short time in either of them during which no cluster accepts writes.
 
 #![forbid(unsafe_code)]
 
@@ -46,13 +49,15 @@ const TIMEOUT_FLAG: Flag = Flag::text(
     "How long to wait for each step: 1m by default, or 1h if you stop servers yourself.",
 );
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
-const TIMEOUT_BY_HAND: Duration = Duration::from_secs(3600);
-/// The most names in one message. `status` lists them all.
+/// The default timeout of a step when the operator stops or starts the servers manually.
+const TIMEOUT_MANUAL: Duration = Duration::from_secs(3600);
+/// The maximum number of names that one message lists. `migrate status` shows all agents.
 const NAMES_MAX: usize = 10;
 
-fn timeout(flags: &Parsed, is_by_hand: bool) -> Result<Duration, Failure> {
-    let default = if is_by_hand {
-        TIMEOUT_BY_HAND
+/// Returns how long to wait for each step: the value of `-timeout`, or else a default.
+fn timeout(flags: &Parsed, is_manual: bool) -> Result<Duration, Failure> {
+    let default = if is_manual {
+        TIMEOUT_MANUAL
     } else {
         TIMEOUT_DEFAULT
     };
@@ -68,7 +73,7 @@ async fn interruptible<T>(work: impl Future<Output = Result<T, Failure>>) -> Res
     }
 }
 
-/// Names for a message: `a, b and 3 more`.
+/// Formats names for a message, and shortens a long list to the form `a, b and 3 more`.
 fn listed<T: Display>(names: impl IntoIterator<Item = T>) -> String {
     let mut all = Vec::new();
     for name in names {
@@ -89,7 +94,7 @@ fn seconds(time: Duration) -> String {
     format!("{:.2} s", time.as_secs_f64())
 }
 
-/// The time since a moment that a journal has recorded.
+/// Returns the time that has passed since `wall_ms`, a wall-clock time such as a journal records.
 fn since(wall_ms: u64) -> Duration {
     Duration::from_millis(tribune_base::clock::wall_ms().saturating_sub(wall_ms))
 }

@@ -1,7 +1,8 @@
 //! Counts the members of a gossip pool that reach a server, whether it is Consul's or Tribune's.
 //!
 //! To list the gossip keys, a server asks every member by gossip, and each replies by UDP to the
-//! server's gossip port. That needs no access to the members' HTTP APIs.
+//! server's gossip port. We call one such round a roll call. It needs no access to the members'
+//! HTTP APIs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,21 +12,24 @@ use tribune_client::{Client, Error};
 
 use crate::consul;
 
-/// A packet can get lost, and an agent may not have heard of the server yet.
+/// How often a roll call is tried. One attempt is not enough, because a packet can get lost, and an
+/// agent may not have heard of the server yet.
 const ATTEMPTS_MAX: usize = 3;
-/// Without encryption, members that run an earlier version of Tribune do not pass the question on.
-/// In a small pool, it then misses each member about one time in three.
+/// A pool without encryption needs more attempts, because members that run an earlier version of
+/// Tribune do not forward the query there. In a small pool, a roll call then misses each member
+/// about one time in three.
 const UNENCRYPTED_ATTEMPTS_MAX: usize = 8;
-/// If an agent is silent, the server answers only after a time that grows with the pool.
+/// The timeout of one roll call. If an agent does not reply, the server waits for a time that grows
+/// with the size of the pool before it answers.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(60);
 const PATH: &str = "/v1/operator/keyring?local-only=true";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replies {
-    /// This many members have listed their keys.
+    /// The number of members that have replied with a list of their keys.
     WithKeys(usize),
-    /// This many have replied with a failure, as all do without encryption. A server of Tribune
-    /// then asks nobody but itself.
+    /// The number of members that have replied with a failure, as all do in a pool without
+    /// encryption. In such a pool, a Tribune server asks only itself.
     Failures(usize),
 }
 
@@ -47,7 +51,7 @@ impl Replies {
 #[derive(Debug)]
 struct Answer {
     replies: Replies,
-    /// The server names only the members that have replied with a failure.
+    /// The members that have replied with a failure. The server does not report other names.
     names: Vec<String>,
 }
 
@@ -59,7 +63,7 @@ struct Tally {
 }
 
 impl Tally {
-    /// Returns how many members are known to have replied at least once.
+    /// Adds one roll call, and returns how many members are known to have replied at least once.
     fn add(&mut self, answer: Answer) -> Replies {
         self.names.extend(answer.names);
         self.count_max = self.count_max.max(answer.replies.count());
@@ -102,6 +106,8 @@ async fn ask(server: &Client) -> Result<Answer, Error> {
     }
 }
 
+/// Extracts the result of a roll call from the error message with which a server reports that some
+/// members failed or did not reply. Returns `None` for any other error.
 fn answer_in(error: &str) -> Option<Answer> {
     let names = error.split("* ").filter_map(|item| {
         let (name, _) = item.split_once(": Keyring is empty")?;

@@ -1,5 +1,5 @@
-//! Consul's servers as processes: whether one runs, the operator's commands that stop and start
-//! one, and the way to its HTTP API.
+//! Manages Consul's servers as processes: probes whether they run, runs the operator's commands
+//! that stop and start them, and finds their HTTP APIs.
 //!
 //! Invariant: only a refused connection counts as stopped, never a timeout or an exit status.
 
@@ -26,8 +26,8 @@ use crate::listed;
 
 pub(crate) const STOP_FLAG: Flag = Flag::text(
     "stop-command",
-    "Shell command that stops the Consul server $NAME at $ADDRESS, and keeps it from starting \
-     again. Without it, this command asks you to stop each server.",
+    "Shell command that stops the Consul server $NAME at $ADDRESS and keeps it from restarting. \
+     Without this flag, you are asked to stop each server yourself.",
 );
 pub(crate) const STOPPED_FLAG: Flag = Flag::list(
     "stopped",
@@ -35,27 +35,29 @@ pub(crate) const STOPPED_FLAG: Flag = Flag::list(
 );
 pub(crate) const ADDRESS_FLAG: Flag = Flag::map(
     "server-addr",
-    "NAME=ADDRESS: where the HTTP API of an old or new server answers, for example through a \
-     tunnel. Only that of Consul's leader is needed.",
+    "NAME=ADDRESS: the address of the HTTP API of an old or new server, for example through a \
+     tunnel. Only the API of Consul's leader has to be reachable.",
 );
 
-/// Part of the gap, several times over.
+/// The pause between two polls. It is short, because several such pauses add to the time in which
+/// no cluster accepts writes.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(15);
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
-/// How long a command may go on after its server has stopped, before it is left alone.
-const COMMAND_REST_MAX: Duration = Duration::from_secs(10);
+/// How long to wait at the end for stop commands that are still running. They are not killed.
+const COMMAND_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The addresses of the Raft ports, by node name.
 pub(crate) type Servers = BTreeMap<String, SocketAddr>;
 
-/// The HTTP APIs that answer, by the names of their servers.
+/// A client for each server whose HTTP API is reachable, by server name.
 pub(crate) type ServerApis = SortedMap<String, Client>;
 
+/// Whether a server runs, as judged by a TCP connection to one of its ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Liveness {
     Running,
     Stopped,
-    /// It neither accepts nor refuses connections.
+    /// The server neither accepts nor refuses connections.
     Unknown,
 }
 
@@ -67,7 +69,8 @@ pub(crate) fn alive_in_pool(report: &ModeReport) -> Servers {
         .collect_map()
 }
 
-/// Consul's servers that have failed there, unless one of Tribune's has taken over the address.
+/// Consul's servers that have failed in Tribune's gossip pool, except for those whose address a
+/// Tribune server has taken over.
 pub(crate) fn failed_in_pool(report: &ModeReport) -> Servers {
     let failed = report.consul_servers.iter().filter(|server| !server.alive);
     let failed =
@@ -77,14 +80,16 @@ pub(crate) fn failed_in_pool(report: &ModeReport) -> Servers {
         .collect_map()
 }
 
+/// Whether a Tribune server that is alive has this address.
 pub(crate) fn is_tribune(report: &ModeReport, address: SocketAddr) -> bool {
     report
         .servers
         .iter()
-        .any(|own| own.alive && own.address == address.to_string())
+        .any(|server| server.alive && server.address == address.to_string())
 }
 
-/// The operator vouches for the servers in `switched_off`, unless they answer.
+/// Connects to each server to find out whether it runs. The operator has declared the servers in
+/// `switched_off` to be off, so they count as stopped unless they accept the connection.
 pub(crate) async fn probe(
     servers: &Servers,
     switched_off: &[String],
@@ -107,12 +112,14 @@ pub(crate) async fn probe(
     join_all(probes).await.into_iter().collect()
 }
 
-/// Asks for servers to be stopped or started: by the operator's command, or the operator.
+/// Requests that servers be stopped or started, either by running the operator's shell command or
+/// by printing an instruction for the operator.
 pub(crate) struct Requests {
     script: Option<String>,
     verb: &'static str,
-    /// Each server is asked for once. None if no command is running for it.
-    asked: SortedMap<String, Option<(Child, Processes)>>,
+    /// The servers for which a request was made, so that it is made only once. The value is the
+    /// running shell command, or `None` if there is none or it has exited.
+    requested: SortedMap<String, Option<(Child, Processes)>>,
 }
 
 impl Requests {
@@ -120,29 +127,31 @@ impl Requests {
         Requests {
             script: script.map(str::to_owned),
             verb,
-            asked: SortedMap::new(),
+            requested: SortedMap::new(),
         }
     }
 
-    pub fn is_by_hand(&self) -> bool {
+    /// Whether the operator has to stop or start the servers, because no shell command was given.
+    pub fn is_manual(&self) -> bool {
         self.script.is_none()
     }
 
-    /// Does not wait for the command: the server is often gone long before it ends.
+    /// Requests that one server be stopped or started. This does not wait for the shell command,
+    /// because a server is often gone long before its stop command exits.
     pub fn ask(
         &mut self,
         console: &mut Console,
         name: &str,
         address: SocketAddr,
     ) -> Result<(), Failure> {
-        if self.asked.contains_key(name) {
+        if self.requested.contains_key(name) {
             return Ok(());
         }
         let verb = self.verb;
         let ip = address.ip().to_string();
         let Some(script) = &self.script else {
             console.line(&format!("  Now {verb} Consul on {name} ({ip})."));
-            self.asked.insert(name.to_owned(), None);
+            self.requested.insert(name.to_owned(), None);
             return Ok(());
         };
         let mut command = Command::new("/bin/sh");
@@ -151,15 +160,15 @@ impl Requests {
             .env("NAME", name)
             .env("ADDRESS", ip);
         command.stdin(Stdio::null()).stdout(io::stderr());
-        // ssh may ask for a password at the terminal.
+        // Let the command use the terminal, if there is one, because ssh may ask for a password.
         let child = Processes::spawn(&mut command, io::stdin().is_terminal());
         let child = child.map_err(failed(format!("Cannot run the {verb} command")))?;
-        self.asked.insert(name.to_owned(), Some(child));
+        self.requested.insert(name.to_owned(), Some(child));
         Ok(())
     }
 
-    /// Asks for each server that `is_done` does not accept yet, and returns their names for a
-    /// message. None if there are none.
+    /// Probes the servers, and makes a request for each one for which `is_done` is still false.
+    /// Returns their names, formatted for a message, or `None` if all servers are done.
     pub async fn ask_for_rest(
         &mut self,
         console: &mut Console,
@@ -173,19 +182,26 @@ impl Requests {
             self.ask(console, name, *address)?;
         }
         self.poll(console);
-        Ok((!rest.is_empty()).then(|| listed(rest.keys())))
+        if rest.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(listed(rest.keys())))
     }
 
-    /// Lets a server that has come back be asked for again.
+    /// Forgets the servers that are done and whose command has exited, so that a new request can be
+    /// made if such a server comes back.
     pub fn forget_ended(&mut self, is_done: impl Fn(&str) -> bool) {
-        self.asked
+        self.requested
             .retain(|name, child| child.is_some() || !is_done(name));
     }
 
     /// Reports the commands that have failed since the last call.
     pub fn poll(&mut self, console: &mut Console) {
-        for (name, running) in &mut self.asked {
-            let Some(Ok(Some(status))) = running.as_mut().map(|(child, _)| child.try_wait()) else {
+        for (name, running) in &mut self.requested {
+            let Some((child, _)) = running else {
+                continue;
+            };
+            let Ok(Some(status)) = child.try_wait() else {
                 continue;
             };
             *running = None;
@@ -199,17 +215,17 @@ impl Requests {
         }
     }
 
-    /// Ends the commands that are still running, so that none stops a server after an undo.
+    /// Kills the commands that are still running, so that none stops a server after an undo.
     pub fn cancel(&mut self) {
-        for (_, processes) in std::mem::take(&mut self.asked).into_values().flatten() {
+        for (_, processes) in std::mem::take(&mut self.requested).into_values().flatten() {
             processes.send(Signal::KILL);
         }
     }
 
-    /// Waits a little for the commands that are still running.
+    /// Waits for the commands that are still running, for at most `COMMAND_WAIT_MAX`.
     pub async fn finish(&mut self, console: &mut Console) {
         let began = Instant::now();
-        while self.asked.values().any(Option::is_some) && began.elapsed() < COMMAND_REST_MAX {
+        while self.requested.values().any(Option::is_some) && began.elapsed() < COMMAND_WAIT_MAX {
             sleep(POLL_INTERVAL).await;
             self.poll(console);
         }
@@ -225,14 +241,15 @@ impl Requests {
 pub(crate) struct Unreachable {
     name: String,
     host: IpAddr,
-    /// What the last address answered.
+    /// Why the last address that was tried did not lead to the server.
     pub reason: String,
 }
 
-/// Finds the HTTP API of a server in the cluster of an agent.
+/// Finds the HTTP APIs of a cluster's servers, starting from one agent of that cluster.
 pub(crate) struct Routes {
-    /// The agent of `-http-addr`, or of `-tribune-addr`.
+    /// A client for the agent that the operator has named with `-http-addr` or `-tribune-addr`.
     pub entry: Client,
+    /// The addresses from `-server-addr`, by server name.
     given: BTreeMap<String, String>,
 }
 
@@ -255,16 +272,20 @@ impl Routes {
         }
     }
 
-    /// A client whose agent has confirmed that it is that server.
+    /// Returns a client for the HTTP API of the server `name`, whose Raft address is `raft`. An
+    /// address is accepted only if the agent there reports that name.
     pub async fn reach(&self, name: &str, raft: SocketAddr) -> Result<Client, Unreachable> {
         let entry = consul::address(&self.entry);
-        let addresses = match self.given.get(name) {
-            Some(address) => vec![address.clone()],
-            None => [entry.to_owned()]
-                .into_iter()
-                .chain(on_host(entry, raft))
-                .collect::<Vec<_>>(),
-        };
+        let mut addresses = Vec::new();
+        if let Some(address) = self.given.get(name) {
+            addresses.push(address.clone());
+        } else {
+            addresses.push(entry.to_owned());
+            if let Some(guessed) = on_host(entry, raft) {
+                addresses.push(guessed);
+            }
+        }
+
         let mut reason = String::new();
         for address in &addresses {
             match self.identify(address).await {
@@ -288,11 +309,13 @@ impl Routes {
         join_some(attempts).await.into_iter().collect()
     }
 
+    /// Returns a client for `address`, and the node name of the agent that answers there.
     async fn identify(&self, address: &str) -> Result<(Client, String), tribune_client::Error> {
         let client = if address == consul::address(&self.entry) {
             self.entry.clone()
         } else {
-            // A certificate that is good for the entry's host name often lacks the IP address.
+            // A server's certificate often lacks its IP address, so verify it against the `.consul`
+            // host name that the operator has used for the entry agent.
             let host = Some(raw::host(&self.entry)).filter(|host| host.ends_with(".consul"));
             consul::changed(&self.entry, |config| {
                 config.address = address.to_owned();
@@ -304,7 +327,7 @@ impl Routes {
     }
 }
 
-/// An address with the scheme and port of `entry`, on the host of a server.
+/// Builds an HTTP address from the scheme and port of `entry` and the IP address of `server`.
 pub(crate) fn on_host(entry: &str, server: SocketAddr) -> Option<String> {
     let (scheme, rest) = entry.split_at(entry.find("://").map_or(0, |at| at + 3));
     let port = rest

@@ -1,4 +1,5 @@
-//! `migrate status`: the mode, both kinds of servers, and the agents that are still Consul's.
+//! `migrate status`: shows Tribune's mode, the servers of both clusters, and the client agents that
+//! still run Consul.
 
 use serde::Serialize;
 use tribune_api::operator::mode::{Mode, ModeReport, ModeServer};
@@ -12,11 +13,11 @@ use crate::target::{self, Tribune};
 
 pub const COMMAND: Command = Command {
     name: "migrate status",
-    synopsis: "Shows which servers serve, and which agents are still Consul's",
+    synopsis: "Shows which servers are in use, and which agents still run Consul",
     help: "
-Shows whether Tribune's servers serve or are in standby, and lists all servers
-and the agents that still run Consul. Without -tribune-addr it asks the agent
-at -http-addr, which must be Tribune's.
+Shows whether Tribune's servers are serving or in standby, and lists all
+servers and the client agents that still run Consul. Without -tribune-addr,
+the command asks the agent at -http-addr, which must then be a Tribune agent.
 
     $ {program} migrate status -tribune-addr=10.0.0.11:8500
 ",
@@ -65,10 +66,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 async fn observe(tribune: &Tribune) -> Result<Status, Failure> {
     let report = tribune.report().await?;
-    let mut own = report.clone();
-    let mut foreign = tribune.take_foreign_servers(&mut own).await?;
-    if own.servers.is_empty() {
-        // The cluster has not formed yet, so any of them may become part of it.
+    let mut this_cluster = report.clone();
+    let mut foreign = tribune.take_foreign_servers(&mut this_cluster).await?;
+    if this_cluster.servers.is_empty() {
+        // The cluster has not formed yet, so any server in the pool may still become part of it.
         foreign.clear();
     }
     Ok(status(
@@ -79,41 +80,42 @@ async fn observe(tribune: &Tribune) -> Result<Status, Failure> {
 }
 
 fn status(report: &ModeReport, foreign: &[ModeServer], members: &[Member]) -> Status {
-    let is_server = |member: &Member| {
-        member.is_server()
-            || report
-                .servers
-                .iter()
-                .any(|server| server.name == member.name)
-    };
-    let ours = SortedSet::from_iter(&report.tribune_agents);
-    let agents = |tribune: bool, server: bool| {
-        let present = members.iter().filter(|member| !member.has_left());
-        let chosen = present
-            .filter(|member| ours.contains(&member.name) == tribune && is_server(member) == server);
-        Vec::from_iter(chosen.map(|member| Agent {
-            name: member.name.clone(),
-            address: member.addr.clone(),
-            // Tribune announces the version of Consul that it is compatible with.
-            version: if tribune {
-                String::new()
-            } else {
-                member.version().to_owned()
-            },
-            alive: member.is_alive(),
-        }))
-    };
-    let is_foreign = |agent: &Agent| foreign.iter().any(|server| server.name == agent.name);
-    let (foreign_servers, tribune_servers) = agents(true, true).into_iter().partition(is_foreign);
-    Status {
+    let mut status = Status {
         mode: report.mode,
         accepts_writes: report.accepts_writes,
-        tribune_servers,
-        foreign_servers,
-        consul_servers: agents(false, true),
-        tribune_clients: agents(true, false),
-        consul_clients: agents(false, false),
+        tribune_servers: Vec::new(),
+        foreign_servers: Vec::new(),
+        consul_servers: Vec::new(),
+        tribune_clients: Vec::new(),
+        consul_clients: Vec::new(),
+    };
+    let tribune_agents: SortedSet<_> = report.tribune_agents.iter().collect();
+    for member in members.iter().filter(|member| !member.has_left()) {
+        let runs_tribune = tribune_agents.contains(&member.name);
+        let is_this_member = |server: &ModeServer| server.name == member.name;
+        let is_server = member.is_server() || report.servers.iter().any(is_this_member);
+        let group = match (runs_tribune, is_server) {
+            (true, true) if foreign.iter().any(is_this_member) => &mut status.foreign_servers,
+            (true, true) => &mut status.tribune_servers,
+            (true, false) => &mut status.tribune_clients,
+            (false, true) => &mut status.consul_servers,
+            (false, false) => &mut status.consul_clients,
+        };
+        // A Tribune agent announces the Consul version that it is compatible with, not one that it
+        // runs, so no version is shown for it.
+        let version = if runs_tribune {
+            String::new()
+        } else {
+            member.version().to_owned()
+        };
+        group.push(Agent {
+            name: member.name.clone(),
+            address: member.addr.clone(),
+            version,
+            alive: member.is_alive(),
+        });
     }
+    status
 }
 
 fn text(status: &Status) -> String {
@@ -137,14 +139,13 @@ fn text(status: &Status) -> String {
         ("Consul server", &status.consul_servers),
         ("Consul client", &status.consul_clients),
     ] {
-        rows.extend(agents.iter().map(|agent| {
+        for agent in agents {
             let state = if agent.alive { "alive" } else { "failed" };
-            [&*agent.name, &agent.address, state, runs, &agent.version]
-                .map(String::from)
-                .to_vec()
-        }));
+            let cells = [&*agent.name, &agent.address, state, runs, &agent.version];
+            rows.push(cells.map(String::from).to_vec());
+        }
     }
-    let left = status.consul_clients.len();
+    let remaining = status.consul_clients.len();
     let moved = status.tribune_clients.len();
     let advice = if status.foreign_servers.is_empty() {
         ""
@@ -152,8 +153,8 @@ fn text(status: &Status) -> String {
         FOREIGN_ADVICE
     };
     format!(
-        "{mode}\n{advice}Client agents that still run Consul: {left} of {}\n\n{}",
-        left + moved,
+        "{mode}\n{advice}Client agents that still run Consul: {remaining} of {}\n\n{}",
+        remaining + moved,
         table(&rows)
     )
 }

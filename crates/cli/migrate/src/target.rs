@@ -1,4 +1,5 @@
-//! Tribune's cluster, as the commands use it: its mode, and restores into it.
+//! Requests to Tribune's cluster: reading and changing its mode, and saving and restoring
+//! snapshots.
 
 use std::io::Cursor;
 use std::time::{Duration, Instant};
@@ -17,17 +18,20 @@ use crate::{consul, listed};
 
 pub(crate) const FLAG: Flag = Flag::text(
     "tribune-addr",
-    "Address of one of Tribune's servers, in the form of -http-addr. It gets the same token.",
+    "Address of one of Tribune's servers, in the same form as -http-addr. The same token is used \
+     for both.",
 );
 
-/// An election takes a few of these.
+/// The pause before a request is repeated. A leader election lasts several such pauses.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// Servers that serve offer themselves within this time, if they ever do.
+/// How long to wait for a serving cluster to announce its servers to Consul's agents. Servers that
+/// have not done so by then never will.
 const OFFER_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) struct Tribune {
     pub client: Client,
-    /// How long a call is repeated during an election or a restart. Every call can be repeated.
+    /// How long a failed request is retried, to outlast an election or a restart. Every request
+    /// that this type sends is safe to repeat.
     retry_time_max: Duration,
     offer_time_max: Duration,
 }
@@ -41,7 +45,8 @@ impl Tribune {
         }
     }
 
-    /// For the steps of a move: giving up would leave the datacenter without servers.
+    /// Enables retries. The steps of a migration need them, because giving up after a brief failure
+    /// would leave the datacenter without servers.
     pub fn with_retries(self, retry_time_max: Duration) -> Tribune {
         Tribune {
             retry_time_max,
@@ -63,7 +68,7 @@ impl Tribune {
 
     pub async fn report(&self) -> Result<ModeReport, Failure> {
         let address = consul::address(&self.client);
-        let report = self.retry(may_pass, async || consul::get(&self.client, PATH).await);
+        let report = self.retry(is_transient, async || consul::get(&self.client, PATH).await);
         report.await.map_err(|error| match error.status() {
             Some(404) => Failure::text(format!(
                 "{address} is not a Tribune agent that can migrate: check -tribune-addr"
@@ -74,7 +79,8 @@ impl Tribune {
         })
     }
 
-    /// Waits for a report that `can_believe` accepts, as it must if the server has a leader.
+    /// Polls the mode until `can_believe` accepts the report. `can_believe` must accept any report
+    /// from a server that knows a leader, because the timeout error blames a missing leader.
     pub async fn believable_report(
         &self,
         can_believe: impl Fn(&ModeReport) -> bool,
@@ -97,19 +103,22 @@ impl Tribune {
         }
     }
 
-    /// `stopped` has the names of Consul's servers that are known to be stopped.
+    /// Sets the cluster's mode. `stopped` names the Consul servers that are known to be stopped.
     pub async fn set(&self, mode: Mode, stopped: Vec<String>) -> Result<ModeReport, Failure> {
         let cannot = "Cannot change the mode of Tribune";
         let body = serde_json::to_vec(&ModeChange { mode, stopped }).map_err(failed(cannot))?;
         let answer = self
-            .retry(may_pass, async || self.client.put(PATH, body.clone()).await)
+            .retry(is_transient, async || {
+                self.client.put(PATH, body.clone()).await
+            })
             .await;
         answer
             .and_then(|body| consul::decode(PATH, &body))
             .map_err(failed(cannot))
     }
 
-    /// Fails if the cluster serves, but Consul's client agents cannot see any of its servers.
+    /// Waits until Consul's client agents, if there are any, can see one of Tribune's servers as a
+    /// server. Fails if that takes longer than `offer_time_max`.
     pub async fn await_offer(&self) -> Result<(), Failure> {
         let began = Instant::now();
         loop {
@@ -128,8 +137,8 @@ impl Tribune {
         }
     }
 
-    /// Fails if another Tribune cluster could get Consul's agents instead of this one. A server
-    /// that has only failed keeps its cluster's claim to them.
+    /// Fails if Consul's agents could end up with another Tribune cluster in the pool. Failed
+    /// servers count too, because their cluster keeps its claim until they are removed.
     pub async fn refuse_other_clusters(&self) -> Result<(), Failure> {
         let mut others = self.take_foreign_servers(&mut self.report().await?).await?;
         others.retain(|server| server.serves_consul_agents);
@@ -145,22 +154,22 @@ impl Tribune {
         )))
     }
 
-    /// A report also lists the servers of other clusters in the pool. This removes those outside
-    /// the Raft of this cluster, and returns them.
+    /// Removes from `report` the servers that are not in this cluster's Raft configuration, and
+    /// returns them. A report lists all Tribune servers in the pool, whatever their cluster.
     pub async fn take_foreign_servers(
         &self,
         report: &mut ModeReport,
     ) -> Result<Vec<ModeServer>, Failure> {
         const PATH: &str = "/v1/operator/raft/configuration?stale";
         let raft = self
-            .retry(may_pass, async || consul::get(&self.client, PATH).await)
+            .retry(is_transient, async || consul::get(&self.client, PATH).await)
             .await;
         let raft: RaftConfiguration = raft.map_err(failed("Cannot list Tribune's servers"))?;
         let is_foreign = |server: &mut ModeServer| {
             !raft
                 .servers
                 .iter()
-                .any(|own| own.node.eq_ignore_ascii_case(&server.name))
+                .any(|peer| peer.node.eq_ignore_ascii_case(&server.name))
         };
         Ok(report.servers.extract_if(.., is_foreign).collect())
     }
@@ -175,7 +184,7 @@ impl Tribune {
             .collect_map())
     }
 
-    /// What a restore would do.
+    /// Makes a dry run of restoring `archive`, and returns the report of what a restore would do.
     pub async fn try_restore(&self, archive: Bytes) -> Result<RestoreReport, Failure> {
         let report = raw::restore(
             &self.client,
@@ -188,8 +197,8 @@ impl Tribune {
             .map_err(failed("Tribune cannot restore Consul's snapshot"))
     }
 
-    /// Restores only while the cluster is in standby. Later indexes are above `last_index`.
-    /// A permanent refusal has a status below 500, and is not repeated.
+    /// Restores `archive`, which the cluster accepts only while it is in standby. Afterwards, its
+    /// indexes are above `last_index`. A status below 500, other than 429, is not retried.
     pub async fn restore(&self, archive: Bytes, last_index: u64) -> Result<(), Failure> {
         let index = last_index.to_string();
         let params = [
@@ -197,7 +206,7 @@ impl Tribune {
             ("above", index.as_str()),
             ("save", "false"),
         ];
-        let report = self.retry(may_pass, async || {
+        let report = self.retry(is_transient, async || {
             raw::restore(
                 &self.client,
                 "/v1/snapshot",
@@ -212,7 +221,7 @@ impl Tribune {
             .map_err(failed("Cannot restore into Tribune"))
     }
 
-    /// The leader's, with every acknowledged write.
+    /// Downloads a snapshot from the leader, so that it contains every acknowledged write.
     pub async fn snapshot(&self) -> Result<Bytes, Failure> {
         self.retry(
             |_| true,
@@ -221,9 +230,10 @@ impl Tribune {
         .await
     }
 
-    /// The length of a list. A withdrawn cluster answers only stale reads.
+    /// Counts the items of the list at `path`. The read is stale, because a withdrawn cluster
+    /// answers no other reads.
     pub async fn count(&self, path: &str) -> Result<usize, Failure> {
-        let count = self.retry(may_pass, async || {
+        let count = self.retry(is_transient, async || {
             consul::count(&self.client, path, true).await
         });
         count
@@ -233,13 +243,13 @@ impl Tribune {
 
     async fn retry<T, E>(
         &self,
-        may_pass: impl Fn(&E) -> bool,
+        is_transient: impl Fn(&E) -> bool,
         call: impl AsyncFn() -> Result<T, E>,
     ) -> Result<T, E> {
         let began = Instant::now();
         loop {
             match call().await {
-                Err(error) if may_pass(&error) && began.elapsed() < self.retry_time_max => {
+                Err(error) if is_transient(&error) && began.elapsed() < self.retry_time_max => {
                     sleep(RETRY_INTERVAL).await;
                 }
                 answer => return answer,
@@ -248,6 +258,7 @@ impl Tribune {
     }
 }
 
+/// Whether Consul's agents treat at least one running Tribune server as a server.
 pub(crate) fn is_offered(report: &ModeReport) -> bool {
     report
         .servers
@@ -259,7 +270,8 @@ fn has_unserved_agents(report: &ModeReport) -> bool {
     report.consul_clients > 0 && !is_offered(report)
 }
 
-fn may_pass(error: &Error) -> bool {
+/// Whether a retry may succeed: the request got no status, was rate limited, or got a 5xx status.
+fn is_transient(error: &Error) -> bool {
     error
         .status()
         .is_none_or(|status| status == 429 || status >= 500)
@@ -268,15 +280,15 @@ fn may_pass(error: &Error) -> bool {
 /// Fails unless Tribune's servers would accept Consul's agents.
 pub(crate) fn check_ready(report: &ModeReport) -> Result<(), Failure> {
     let alive = report.servers.iter().filter(|server| server.alive);
-    let closed: Vec<_> = alive
+    let not_ready: Vec<_> = alive
         .filter(|server| !server.serves_consul_agents)
         .collect();
-    if closed.is_empty() {
+    if not_ready.is_empty() {
         return Ok(());
     }
     Err(Failure::text(format!(
         "Set serve_consul_agents = true on these servers of Tribune, and restart them: {}",
-        listed(closed.iter().map(|server| &server.name))
+        listed(not_ready.iter().map(|server| &server.name))
     )))
 }
 

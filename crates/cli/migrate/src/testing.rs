@@ -1,4 +1,4 @@
-//! An agent for unit tests, whose answers never change.
+//! A fake agent for unit tests, which answers HTTP requests with fixed responses.
 
 use std::cell::RefCell;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -11,7 +11,7 @@ use tribune_client::{Client, Config};
 
 thread_local! {
     /// The agents that this thread's test has started. Each test has its own thread, so they stop
-    /// when the test ends. Otherwise the tests would exceed a Mac's default limit of 256 files.
+/// when the test ends. Otherwise the tests would exceed macOS's default of 256 open files.
     static AGENTS: RefCell<Vec<RunningAgent>> = RefCell::default();
 }
 
@@ -24,13 +24,14 @@ struct RunningAgent {
 impl Drop for RunningAgent {
     fn drop(&mut self) {
         self.must_stop.store(true, Ordering::SeqCst);
-        // The agent looks at the flag only when a connection arrives.
+        // Connect to wake the agent, which checks `must_stop` only when a connection arrives.
         let _ = TcpStream::connect(self.address);
     }
 }
 
-/// Starts an agent that answers until the calling test ends. `answers` has the JSON for each path,
-/// with its parameters if they matter; others get 404. A number is the status of an error.
+/// Starts an agent that runs until the calling test ends. `answers` maps each path, with its query
+/// string if that matters, to the JSON response. A number instead of a response is sent as the HTTP
+/// status. Any other path gets 404.
 pub(crate) fn agent(answers: Value) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -47,7 +48,7 @@ pub(crate) fn agent(answers: Value) -> SocketAddr {
             }
             let mut reader = BufReader::new(stream.unwrap());
             let lines = reader.by_ref().lines().map_while(Result::ok);
-            let head = String::from_iter(lines.take_while(|line| !line.is_empty()));
+            let head: String = lines.take_while(|line| !line.is_empty()).collect();
             let target = head.split(' ').nth(1).unwrap_or_default();
             let path = target.split('?').next().unwrap_or_default();
             let answer = answers.get(target).unwrap_or(&answers[path]);
@@ -58,7 +59,7 @@ pub(crate) fn agent(answers: Value) -> SocketAddr {
             };
             let body = answer.to_string();
             let fields = format!("Connection: close\r\nContent-Length: {}", body.len());
-            // The client may be gone.
+            // Errors are ignored, because the client may already have closed the connection.
             let _ = write!(
                 reader.get_mut(),
                 "HTTP/1.1 {status} -\r\n{fields}\r\n\r\n{body}"

@@ -1,35 +1,37 @@
-//! Decides the next step of the way back. It is pure.
+//! Decides the next step of `migrate back`. This module is pure.
 //!
-//! Tribune has the true data until Consul's servers join the pool, and Consul from then on. So a
-//! copy may be repeated while they are apart, and never afterwards.
+//! Tribune's data is authoritative until Consul's servers join the gossip pool, and Consul's data
+//! from then on. So the copy from Tribune to Consul may be repeated while those servers are apart
+//! from the pool, and never afterwards.
 
 use serde::{Deserialize, Serialize};
 use tribune_api::operator::mode::{Mode, ModeReport};
 
+/// What the driver has observed just before it asks for the next step.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Facts {
     pub mode: Mode,
     /// False once either cluster has seen the other in its gossip pool.
     pub is_apart: bool,
-    /// This process has restored into Consul once, while Tribune served.
+    /// Whether this process has rehearsed the restore into Consul while Tribune was still serving.
     pub is_rehearsed: bool,
-    /// This process has copied the final data, and Consul still has all of it. While its servers
-    /// are apart, Consul sooner or later removes the nodes that it misses, and their sessions.
+    /// Whether this process has copied the final data, and Consul still has all of it. While its
+    /// servers are apart, Consul eventually removes the nodes it cannot see, and their sessions.
     pub is_copy_intact: bool,
 }
 
-/// The part that neither cluster remembers.
+/// How far `migrate back` has come. The journal stores this, because neither cluster records it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Progress {
     #[default]
     Prepared,
-    /// Tribune was serving, and is then asked to stand by.
+    /// Recorded just before Tribune, which was serving, is asked to go into standby.
     Pausing,
-    /// Consul has had Tribune's final data.
+    /// Tribune's final data has been restored into Consul at least once.
     Copied,
     /// After `Copied`, an undo has found Consul's servers apart, and is stopping them.
     Undoing,
-    /// Consul's servers have been in the pool with that data, even if they are apart again.
+    /// Consul's servers have joined the pool with the final data, even if they are apart again now.
     Joined,
 }
 
@@ -41,14 +43,15 @@ impl Progress {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Also gives Consul's servers the gossip key of the pool.
+    /// Rehearses the restore into Consul, and gives Consul's servers the gossip keys of the pool.
     Rehearse,
-    /// Records `Pausing`, and then begins the gap.
+    /// Records `Progress::Pausing`, and then puts Tribune into standby, so that writes fail.
     Pause,
-    /// Records `Copied` afterwards.
+    /// Restores Tribune's final snapshot into Consul, and then records `Progress::Copied`.
     Copy,
+    /// Hides Tribune's servers from Consul's agents.
     Withdraw,
-    /// Records `Joined` afterwards.
+    /// Joins Consul's servers to the gossip pool, and then records `Progress::Joined`.
     Join,
     Halt(Halt),
 }
@@ -69,7 +72,8 @@ pub(super) enum Halt {
 
 pub(super) fn next(facts: Facts, progress: Progress) -> Step {
     let is_serving = facts.mode == Mode::Serving;
-    if !facts.is_apart && (is_serving || !progress.may_be_in_pool()) {
+    let may_have_joined = !is_serving && progress.may_be_in_pool();
+    if !facts.is_apart && !may_have_joined {
         return Step::Halt(Halt::JoinedEarly);
     }
     if is_serving {
@@ -82,8 +86,11 @@ pub(super) fn next(facts: Facts, progress: Progress) -> Step {
     if progress == Progress::Prepared {
         return Step::Halt(Halt::NotServing);
     }
-    let has_data =
-        progress == Progress::Joined || facts.is_copy_intact && progress == Progress::Copied;
+    let has_data = match progress {
+        Progress::Joined => true,
+        Progress::Copied => facts.is_copy_intact,
+        Progress::Prepared | Progress::Pausing | Progress::Undoing => false,
+    };
     if facts.is_apart && !has_data {
         return Step::Copy;
     }
@@ -94,24 +101,27 @@ pub(super) fn next(facts: Facts, progress: Progress) -> Step {
     }
 }
 
-/// False once the gap has ended. A later run cannot tell how long it was.
+/// Whether Consul's servers have yet to join the pool. A run that starts after the join cannot tell
+/// how long writes failed, so it does not report that time.
 pub(super) fn is_before_join(facts: Facts, progress: Progress) -> bool {
     facts.is_apart && progress != Progress::Joined
 }
 
-/// A server without a leader may have missed the withdrawal, and Consul may have newer data.
+/// Whether the mode in `report` can be trusted. After the copy, a server without a leader may have
+/// missed the withdrawal, and Consul may then have newer data than Tribune.
 pub(super) fn can_believe(report: &ModeReport, progress: Progress) -> bool {
     let is_before_copy = matches!(progress, Progress::Prepared | Progress::Pausing);
     is_before_copy || report.has_leader || report.mode == Mode::Withdrawn
 }
 
-/// What is known of Consul's new servers.
+/// What is known about contact between Consul's new servers and the gossip pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Contact {
+    /// Consul's servers answer, and neither cluster has seen the other in its pool.
     Apart,
-    /// Either cluster has seen the other in its pool, even if they have failed since.
+    /// One cluster has seen the other in its pool, even if Consul's servers have failed since.
     Joined,
-    /// They do not answer, and Tribune's pool does not list them.
+    /// Consul's servers do not answer, and Tribune's pool does not list them.
     Silent,
 }
 
@@ -122,7 +132,8 @@ pub(super) fn can_undo(mode: Mode, contact: Contact, progress: Progress) -> bool
         (Progress::Prepared | Progress::Pausing, _) | (_, Contact::Apart) => true,
         _ if mode == Mode::Serving => true,
         (_, Contact::Joined) => false,
-        // The command joins them only after the withdrawal.
+        // Consul's servers are joined to the pool only after Tribune has withdrawn, so they cannot
+        // have accepted writes while Tribune is merely in standby.
         (Progress::Copied, Contact::Silent) => mode == Mode::Standby,
         (Progress::Undoing, Contact::Silent) => true,
     }

@@ -26,14 +26,17 @@ use crate::servers::{self, POLL_INTERVAL, Servers};
 use crate::target::{self, Tribune};
 use crate::{interruptible, seconds, since};
 
-/// A joined agent knows the servers at once, and gossip tells the others.
+/// The maximum number of agents that Consul's servers join directly. Those agents know the servers
+/// at once, and the others learn of them by gossip.
 const JOINS_MAX: usize = 32;
 const JOIN_TIME_MAX: Duration = Duration::from_secs(1);
-/// A second copy repairs what Consul's leader has removed. More would not help.
+/// How often the data is copied at most. Repeating the copy brings back what Consul's leader has
+/// removed in the meantime, but further attempts would not help.
 const COPIES_MAX: u32 = 3;
-/// Consul 1.8.7 refuses another port for a member during 30 s after it has failed.
+/// How long to wait after the old servers stopped before the new ones join. Consul 1.8.7 refuses a
+/// new port for a member until 30 s after that member has failed.
 const NEW_PORT_DELAY: Duration = Duration::from_secs(33);
-/// The tries of one restore, and the pause between them.
+/// How often a restore is tried if Consul answers 500, with `ELECTION_PAUSE` between the attempts.
 const RESTORES_MAX: u32 = 4;
 const ELECTION_PAUSE: Duration = Duration::from_secs(1);
 const NODES_PATH: &str = "/v1/catalog/nodes";
@@ -49,7 +52,7 @@ struct Driver {
     /// The gossip addresses of the agents to join.
     agents: Vec<SocketAddr>,
     is_rehearsed: bool,
-    /// What Tribune had at the last copy.
+    /// How many nodes and sessions Tribune had when its data was last copied.
     copied: Option<Counts>,
     copies: u32,
 }
@@ -105,7 +108,8 @@ pub(super) async fn run(
     }
     let members = consul::members(&tribune.client).await?;
     let mut alive: Vec<_> = members.iter().filter(|member| member.is_alive()).collect();
-    // Tribune's servers may still be withdrawing, and Consul's leader would add them to Raft.
+    // Join only Consul's client agents, if there are any. Tribune's servers may still be
+    // withdrawing, and Consul's leader would then add them to its Raft configuration.
     let is_client = |member: &&Member| !member.is_server() && !member.has_tribune_tag();
     if alive.iter().any(is_client) {
         alive.retain(is_client);
@@ -130,7 +134,8 @@ pub(super) async fn run(
     outcome.map_err(|failure| incomplete(failure, driver.journal.progress))
 }
 
-/// Makes sure of Consul's new servers, and returns their oldest version.
+/// Verifies that Consul's new servers are ready for this migration, and records them in the
+/// journal. Returns the oldest Consul version among them.
 async fn check(
     directory: &Directory,
     journal: &mut Journal,
@@ -148,7 +153,8 @@ async fn check(
             consul::address(consul)
         ))
     };
-    // Servers in the pool may never become healthy, so this comes before the wait.
+    // Check this before waiting for a healthy cluster, because servers that have joined the pool
+    // too early may never become healthy.
     if must_be_apart && !servers::alive_in_pool(report).is_empty() {
         return Err(not_apart());
     }
@@ -162,7 +168,7 @@ async fn check(
     Ok(version)
 }
 
-/// Removes the traces of a way back whose checks have passed.
+/// Removes the marker query and the journal once `migrate back` has passed its final checks.
 pub(super) async fn conclude(
     console: &mut Console,
     directory: &Directory,
@@ -183,7 +189,8 @@ pub(super) async fn conclude(
     Ok(())
 }
 
-/// Consul may change its leader after a restore, and fails the next one meanwhile.
+/// Runs `restore`, and retries it after a 500. Consul may elect a new leader after one restore, and
+/// another restore fails during that election.
 pub(super) async fn despite_election<T>(
     pause: Duration,
     restore: impl AsyncFn() -> Result<T, Error>,
@@ -197,7 +204,7 @@ pub(super) async fn despite_election<T>(
     restore().await
 }
 
-/// Adds the usual advice, unless the failure has its own about an undo.
+/// Adds advice on how to continue to `failure`, unless its message already mentions `-undo`.
 fn incomplete(failure: Failure, progress: Progress) -> Failure {
     let text = failure.text.unwrap_or_default();
     if text.contains("-undo") {
@@ -239,10 +246,10 @@ impl Driver {
                     self.withdraw().await?;
                 }
                 Step::Join => {
-                    let began = *first_join.get_or_insert_with(|| {
+                    if first_join.is_none() {
                         console.line("Joining Consul's servers to the pool");
-                        Instant::now()
-                    });
+                    }
+                    let began = *first_join.get_or_insert_with(Instant::now);
                     if let Some(joined_ms) = self.join().await {
                         self.record_join()?;
                         if has_seen_gap {
@@ -253,8 +260,8 @@ impl Driver {
                         return self.finish(console).await;
                     }
                     if began.elapsed() > self.time_max {
-                        let why = "Consul's servers cannot join any agent. See their log";
-                        return Err(Failure::text(why));
+                        let message = "Consul's servers cannot join any agent. See their log";
+                        return Err(Failure::text(message));
                     }
                     sleep(POLL_INTERVAL).await;
                 }
@@ -284,8 +291,9 @@ impl Driver {
         Ok(nodes >= wanted.nodes && sessions >= wanted.sessions)
     }
 
-    /// Data that Consul cannot restore then fails before the gap, and so does a token that lacks a
-    /// permission. Only after a restore does Consul give the token its real policies.
+    /// Restores into Consul while Tribune still serves, so that data that Consul cannot restore, or
+    /// a token that lacks a permission, fails before writes are paused. The permissions are tested
+    /// after the restore, because only then does the token have its real policies in Consul.
     async fn rehearse(&mut self, console: &mut Console) -> Result<(), Failure> {
         let converted = self.convert(self.tribune.snapshot().await?).await?;
         super::show_losses(console, &converted.losses);
@@ -321,7 +329,7 @@ impl Driver {
             ));
         }
         if !self.is_rehearsed {
-            // The servers may have been wiped since an earlier process gave them the keys.
+            // An earlier run gave Consul's servers the pool's keys, but they may have been wiped.
             self.adopt_pool_keys().await?;
         }
         self.forget_marker()?;
@@ -341,9 +349,11 @@ impl Driver {
         self.directory.store(JOURNAL, &self.journal)
     }
 
-    /// Comes before anything that removes the marker, so that a kill causes no false refusal.
+    /// Records in the journal that the marker query is gone. Call this before a restore removes the
+    /// marker, so that a run after a kill does not mistake these servers for different ones.
     fn forget_marker(&mut self) -> Result<(), Failure> {
-        if std::mem::take(&mut self.journal.is_marked) {
+        if self.journal.is_marked {
+            self.journal.is_marked = false;
             self.directory.store(JOURNAL, &self.journal)?;
         }
         Ok(())
@@ -372,8 +382,9 @@ impl Driver {
             .map_err(failed("Cannot restore into Consul"))
     }
 
-    /// Every agent must answer for this, so it comes before the gap if it can. From here on, only
-    /// their port keeps Consul's servers apart.
+    /// Replaces the temporary gossip key of Consul's servers with the keys of the pool, after which
+    /// only their port keeps them apart. Listing the keys needs a reply from every agent, so this
+    /// is done before writes are paused if possible.
     async fn adopt_pool_keys(&self) -> Result<(), Failure> {
         let Some(temporary) = &self.journal.temporary_key else {
             return Ok(());
@@ -384,8 +395,8 @@ impl Driver {
         let mut keys = consul::gossip_keys(&self.tribune.client).await?;
         keys.retain(|key| key != temporary);
         self.change_keys(KeyChange::Install, &keys).await?;
-        self.change_keys(KeyChange::Use, keys.get(..1).unwrap_or_default())
-            .await?;
+        let primary_key = keys.get(..1).unwrap_or_default();
+        self.change_keys(KeyChange::Use, primary_key).await?;
         self.change_keys(KeyChange::Remove, std::slice::from_ref(temporary))
             .await
     }
@@ -397,8 +408,9 @@ impl Driver {
         Ok(())
     }
 
-    /// Returns as soon as the withdrawal is committed. Tribune answers only once its servers have
-    /// returned to the pool as client agents, and agents would have no server for all that time.
+    /// Withdraws Tribune's servers, and returns as soon as that change is committed. Tribune sends
+    /// its response only once its servers have rejoined the pool as client agents, and waiting for
+    /// that would leave the agents without a server for longer.
     async fn withdraw(&self) -> Result<(), Failure> {
         let committed = async {
             while self.tribune.report().await?.mode != Mode::Withdrawn {
@@ -417,8 +429,9 @@ impl Driver {
         self.directory.store(JOURNAL, &self.journal)
     }
 
-    /// Tries once, since Consul may lose a part of the copy while it is apart. Returns the time of
-    /// the last join that succeeded.
+    /// Joins Consul's servers to the agents, and returns the time of the last successful join.
+    /// There is no retry here: Consul may lose part of the copy while it is apart, so the caller
+    /// has to check the copy before it tries again.
     async fn join(&self) -> Option<u64> {
         let joins = self.agents.iter().map(async |address| {
             let join = self.consul.put(&format!("/v1/agent/join/{address}"), "");
@@ -429,7 +442,7 @@ impl Driver {
 
     async fn finish(&mut self, console: &mut Console) -> Result<(), Failure> {
         console.line("Cleaning up");
-        // Repeating the request waits until Tribune's servers no longer offer themselves.
+        // Repeating the withdrawal waits until Tribune's servers no longer appear as servers.
         if target::is_offered(&self.tribune.report().await?) {
             self.tribune.set(Mode::Withdrawn, Vec::new()).await?;
         }
@@ -453,13 +466,18 @@ impl Driver {
         conclude(console, &self.directory, &self.journal, &self.consul).await
     }
 
-    /// Consul's leader adds Tribune's servers to Raft if it learns of them before they withdraw.
+    /// Removes Tribune's servers from Consul's Raft configuration. Consul's leader adds them if it
+    /// learns of them before they have withdrawn.
     async fn remove_tribune_peers(&self) -> Result<(), Failure> {
-        let ours = self.tribune.report().await?.servers;
+        let tribune_servers = self.tribune.report().await?.servers;
         let raft: RaftConfiguration =
             consul::read(&self.consul, "/v1/operator/raft/configuration").await?;
         for peer in &raft.servers {
-            if !peer.voter && ours.iter().any(|server| server.address == peer.address) {
+            if !peer.voter
+                && tribune_servers
+                    .iter()
+                    .any(|server| server.address == peer.address)
+            {
                 let removed = self.consul.operator().remove_peer(&peer.id).await;
                 removed.map_err(failed("Cannot remove Tribune's servers from Consul's Raft"))?;
             }
@@ -467,8 +485,9 @@ impl Driver {
         Ok(())
     }
 
-    /// The restored catalog has Tribune's servers as the service `consul`. Consul's leader would
-    /// add its own only after a minute, and never remove those.
+    /// Registers Consul's servers as the service `consul`, and deregisters Tribune's servers, which
+    /// the restored catalog lists there. Consul's leader would add its own servers only after a
+    /// minute, and would never remove Tribune's.
     async fn list_servers(&self, servers: &Servers) -> Result<(), Failure> {
         let cannot = "Cannot update Consul's catalog";
         for (name, address) in servers {
@@ -487,13 +506,14 @@ impl Driver {
                 .await
                 .map_err(failed(cannot))?;
         }
-        let ours = self.tribune.report().await?.tribune_agents;
+
+        let tribune_agents = self.tribune.report().await?.tribune_agents;
         let path = format!("/v1/catalog/service/{SERVER_SERVICE}");
         let instances: Vec<ServerInstance> = consul::read(&self.consul, &path).await?;
-        for ServerInstance { node } in instances
-            .into_iter()
-            .filter(|listed| ours.contains(&listed.node))
-        {
+        for ServerInstance { node } in instances {
+            if !tribune_agents.contains(&node) {
+                continue;
+            }
             let service = ServerDeregistration {
                 node,
                 service_id: SERVER_SERVICE,
@@ -508,7 +528,8 @@ impl Driver {
     }
 }
 
-/// Consul 1.8 refuses some fields of the API's own types.
+/// The body of a catalog registration. The type in `tribune_api` cannot be used, because Consul 1.8
+/// refuses some of its fields.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct ServerRegistration<'a> {

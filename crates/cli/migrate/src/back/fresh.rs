@@ -1,7 +1,8 @@
-//! Checks that Consul's new servers are apart, healthy and empty, and gets access to them.
+//! Checks that Consul's new servers are apart from the gossip pool, healthy and empty, and gets
+//! access to them.
 //!
-//! Invariant: no token is written to their files. The first token of their empty cluster is used
-//! once, to add the operator's, and the restore removes it.
+//! Invariant: no token is written to their configuration files. The bootstrap token of their empty
+//! cluster is used once, to add the operator's token, and the restore then removes it.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -23,20 +24,23 @@ use crate::listed;
 use crate::plan::survey::NewToken;
 use crate::servers::{self, Liveness, POLL_INTERVAL, Servers};
 
-/// Whoever creates this key may restore. The restore removes it.
+/// A key that serves as a lock on the empty servers: only the `migrate back` that creates it may
+/// restore into them. The restore removes the key.
 const CLAIM_PATH: &str = "/v1/kv/tribune-migrate-back";
 
+/// Whether neither cluster sees the other in its gossip pool.
 pub(super) async fn is_apart(consul: &Client, report: &ModeReport) -> Result<bool, Failure> {
     Ok(!sees_pool(consul).await? && servers::alive_in_pool(report).is_empty())
 }
 
+/// Whether the agent `consul` knows any member that is not a Consul server.
 async fn sees_pool(consul: &Client) -> Result<bool, Failure> {
     let is_foreign = |member: &Member| !member.is_server() || member.has_tribune_tag();
     Ok(consul::members(consul).await?.iter().any(is_foreign))
 }
 
-/// The running servers that no `back` has adopted yet. They may refuse the operator's token, so it
-/// also looks where the old ones were.
+/// Finds Consul's running servers when the journal has not recorded them yet. They may refuse the
+/// operator's token, so this also probes the addresses that Consul's servers had before the move.
 pub(super) async fn find(
     consul: &Client,
     directory: &Directory,
@@ -44,6 +48,7 @@ pub(super) async fn find(
     gossip_port: u16,
 ) -> Result<Servers, Failure> {
     let old = crate::run::old_servers(directory)?;
+    // An error is expected if the servers are stopped or refuse the token.
     let members = consul::members(consul).await.unwrap_or_default();
     let new = members
         .iter()
@@ -66,21 +71,24 @@ pub(super) async fn find(
         .collect_map())
 }
 
-/// For a run that continues in the gap, where the wait for a healthy cluster is an outage.
+/// Returns a warning if any of Consul's new servers is not running. A run that resumes while writes
+/// are paused shows it, because waiting for those servers prolongs the outage.
 pub(super) async fn warning_of_absent(new_servers: &Servers) -> Option<String> {
     let mut absent = servers::probe(new_servers, &[]).await;
     absent.retain(|_, liveness| *liveness != Liveness::Running);
-    (!absent.is_empty()).then(|| {
-        format!(
-            "Warning: these Consul servers do not run: {}. Writes may fail until they do. Start \
-             them, or stop this command and run it with -undo",
-            listed(absent.keys())
-        )
-    })
+    if absent.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "Warning: these Consul servers do not run: {}. Writes may fail until they do. Start \
+         them, or stop this command and run it with -undo",
+        listed(absent.keys())
+    ))
 }
 
-/// Waits until the cluster is healthy, and accepts the operator's token. After the join, a leader
-/// is enough: it may have added Tribune's servers to Raft, and only the last step removes those.
+/// Waits until Consul's cluster is healthy and accepts the operator's token. After the join, having
+/// a leader is enough: the leader may have added Tribune's servers to Raft, which makes the cluster
+/// unhealthy until the last step removes them.
 pub(super) async fn await_ready(
     consul: &Client,
     directory: &Directory,
@@ -120,38 +128,41 @@ async fn needs_token(consul: &Client) -> bool {
         .is_err_and(|error| error.status() == Some(403))
 }
 
-/// Returns why the cluster may not be ready yet.
+/// Bootstraps the ACL system of Consul's empty cluster, and adds the operator's token to it.
+/// Returns the reason to report if the cluster does not become ready in time.
 async fn add_token(
     consul: &Client,
     directory: &Directory,
     journal: &mut Journal,
 ) -> Result<String, Failure> {
     #[derive(Deserialize)]
-    struct First {
+    struct BootstrapToken {
         #[serde(rename = "SecretID")]
         secret: String,
     }
     const PATH: &str = "/v1/acl/bootstrap";
-    let Some(own) = raw::config(consul).token.clone() else {
+    let Some(operator_token) = raw::config(consul).token.clone() else {
         return Err(Failure::text(
             "Consul has access control: give a management token",
         ));
     };
     let anonymous = consul::changed(consul, |config| config.token = None)
         .map_err(failed("Cannot connect to Consul"))?;
-    let first = anonymous
+    let bootstrapped = anonymous
         .put(PATH, "")
         .await
-        .and_then(|body| consul::decode::<First>(PATH, &body));
-    match first {
-        Ok(first) => {
-            journal.bootstrap_token = Some(first.secret);
+        .and_then(|body| consul::decode::<BootstrapToken>(PATH, &body));
+    match bootstrapped {
+        Ok(token) => {
+            journal.bootstrap_token = Some(token.secret);
             directory.store(JOURNAL, journal)?;
         }
-        // A new leader may have created the token of its configuration a moment ago.
+        // The operator's token works after all. A new leader may just have created it from the
+        // management token in its configuration.
         Err(error) if error.status() == Some(403) && !needs_token(consul).await => {
             return Ok(error.to_string());
         }
+        // An earlier attempt has bootstrapped the cluster, and the journal has its token.
         Err(error) if error.status() == Some(403) && journal.bootstrap_token.is_some() => {}
         Err(error) if error.status() == Some(403) => {
             return Err(Failure::text(format!(
@@ -162,23 +173,24 @@ async fn add_token(
         }
         Err(error) => return Ok(error.to_string()),
     }
+
     let cannot = "Cannot add your token to Consul";
     let accessor = uuid::Uuid::new_v4().to_string();
-    let token = serde_json::to_vec(&NewToken::management(&accessor, own.secret()));
-    let first = Token::new(journal.bootstrap_token.clone().unwrap_or_default());
+    let token = serde_json::to_vec(&NewToken::management(&accessor, operator_token.secret()));
+    let bootstrap_token = Token::new(journal.bootstrap_token.clone().unwrap_or_default());
     let added = consul
         .put("/v1/acl/token", token.map_err(failed(cannot))?)
-        .token(first)
+        .token(bootstrap_token)
         .await;
     added.map_err(failed(cannot))?;
-    // The restore removes it, so it must not be tried afterwards.
+    // Forget the bootstrap token. The restore removes it, so it must not be tried afterwards.
     journal.bootstrap_token = None;
     directory.store(JOURNAL, journal)?;
     Ok("it does not accept your token yet".to_owned())
 }
 
-/// Fails unless these are the servers that the journal knows, or empty ones. Returns the oldest
-/// version among them.
+/// Records Consul's servers in the journal, and returns the oldest version among them. Fails unless
+/// they are the servers that the journal already knows, or new and empty ones.
 pub(super) async fn adopt(
     consul: &Client,
     tribune: &AgentInfo,
@@ -190,60 +202,18 @@ pub(super) async fn adopt(
         .servers
         .iter()
         .any(|server| journal.server_ids.contains(&server.id));
-    if journal.progress.may_be_in_pool()
-        && !(are_known && have_data(consul, report, journal).await?)
-    {
-        let is_apart = is_apart(consul, report).await.unwrap_or(false);
-        let contact = if is_apart {
-            Contact::Apart
-        } else {
-            Contact::Joined
-        };
-        let needs_force = !decision::can_undo(report.mode, contact, journal.progress);
-        let undo = if needs_force { "-undo -force" } else { "-undo" };
-        return Err(Failure::text(format!(
-            "These are not the Consul servers that got Tribune's data: those have the prepared \
-             query {}. Name one of them with -http-addr. If they are lost, return to Tribune with \
-             {undo}, and begin again with -prepare",
-            marker::name(&journal.id)
-        )));
+    if journal.progress.may_be_in_pool() {
+        let have_copy = are_known && have_data(consul, report, journal).await?;
+        if !have_copy {
+            let is_apart = is_apart(consul, report).await.unwrap_or(false);
+            return Err(wrong_servers(report, journal, is_apart));
+        }
     }
     if !are_known {
-        let info: AgentInfo = consul::read(consul, "/v1/agent/self").await?;
-        let theirs = &info.config.datacenter;
-        let ours = &tribune.config.datacenter;
-        if theirs != ours {
-            return Err(Failure::text(format!(
-                "Consul's datacenter is {theirs}, not {ours}"
-            )));
-        }
-        if tribune.debug_config.acls_enabled && !info.debug_config.acls_enabled {
-            return Err(Failure::text(
-                "Tribune has access control, but Consul's servers do not",
-            ));
-        }
-        let port = journal.gossip_port;
-        let members = consul::members(consul).await?;
-        if members.iter().any(|member| member.port != port) {
-            return Err(Failure::text(format!(
-                "Consul's servers do not gossip on port {port}, so agents may find them. Stop \
-                 them at once, and start them with the file from -prepare last"
-            )));
-        }
-        check_retry_join(&info, &members, port)?;
-        let keys = if info.stats.is_gossip_encrypted() {
-            consul::gossip_keys(consul).await?
-        } else {
-            Vec::new()
-        };
-        if keys.as_slice() != journal.temporary_key.as_slice() {
-            return Err(Failure::text(
-                "Consul's servers do not have the gossip key from -prepare. Stop them, and start \
-                 them with its file last, and with an empty data directory",
-            ));
-        }
+        check_settings(consul, tribune, journal).await?;
         claim(consul, &raft, &journal.id).await?;
     }
+
     journal.server_ids = raft
         .servers
         .iter()
@@ -253,27 +223,94 @@ pub(super) async fn adopt(
     journal.servers.extend(
         servers.filter_map(|server| Some((server.node.clone(), server.address.parse().ok()?))),
     );
+
     let members = consul::members(consul).await?;
-    let versions = members.iter().filter(|member| member.is_server());
-    let oldest = versions
+    let oldest = members
+        .iter()
+        .filter(|member| member.is_server())
         .filter_map(|member| member.version().parse().ok())
         .min();
     oldest.ok_or_else(|| Failure::text("Consul's servers must run version 1.8 or later"))
 }
 
-/// Whether servers with the known ids have kept the copy, or are about to get it again.
+/// The error for Consul servers that are not the ones into which Tribune's data was restored.
+fn wrong_servers(report: &ModeReport, journal: &Journal, is_apart: bool) -> Failure {
+    let contact = if is_apart {
+        Contact::Apart
+    } else {
+        Contact::Joined
+    };
+    let needs_force = !decision::can_undo(report.mode, contact, journal.progress);
+    let undo = if needs_force { "-undo -force" } else { "-undo" };
+    Failure::text(format!(
+        "These are not the Consul servers that got Tribune's data: those have the prepared \
+         query {}. Name one of them with -http-addr. If they are lost, return to Tribune with \
+         {undo}, and begin again with -prepare",
+        marker::name(&journal.id)
+    ))
+}
+
+/// Checks that Consul's new servers match Tribune's datacenter and access control, and that they
+/// were started with the configuration file from `-prepare`.
+async fn check_settings(
+    consul: &Client,
+    tribune: &AgentInfo,
+    journal: &Journal,
+) -> Result<(), Failure> {
+    let info: AgentInfo = consul::read(consul, "/v1/agent/self").await?;
+    let actual = &info.config.datacenter;
+    let expected = &tribune.config.datacenter;
+    if actual != expected {
+        return Err(Failure::text(format!(
+            "Consul's datacenter is {actual}, not {expected}"
+        )));
+    }
+    if tribune.debug_config.acls_enabled && !info.debug_config.acls_enabled {
+        return Err(Failure::text(
+            "Tribune has access control, but Consul's servers do not",
+        ));
+    }
+
+    let port = journal.gossip_port;
+    let members = consul::members(consul).await?;
+    if members.iter().any(|member| member.port != port) {
+        return Err(Failure::text(format!(
+            "Consul's servers do not gossip on port {port}, so agents may find them. Stop \
+             them at once, and start them with the file from -prepare last"
+        )));
+    }
+    check_retry_join(&info, &members, port)?;
+
+    let keys = if info.stats.is_gossip_encrypted() {
+        consul::gossip_keys(consul).await?
+    } else {
+        Vec::new()
+    };
+    if keys.as_slice() != journal.temporary_key.as_slice() {
+        return Err(Failure::text(
+            "Consul's servers do not have the gossip key from -prepare. Stop them, and start \
+             them with its file last, and with an empty data directory",
+        ));
+    }
+    Ok(())
+}
+
+/// Whether Consul's servers still have the copy of Tribune's data, or are about to get it again.
 async fn have_data(
     consul: &Client,
     report: &ModeReport,
     journal: &Journal,
 ) -> Result<bool, Failure> {
-    // If a repeated copy was interrupted, servers that are apart get another.
+    // An interrupted second copy leaves no marker. Servers that are still apart get another copy.
     let awaits_copy = !journal.is_marked && journal.progress == Progress::Copied;
-    Ok(awaits_copy && is_apart(consul, report).await?
-        || marker::exists(consul, &journal.id).await?)
+    if awaits_copy && is_apart(consul, report).await? {
+        return Ok(true);
+    }
+    marker::exists(consul, &journal.id).await
 }
 
-/// Only the server of `-http-addr` is checked: the HTTP API of the others need not be reachable.
+/// Fails if `retry_join` could make a server join the pool too early. Only the server at
+/// `-http-addr` is checked, because the HTTP APIs of the others may not be reachable.
 fn check_retry_join(server: &AgentInfo, members: &[Member], port: u16) -> Result<(), Failure> {
     let hosts: Vec<_> = members.iter().map(|member| member.addr.as_str()).collect();
     let entries = server
@@ -296,7 +333,8 @@ fn check_retry_join(server: &AgentInfo, members: &[Member], port: u16) -> Result
     )))
 }
 
-/// For an entry without a port, Consul 1.8.7 uses its own, which no agent of the pool has.
+/// Whether an entry of `retry_join` may lead to an agent in the pool. An entry without a port
+/// cannot, because Consul 1.8.7 then uses its own gossip port, which no agent in the pool has.
 fn may_reach_pool(entry: &str, own_hosts: &[&str], own_port: u16) -> bool {
     let Some((host, port)) = entry.rsplit_once(':') else {
         return false;
@@ -306,6 +344,7 @@ fn may_reach_pool(entry: &str, own_hosts: &[&str], own_port: u16) -> bool {
     has_other_port && !is_bare_address && !own_hosts.contains(&host.trim_matches(['[', ']']))
 }
 
+/// Fails unless Consul's servers are empty, and then reserves them for the migration `id`.
 async fn claim(consul: &Client, raft: &RaftConfiguration, id: &str) -> Result<(), Failure> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
@@ -317,12 +356,12 @@ async fn claim(consul: &Client, raft: &RaftConfiguration, id: &str) -> Result<()
     let mut found: Vec<_> = others
         .filter(|name| raft.servers.iter().all(|server| server.node != *name))
         .collect();
-    match consul
+    let listing = consul
         .get("/v1/kv/")
         .option("keys", "")
         .option("separator", "/")
-        .await
-    {
+        .await;
+    match listing {
         Err(error) if error.status() == Some(404) => {}
         answer => {
             let keys = answer.and_then(|body| consul::decode::<Vec<String>>("/v1/kv/", &body));
@@ -340,6 +379,7 @@ async fn claim(consul: &Client, raft: &RaftConfiguration, id: &str) -> Result<()
             listed(found)
         )));
     }
+
     let cannot = "Cannot write to Consul";
     consul
         .put(CLAIM_PATH, id.to_owned())

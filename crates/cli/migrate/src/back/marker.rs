@@ -1,8 +1,9 @@
 //! Marks Consul's servers as those that got Tribune's data, until the way back is complete.
 //!
-//! Their ids do not show that, since a `node_id` in their files survives a wipe, and neither does
-//! their index, which empty servers soon reach. The marker is a prepared query with the random id
-//! of the way back. A key would wake watches, and a tool that synchronizes keys might delete it.
+//! Their Raft ids do not show that, since a `node_id` in their configuration survives a wipe.
+//! Neither does their Raft index, which empty servers soon reach. The marker is a prepared query
+//! whose name contains the journal's random id. We rejected a KV key, because it would wake
+//! watches, and a tool that synchronizes keys might delete it.
 
 use serde::{Deserialize, Serialize};
 use tribune_cli_base::{Failure, failed};
@@ -35,7 +36,7 @@ struct StoredQuery {
     name: String,
 }
 
-/// The next restore removes it.
+/// Creates the prepared query that marks Consul's servers. The next restore removes it.
 pub(super) async fn create(consul: &Client, journal_id: &str) -> Result<(), Failure> {
     let cannot = "Cannot create a prepared query that marks Consul's servers";
     let service = QueriedService {
@@ -52,7 +53,8 @@ pub(super) async fn create(consul: &Client, journal_id: &str) -> Result<(), Fail
         .map_err(consul::failed_without(cannot, PERMISSION))
 }
 
-/// Uses another name, since servers with the data of a rehearsal must never have the marker.
+/// Tests that the token may create and delete the marker. The test uses a different name, because
+/// servers that have only the data of a rehearsal must never have the real marker.
 pub(super) async fn rehearse(consul: &Client, journal_id: &str) -> Result<(), Failure> {
     let id = format!("{journal_id}-rehearsal");
     create(consul, &id).await?;
@@ -63,7 +65,7 @@ pub(super) async fn exists(consul: &Client, journal_id: &str) -> Result<bool, Fa
     Ok(find(consul, journal_id).await?.is_some())
 }
 
-/// False if there was none.
+/// Deletes the marker, and returns whether it existed.
 pub(super) async fn remove(consul: &Client, journal_id: &str) -> Result<bool, Failure> {
     let Some(query) = find(consul, journal_id).await? else {
         return Ok(false);
@@ -79,7 +81,7 @@ pub(super) async fn remove(consul: &Client, journal_id: &str) -> Result<bool, Fa
     Ok(true)
 }
 
-/// The read is consistent, since a new leader may not have applied the marker yet.
+/// Looks up the marker with a consistent read, since a new leader may not have applied it yet.
 async fn find(consul: &Client, journal_id: &str) -> Result<Option<StoredQuery>, Failure> {
     let body = consul.get(PATH).consistent().timeout(ANSWER_TIME_MAX).await;
     let queries = body.and_then(|body| consul::decode::<Option<Vec<StoredQuery>>>(PATH, &body));

@@ -1,8 +1,8 @@
 //! `migrate back`: the command, its journal, the preparation of Consul's servers, and the undo.
 //!
 //! Agents use any Consul server in their pool, so the returning servers start empty and apart from
-//! it, and join only once they have Tribune's data. They gossip on a port that no agent knows. A
-//! temporary key also stops the joins that they make themselves as they start.
+//! it, and join only once they have Tribune's data. To keep them apart, they gossip on a port that
+//! no agent knows. A temporary gossip key also defeats the joins that they attempt on startup.
 
 mod decision;
 mod driver;
@@ -38,15 +38,19 @@ use crate::{TIMEOUT_FLAG, listed};
 
 pub const COMMAND: Command = Command {
     name: "migrate back",
-    synopsis: "Returns to Consul's servers, with all that was written meanwhile",
+    synopsis: "Returns to Consul's servers, with all data written since the move",
     help: "
-Moves the datacenter back to Consul's servers. All client agents must be
-Consul's. First, -prepare lists what Consul cannot store, and writes a file
-with which Consul's servers start empty and apart from the gossip pool. Start
-them with it. Then run the command without -prepare, and with one of those
-servers as -http-addr. Writes fail during a short gap.
+Moves the datacenter back to Consul's servers. All client agents must run
+Consul. There are three steps:
 
-If it is interrupted, run it again to continue, or add -undo.
+1. Run the command with -prepare. It lists the data that Consul cannot store,
+   and writes a configuration file for Consul's servers.
+2. Start Consul's servers with that file. It makes them start empty and
+   outside the gossip pool.
+3. Run the command without -prepare, and with one of those servers as
+   -http-addr. Writes fail for a short time, called the gap.
+
+If the command is interrupted, run it again to continue, or add -undo.
 
     $ {program} migrate back -prepare -tribune-addr=10.0.0.11:8500
     $ {program} migrate back -tribune-addr=10.0.0.11:8500 \\
@@ -55,64 +59,71 @@ If it is interrupted, run it again to continue, or add -undo.
     flags: &[
         Flag::text(
             "data-dir",
-            "With -prepare: a new data directory for Consul's servers; by default one within \
-             their old one.",
+            "With -prepare: a new data directory for Consul's servers; by default a subdirectory \
+             of their old one.",
         ),
         directory::FLAG,
         Flag::bool(
             "force",
-            "Begin the gap although this machine cannot reach the new gossip port. With -undo: go \
-             on although Consul may have accepted writes, which are lost.",
+            "Continue even if this machine cannot reach the new gossip port. With -undo: continue \
+             even if Consul may have accepted writes, which are then lost.",
         ),
         Flag::text(
             "gossip-port",
-            "With -prepare: a new gossip port for Consul's servers, which no retry_join names, and \
-             which they keep for good; by default the first from 8311 that no agent has or had.",
+            "With -prepare: a new, permanent gossip port for Consul's servers. No retry_join may \
+             name it. The default is the next port, from 8311 on, that no agent has used.",
         ),
-        Flag::bool("prepare", "Only write the file for Consul's servers."),
+        Flag::bool(
+            "prepare",
+            "Only write the configuration file for Consul's servers.",
+        ),
         servers::STOP_FLAG,
         servers::STOPPED_FLAG,
         TIMEOUT_FLAG,
         target::FLAG,
         Flag::bool(
             "undo",
-            "Give up an unfinished way back: stop Consul's servers, and serve.",
+            "Abandon an unfinished return: stop Consul's servers, and let Tribune's serve again.",
         ),
     ],
     run: Run::Flags(run),
     ..Command::FOR_AGENT
 };
 
-/// Next to the ports of Consul, and unused by it.
+/// The first candidate for the new gossip port. It is close to Consul's ports, but not one of them.
 const GOSSIP_PORT_MIN: u16 = 8311;
-/// A port up to this one may come from an earlier way back.
+/// A gossip port between `GOSSIP_PORT_MIN` and this one may stem from an earlier `migrate back`.
 const GOSSIP_PORT_USUAL_MAX: u16 = 8399;
 const JOURNAL: &str = "back.journal";
-/// Consul reads the files of a directory in the order of their names, and the last one wins.
+/// The configuration file for Consul's servers. Its name sorts last, because Consul reads the files
+/// of a directory in the order of their names, and later files override earlier ones.
 const EXTRA_FILE: &str = "zz-back.json";
 
+/// What `migrate back` keeps on disk, so that it can continue after it was killed.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Journal {
-    /// Tells this way back from any other that uses the same servers.
+    /// A random id that distinguishes this migration from any other that uses the same servers.
     id: String,
-    /// None if the pool has no encryption.
+    /// The gossip key with which Consul's servers start. `None` if the pool has no encryption.
     temporary_key: Option<String>,
     gossip_port: u16,
-    /// All agents have known since then that the old servers have stopped.
+    /// The wall-clock time since which all agents have known that the old servers are stopped.
     stopped_ms: u64,
     /// The first token of Consul's empty cluster, if this command has bootstrapped it.
     bootstrap_token: Option<String>,
-    /// Consul's servers, once they were found empty, or by an undo.
+    /// Consul's servers. They are recorded once they are verified to be empty, or by an undo.
     servers: Servers,
-    /// Their Raft ids.
+    /// The Raft ids of Consul's servers, once they are verified to be empty.
     server_ids: Vec<String>,
-    /// True only while they have the marker of the copy.
+    /// True only while Consul's servers have the prepared query that marks them as holding the copy
+    /// of Tribune's data.
     #[serde(default)]
     is_marked: bool,
-    /// All checks have passed, and only the marker remains to be removed.
+    /// True once the final checks have passed, so that only the marker query remains to be removed.
     #[serde(default)]
     is_verified: bool,
+    /// The wall-clock time at which Tribune was asked to stop accepting writes.
     paused_ms: u64,
     progress: Progress,
 }
@@ -142,7 +153,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 let tribune = tribune.with_retries(crate::timeout(flags, false)?);
                 undo(console, flags, &directory, journal, &tribune, &consul).await
             }
-            // Servers that were wiped since then are not in the pool.
+            // `has_returned` rules out servers that were wiped after the checks had passed, since
+            // those would not be in the pool.
             Some(journal) if journal.is_verified && has_returned => {
                 driver::conclude(console, &directory, &journal, &consul).await
             }
@@ -173,7 +185,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 const NO_CONSUL_LEADER: &str = "No way back is under way in this directory, and Consul's leader \
     does not answer. To give up an unfinished move, use `migrate run -undo`";
 
-/// Servers that were rebuilt with `start_in_standby` are withdrawn, although no move is under way.
+/// Returns the error message for a Tribune cluster that is not serving. It has extra advice for
+/// servers rebuilt with `start_in_standby`, which are withdrawn although no move is under way.
 fn not_serving(report: &ModeReport) -> String {
     let halt = Halt::NotServing;
     if report.mode != Mode::Withdrawn || !servers::alive_in_pool(report).is_empty() {
@@ -185,7 +198,8 @@ fn not_serving(report: &ModeReport) -> String {
     )
 }
 
-/// In the gap of a way back, Consul may have only the older data of the rehearsal.
+/// Fails if a `migrate back` has paused Tribune and is unfinished. A move must not start then,
+/// because Consul may have only the older data from the rehearsal of the restore.
 pub(crate) fn refuse_if_under_way(directory: &Directory) -> Result<(), Failure> {
     match directory
         .load::<Journal>(JOURNAL)?
@@ -199,7 +213,8 @@ pub(crate) fn refuse_if_under_way(directory: &Directory) -> Result<(), Failure> 
     }
 }
 
-/// A new move ends a way back that has only failed its last checks.
+/// Removes the marker and the journal of a `migrate back` that has joined Consul's servers to the
+/// pool, but has not passed its final checks. A new move makes them obsolete.
 pub(crate) async fn forget_if_joined(
     directory: &Directory,
     consul: &Client,
@@ -219,12 +234,12 @@ async fn report(tribune: &Tribune, progress: Progress) -> Result<ModeReport, Fai
         .await
 }
 
-/// Tribune's client agents cannot use Consul's servers.
+/// Fails if any client agent runs Tribune, because such an agent cannot use Consul's servers.
 async fn refuse_tribune_clients(tribune: &Tribune, report: &ModeReport) -> Result<(), Failure> {
-    let mut clients = SortedSet::from_iter(&report.tribune_agents);
+    let mut clients: SortedSet<_> = report.tribune_agents.iter().collect();
     clients.retain(|name| report.servers.iter().all(|server| server.name != **name));
     if !clients.is_empty() {
-        // The report leaves out servers that were replaced.
+        // `report.servers` omits servers that were replaced, so recognize those by their role.
         for member in consul::members(&tribune.client).await? {
             if member.is_server() {
                 clients.remove(&member.name);
@@ -245,9 +260,9 @@ fn show_losses(console: &mut Console, losses: &[String]) {
     if !losses.is_empty() {
         console.line("Consul cannot store all of Tribune's data:");
     }
-    losses
-        .iter()
-        .for_each(|loss| console.line(&format!("  - {loss}")));
+    for loss in losses {
+        console.line(&format!("  - {loss}"));
+    }
 }
 
 async fn prepare(
@@ -259,14 +274,15 @@ async fn prepare(
     report: &ModeReport,
 ) -> Result<(), Failure> {
     if report.mode != Mode::Serving {
-        return Err(Failure::text(match earlier {
+        let message = match earlier {
             Some(_) => "A way back is under way. Continue it without -prepare, or add -undo".into(),
             None => not_serving(report),
-        }));
+        };
+        return Err(Failure::text(message));
     }
     refuse_tribune_clients(tribune, report).await?;
     tribune.refuse_other_clusters().await?;
-    // Gossip needs some seconds to notice a stop.
+    // Probe the servers directly, because gossip takes a few seconds to notice that one stopped.
     let mut alive = servers::probe(&servers::alive_in_pool(report), flags.list("stopped")).await;
     alive.retain(|_, liveness| *liveness != Liveness::Stopped);
     if !alive.is_empty() {
@@ -275,29 +291,27 @@ async fn prepare(
             "Stop these Consul servers in the pool first: {names}"
         )));
     }
+
     let id = uuid::Uuid::new_v4().simple().to_string();
-    let data_dir = match (
-        flags.given("data-dir"),
-        crate::run::old_data_dir(directory)?,
-    ) {
+    let old_data_dir = crate::run::old_data_dir(directory)?;
+    let data_dir = match (flags.given("data-dir"), old_data_dir) {
         (Some(path), _) => path.to_owned(),
         (None, Some(old)) => format!("{}/back-{id:.8}", old.trim_end_matches('/')),
         (None, None) => return Err(Failure::with_usage("-data-dir is missing")),
     };
+
     let members = consul::members(&tribune.client).await?;
-    let of_consul = members
+    let consul_agents = members
         .iter()
         .filter(|member| !report.tribune_agents.contains(&member.name));
-    let oldest = of_consul
+    let oldest = consul_agents
         .filter_map(|member| member.version().parse().ok())
         .min();
     let archive = tribune.snapshot().await?;
     let version = oldest.unwrap_or(ConsulVersion::NEWEST);
-    let losses = tribune_archive::losses_for_consul(&mut &archive[..], version);
-    show_losses(
-        console,
-        &losses.map_err(failed("Cannot read Tribune's snapshot"))?,
-    );
+    let losses = tribune_archive::losses_for_consul(&mut &archive[..], version)
+        .map_err(failed("Cannot read Tribune's snapshot"))?;
+    show_losses(console, &losses);
 
     let info: AgentInfo = consul::read(&tribune.client, "/v1/agent/self").await?;
     let temporary_key = info.stats.is_gossip_encrypted().then(new_key);
@@ -316,18 +330,21 @@ async fn prepare(
             .iter()
             .map(|old| SocketAddr::new(old.ip(), gossip_port))
             .collect(),
-        disable_keyring_file: temporary_key.as_ref().map(|_| false),
+        disable_keyring_file: temporary_key.is_some().then_some(false),
         encrypt: temporary_key.clone(),
     };
-    // Otherwise agents keep trying to reach them.
+
+    // Announce that the old Consul servers have stopped, or agents would keep trying to reach them.
     let failed_servers = report
         .consul_servers
         .iter()
         .map(|server| server.name.clone());
     tribune.set(Mode::Serving, failed_servers.collect()).await?;
-    let last_stop =
-        crate::run::last_stop_ms(directory)?.filter(|_| report.consul_servers.is_empty());
-    let stopped_ms = last_stop.unwrap_or_else(wall_ms);
+    let stopped_ms = match crate::run::last_stop_ms(directory)? {
+        Some(last_stop_ms) if report.consul_servers.is_empty() => last_stop_ms,
+        _ => wall_ms(),
+    };
+
     let journal = Journal {
         id,
         temporary_key,
@@ -341,7 +358,7 @@ async fn prepare(
     Ok(())
 }
 
-/// The content of the file for Consul's servers.
+/// The content of the configuration file that `-prepare` writes for Consul's servers.
 #[derive(Serialize)]
 struct Settings {
     data_dir: String,
@@ -358,17 +375,20 @@ struct Ports {
     serf_lan: u16,
 }
 
-/// Agents may try to join any port that a member has or had.
+/// Chooses the new gossip port of Consul's servers. It must not be in `used`, because agents may
+/// try to join any port that a member uses or has used.
 fn choose_port(given: Option<&str>, used: &BTreeSet<u16>) -> Result<u16, Failure> {
     let is_new = |port: &u16| *port > 0 && !used.contains(port);
     let port = match given {
         Some(text) => text.parse().ok().filter(is_new),
         None => {
-            // `retry_join` may still name the ports of all earlier ways back.
+            // Start at the highest port of an earlier `migrate back`, since `retry_join` may still
+            // name the lower ones too.
             let last = used
                 .range(GOSSIP_PORT_MIN..=GOSSIP_PORT_USUAL_MAX)
                 .next_back();
-            (*last.unwrap_or(&GOSSIP_PORT_MIN)..=u16::MAX).find(is_new)
+            let first_candidate = last.copied().unwrap_or(GOSSIP_PORT_MIN);
+            (first_candidate..=u16::MAX).find(is_new)
         }
     };
     port.ok_or_else(|| {
@@ -405,13 +425,27 @@ const MAY_HAVE_WRITES: &str = "Consul's servers have joined the pool or do not a
     have accepted writes. Start them, and finish the way back without -undo. If they are lost, add \
     -force: Tribune then serves without those writes";
 
-/// What Tribune's pool alone knows of Consul's new servers.
+/// Judges from Tribune's gossip pool alone whether Consul's new servers have joined it.
 fn contact_in_pool(report: &ModeReport, new_servers: &Servers) -> Contact {
     let mut listed = report.consul_servers.iter();
     if listed.any(|server| server.alive || new_servers.contains_key(&server.name)) {
         Contact::Joined
     } else {
         Contact::Silent
+    }
+}
+
+/// Fails if an undo could lose writes that Consul has accepted, unless `-force` is given.
+fn check_undo(
+    flags: &Parsed,
+    mode: Mode,
+    contact: Contact,
+    progress: Progress,
+) -> Result<(), Failure> {
+    if flags.bool("force") || decision::can_undo(mode, contact, progress) {
+        Ok(())
+    } else {
+        Err(Failure::text(MAY_HAVE_WRITES))
     }
 }
 
@@ -423,31 +457,26 @@ async fn undo(
     tribune: &Tribune,
     consul: &Client,
 ) -> Result<(), Failure> {
-    // Without a leader, Tribune could not serve once Consul's servers have stopped.
-    let must_lead = journal.progress != Progress::Prepared;
+    // Once Tribune was paused, it needs a leader in order to serve after Consul's servers stop.
+    let needs_leader = journal.progress != Progress::Prepared;
     let report = tribune
-        .believable_report(|report| report.has_leader || !must_lead)
+        .believable_report(|report| report.has_leader || !needs_leader)
         .await?;
     if report.mode != Mode::Serving && journal.progress == Progress::Prepared {
         return Err(Failure::text(Halt::NotServing.to_string()));
     }
-    // Until its withdrawal, this cluster keeps the agents, and a refusal would prolong the gap.
+    // Only a withdrawn cluster can lose the agents to another one. Before the withdrawal, refusing
+    // the undo would only prolong the outage.
     if report.mode == Mode::Withdrawn {
         tribune.refuse_other_clusters().await?;
     }
-    let check = |report: &ModeReport, contact, progress| {
-        if flags.bool("force") || decision::can_undo(report.mode, contact, progress) {
-            Ok(())
-        } else {
-            Err(Failure::text(MAY_HAVE_WRITES))
-        }
-    };
+
     let contact = match fresh::is_apart(consul, &report).await {
         Ok(true) => Contact::Apart,
         Ok(false) => Contact::Joined,
         Err(_) => contact_in_pool(&report, &journal.servers),
     };
-    check(&report, contact, journal.progress)?;
+    check_undo(flags, report.mode, contact, journal.progress)?;
     if contact != Contact::Apart || flags.bool("force") {
         crate::run::forget_last_stop(directory)?;
     }
@@ -455,11 +484,11 @@ async fn undo(
         journal.progress = Progress::Undoing;
     }
     if journal.server_ids.is_empty() {
-        journal
-            .servers
-            .extend(fresh::find(consul, directory, &report, journal.gossip_port).await?);
+        let found = fresh::find(consul, directory, &report, journal.gossip_port).await?;
+        journal.servers.extend(found);
     }
-    // A server that had failed before they were found apart says nothing about them.
+    // Do not watch servers that the pool already lists. A server with such a name may have failed
+    // before the new ones were found to be apart, so its entry does not show that they joined.
     let mut watched = journal.servers.clone();
     watched.retain(|name, _| {
         report
@@ -469,6 +498,7 @@ async fn undo(
     });
     journal.servers.extend(servers::alive_in_pool(&report));
     directory.store(JOURNAL, &journal)?;
+
     console.line(if journal.servers.is_empty() {
         "Found no running Consul server. If you have started any, stop them yourself."
     } else {
@@ -476,30 +506,31 @@ async fn undo(
     });
     let mut stops = Requests::new(flags.given("stop-command"), "stop");
     let began = Instant::now();
-    let time_max = crate::timeout(flags, stops.is_by_hand())?;
+    let time_max = crate::timeout(flags, stops.is_manual())?;
     let is_stopped = |_: &String, liveness| liveness == Liveness::Stopped;
     let stopping = async {
         loop {
             let running = stops
                 .ask_for_rest(console, &journal.servers, flags.list("stopped"), is_stopped)
                 .await?;
-            // With the pool's key, any agent can draw them in until they have stopped.
+            // Check again in every round. Once Consul's servers have the pool's gossip key, any
+            // agent can pull them into the pool until they have stopped.
             let report = self::report(tribune, journal.progress).await?;
-            check(
-                &report,
-                contact_in_pool(&report, &watched),
-                journal.progress,
-            )?;
+            let contact = contact_in_pool(&report, &watched);
+            check_undo(flags, report.mode, contact, journal.progress)?;
             let Some(names) = running else { return Ok(()) };
             if began.elapsed() > time_max {
-                let why = format!("The undo is not complete: {names} may still run");
-                return Err(Failure::text(why));
+                let message = format!("The undo is not complete: {names} may still run");
+                return Err(Failure::text(message));
             }
             sleep(POLL_INTERVAL).await;
         }
     };
-    let outcome = crate::interruptible(stopping).await;
-    outcome.inspect_err(|_| stops.cancel())?;
+    if let Err(failure) = crate::interruptible(stopping).await {
+        stops.cancel();
+        return Err(failure);
+    }
+
     let stopped = journal.servers.keys().chain(flags.list("stopped"));
     tribune
         .set(Mode::Serving, stopped.cloned().collect())

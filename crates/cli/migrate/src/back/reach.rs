@@ -1,7 +1,8 @@
 //! Checks that agents can reach the new gossip port of Consul's servers. The servers' own joins
 //! prove nothing, since outgoing connections pass a firewall that keeps agents out.
 //!
-//! No agent can try the port without joining them, so the full check comes after the gap.
+//! An agent cannot try the port without joining the servers to the pool, so the full check runs
+//! only after the migration has joined them.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -21,7 +22,7 @@ use crate::{listed, roll_call};
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(15);
 const JOIN_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The current members of Consul's Raft.
+/// Returns the servers in Consul's current Raft configuration.
 pub(super) async fn raft_servers(consul: &Client) -> Result<Servers, Failure> {
     let raft: RaftConfiguration = consul::read(consul, "/v1/operator/raft/configuration").await?;
     let servers = raft.servers.into_iter();
@@ -30,12 +31,13 @@ pub(super) async fn raft_servers(consul: &Client) -> Result<Servers, Failure> {
         .collect_map())
 }
 
-/// Before the gap: only by TCP, and only from this machine.
+/// Checks that this machine can connect to the gossip port of Consul's servers by TCP. This is the
+/// only test of that port that is possible before they join the pool.
 pub(super) async fn check_from_here(consul: &Client, port: u16) -> Result<(), Failure> {
     let mut addresses = raft_servers(consul).await?;
-    addresses
-        .values_mut()
-        .for_each(|address| address.set_port(port));
+    for address in addresses.values_mut() {
+        address.set_port(port);
+    }
     let mut closed = servers::probe(&addresses, &[]).await;
     closed.retain(|_, liveness| *liveness != Liveness::Running);
     if closed.is_empty() {
@@ -49,8 +51,8 @@ pub(super) async fn check_from_here(consul: &Client, port: u16) -> Result<(), Fa
     )))
 }
 
-/// Joins one of Consul's new servers to another, or to itself, which changes nothing. It shows
-/// whether the token may join them to the pool.
+/// Tests whether the token has the permission to join Consul's servers to the pool. It joins one of
+/// the new servers to another, or to itself, which changes nothing.
 pub(super) async fn rehearse_join(consul: &Client, port: u16) -> Result<(), Failure> {
     let members = consul::members(consul).await?;
     let mut new = members
@@ -66,10 +68,9 @@ pub(super) async fn rehearse_join(consul: &Client, port: u16) -> Result<(), Fail
     match joined {
         Err(error) if error.status() == Some(403) => {
             let cannot = "Cannot rehearse the join of Consul's servers";
-            Err(consul::failed_without(
-                cannot,
-                "agent:write for the server of -http-addr",
-            )(error))
+            let permission = "agent:write for the server of -http-addr";
+            let to_failure = consul::failed_without(cannot, permission);
+            Err(to_failure(error))
         }
         _ => Ok(()),
     }
@@ -78,7 +79,7 @@ pub(super) async fn rehearse_join(consul: &Client, port: u16) -> Result<(), Fail
 /// Consul's servers, once they have joined the pool.
 pub(super) struct JoinedServers<'a> {
     pub consul: &'a Client,
-    /// One of Tribune's servers, as another member of the pool.
+    /// One of Tribune's servers, which shows how another member of the pool sees Consul's servers.
     pub observer: &'a Client,
     pub servers: &'a Servers,
     pub port: u16,
@@ -107,15 +108,19 @@ impl JoinedServers<'_> {
         )))
     }
 
-    /// Agents remember that servers of these names have left, and may convince the new ones of it.
-    /// Tribune's server may believe it too, which keeps no agent from them. Returns the members
-    /// that answer its gossip.
+    /// Waits until the pool lists all of Consul's servers as alive, and returns the members that
+    /// answer the observer's gossip.
+    ///
+    /// Agents remember that servers with these names have left, and may convince the new servers
+    /// of that. If only the observer still lists them as leaving, agents can use them all the same.
     async fn await_alive(&self) -> Result<Vec<Member>, Failure> {
         let began = Instant::now();
         while began.elapsed() < SETTLE_TIME_MAX {
             let mut members = consul::members(self.observer).await?;
             members.retain(|member| {
-                member.is_alive() || member.is_leaving() && self.servers.contains_key(&member.name)
+                let is_leaving_server =
+                    member.is_leaving() && self.servers.contains_key(&member.name);
+                member.is_alive() || is_leaving_server
             });
             let is_listed = |name: &String| members.iter().any(|member| member.name == *name);
             if self.servers.keys().all(is_listed)
@@ -146,7 +151,7 @@ impl JoinedServers<'_> {
         if silent >= clients {
             return Err(self.unreachable(&finding));
         }
-        // In a large pool, some agent is always just failing.
+        // A few silent agents only cause a warning, since a large pool always has one that fails.
         console.error(&format!(
             "Warning: Consul's servers serve, but {finding}. Check that all agents run, and can \
              reach port {}",

@@ -1,4 +1,4 @@
-//! Whether Tribune accepts the certificates of a datacenter. It is stricter than Consul.
+//! Checks whether Tribune, which is stricter than Consul, accepts a datacenter's certificates.
 
 use tribune_certificates::try_certificates;
 use tribune_config::{AgentArgs, Machine};
@@ -6,7 +6,7 @@ use tribune_config::{AgentArgs, Machine};
 use super::findings::Finding;
 use super::old_config::OldConfig;
 
-/// What no server knows about its client agents.
+/// Lists what the operator has to check on the client agents, since no server knows their files.
 pub(super) fn of_clients(old: &OldConfig) -> Vec<Finding> {
     let has_ca = old
         .rows()
@@ -28,21 +28,21 @@ pub(super) fn of_clients(old: &OldConfig) -> Vec<Finding> {
     found
 }
 
-/// Tries the certificates in a written configuration file, as `validate` does.
+/// Loads the certificates that the generated file at `path` names, as `tribune validate` does.
 pub(super) fn of_server(path: &str) -> Option<Finding> {
     let args = AgentArgs {
         config_paths: vec![path.to_owned()],
         ..AgentArgs::default()
     };
-    // Other faults were reported when the file was written.
+    // Errors in the configuration itself were already reported when the file was written.
     let config = tribune_config::validate(&args, &Machine).ok()?.config;
     match try_certificates(&config) {
-        Ok(warning) => Some(Finding::unchecked(format!(
-            "The servers' certificates: {}. Run `tribune validate` on each new server.",
-            warning?
+        Ok(None) => None,
+        Ok(Some(warning)) => Some(Finding::unchecked(format!(
+            "The servers' certificates: {warning}. Run `tribune validate` on each new server."
         ))),
-        Err(why) => Some(Finding::change(format!(
-            "Tribune's servers cannot use the certificates of Consul's: {why}."
+        Err(error) => Some(Finding::change(format!(
+            "Tribune's servers cannot use the certificates of Consul's: {error}."
         ))),
     }
 }

@@ -1,4 +1,4 @@
-//! Turns what was read from Consul into findings for the operator. It is pure.
+//! Turns what was read from Consul into findings for the operator. This module is pure.
 //!
 //! Invariant: what could not be checked is a finding too.
 
@@ -14,13 +14,14 @@ use super::usage::Usage;
 use crate::consul::AgentInfo;
 use crate::{listed, seconds};
 
-/// The release whose programs the migration is tested with.
-const RUN: ConsulVersion = ConsulVersion::new(1, 8);
-/// The release whose calls were recorded.
+/// The Consul release whose real binaries the migration is tested with.
+const TESTED: ConsulVersion = ConsulVersion::new(1, 8);
+/// The Consul release whose calls were recorded, and are replayed in Tribune's tests.
 const RECORDED: ConsulVersion = ConsulVersion::new(1, 21);
 /// From this release on, client agents stream the health of services by default.
 const STREAMING: ConsulVersion = ConsulVersion::new(1, 10);
-/// Vault and Patroni give up their locks after about this time.
+/// The longest acceptable time without writes. Vault and Patroni give up their locks after about
+/// this long.
 const GAP_MAX: Duration = Duration::from_secs(10);
 const LINE_CHARS_MAX: usize = 96;
 
@@ -32,9 +33,9 @@ pub(crate) struct Finding {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Severity {
-    /// The move would fail, or break something.
+    /// Something must change first, or the move would fail or break something.
     Change,
-    /// Only the operator can check it.
+    /// The command could not check something, so the operator has to.
     Unchecked,
     Note,
 }
@@ -65,12 +66,14 @@ impl Finding {
 pub(crate) fn of_cluster(survey: &Survey) -> Vec<Finding> {
     let mut found = of_versions(survey);
     found.extend(of_streaming(survey));
-    found.extend(of_tribune_clusters(survey));
-    let own = &survey.entry.config.datacenter;
+    if let Some(finding) = of_tribune_clusters(survey) {
+        found.push(finding);
+    }
+    let datacenter = &survey.entry.config.datacenter;
     let others: Vec<_> = survey
         .datacenters
         .iter()
-        .filter(|name| *name != own)
+        .filter(|name| *name != datacenter)
         .collect();
     if !others.is_empty() {
         found.push(Finding::change(format!(
@@ -102,8 +105,8 @@ pub(crate) fn of_cluster(survey: &Survey) -> Vec<Finding> {
         ));
     }
     match &survey.leader {
-        Ok(leader) => found.extend(of_shutdown(&leader.info)),
-        Err(why) => found.push(Finding::change(format!("{why}."))),
+        Ok(leader) => found.push(of_shutdown(&leader.info)),
+        Err(error) => found.push(Finding::change(format!("{error}."))),
     }
     if survey
         .token
@@ -118,15 +121,17 @@ pub(crate) fn of_cluster(survey: &Survey) -> Vec<Finding> {
 }
 
 pub(super) fn of_keyring(survey: &Survey) -> Option<Finding> {
-    (survey.gossip_keys.len() > 1).then(|| {
-        Finding::change(
-            "The gossip keyring has several keys. Finish the rotation with `consul keyring \
-             -remove`, and plan again.",
-        )
-    })
+    if survey.gossip_keys.len() <= 1 {
+        return None;
+    }
+    Some(Finding::change(
+        "The gossip keyring has several keys. Finish the rotation with `consul keyring \
+         -remove`, and plan again.",
+    ))
 }
 
-/// One cluster may be the one that waits for the move.
+/// Reports a pool in which several Tribune clusters have `serve_consul_agents`. A single one is
+/// fine, because it may be the cluster that is waiting for this move.
 fn of_tribune_clusters(survey: &Survey) -> Option<Finding> {
     let mut clusters = SortedMap::<&str, Vec<&str>>::new();
     for member in survey.members.iter().filter(|member| !member.has_left()) {
@@ -135,13 +140,14 @@ fn of_tribune_clusters(survey: &Survey) -> Option<Finding> {
         }
     }
     let names: Vec<_> = clusters.into_values().map(listed).collect();
-    (names.len() > 1).then(|| {
-        Finding::change(format!(
-            "The gossip pool has several Tribune clusters with serve_consul_agents: {}. Stop the \
-             servers of all but one, and remove them with `consul force-leave`.",
-            names.join("; ")
-        ))
-    })
+    if names.len() <= 1 {
+        return None;
+    }
+    Some(Finding::change(format!(
+        "The gossip pool has several Tribune clusters with serve_consul_agents: {}. Stop the \
+         servers of all but one, and remove them with `consul force-leave`.",
+        names.join("; ")
+    )))
 }
 
 fn is_enterprise(version: &str) -> bool {
@@ -156,36 +162,42 @@ fn of_versions(survey: &Survey) -> Vec<Finding> {
             .or_default()
             .push(&agent.name);
     }
-    let finding = |(version, names): (&str, Vec<&str>)| {
-        let who = format!("Consul {version} runs on {}.", listed(names));
-        match ConsulVersion::of(version) {
-            _ if is_enterprise(version) => {
-                Finding::change(format!("{who} Consul Enterprise cannot move."))
-            }
-            None => Finding::unchecked(format!("{who} This version is unknown.")),
-            Some(release) if release < RUN => {
-                Finding::change(format!("{who} Upgrade it to 1.8 or later."))
-            }
-            Some(RUN) => Finding::note(format!("{who} The move is tested with Consul 1.8.7.")),
-            Some(RECORDED) => Finding::unchecked(format!(
-                "{who} Tribune is tested with recorded calls of 1.21.4, but not with that \
-                 program. Try the move in a test datacenter first."
-            )),
-            Some(_) => Finding::unchecked(format!(
-                "{who} Tribune is tested with Consul 1.8.7 and with recorded calls of 1.21.4, but \
-                 not with this version. Try the move in a test datacenter first."
-            )),
-        }
-    };
-    let mut found: Vec<_> = by_version.into_iter().map(finding).collect();
-    let is_named = survey.agents().any(|agent| is_enterprise(agent.version()));
-    if is_enterprise(&survey.entry.config.version) && !is_named {
+    let mut found = Vec::new();
+    for (version, names) in by_version {
+        found.push(of_version(version, names));
+    }
+    let is_reported = survey.agents().any(|agent| is_enterprise(agent.version()));
+    if is_enterprise(&survey.entry.config.version) && !is_reported {
         found.push(Finding::change("Consul Enterprise cannot move."));
     }
     found
 }
 
-/// Only the agent of `-http-addr` shows its settings.
+/// Judges one Consul version. `names` lists the agents that run it.
+fn of_version(version: &str, names: Vec<&str>) -> Finding {
+    let who = format!("Consul {version} runs on {}.", listed(names));
+    if is_enterprise(version) {
+        return Finding::change(format!("{who} Consul Enterprise cannot move."));
+    }
+    match ConsulVersion::of(version) {
+        None => Finding::unchecked(format!("{who} This version is unknown.")),
+        Some(release) if release < TESTED => {
+            Finding::change(format!("{who} Upgrade it to 1.8 or later."))
+        }
+        Some(TESTED) => Finding::note(format!("{who} The move is tested with Consul 1.8.7.")),
+        Some(RECORDED) => Finding::unchecked(format!(
+            "{who} Tribune is tested with recorded calls of 1.21.4, but not with that \
+             program. Try the move in a test datacenter first."
+        )),
+        Some(_) => Finding::unchecked(format!(
+            "{who} Tribune is tested with Consul 1.8.7 and with recorded calls of 1.21.4, but \
+             not with this version. Try the move in a test datacenter first."
+        )),
+    }
+}
+
+/// Finds the client agents that may use the streaming backend, which Tribune does not serve. The
+/// setting is known only for the agent at `-http-addr`, so the others are judged by their version.
 fn of_streaming(survey: &Survey) -> Vec<Finding> {
     const ADVICE: &str = "Tribune does not stream to Consul's agents, so their blocking and cached \
         health queries fail without use_streaming_backend = false.";
@@ -215,22 +227,23 @@ fn of_streaming(survey: &Survey) -> Vec<Finding> {
 const LEAVES: &str = "A server that leaves as it stops shrinks the quorum, and `run` then refuses \
     to go on.";
 
-fn of_shutdown(server: &AgentInfo) -> Option<Finding> {
+/// Judges whether a server would leave the cluster when it is stopped, which shrinks the quorum.
+fn of_shutdown(server: &AgentInfo) -> Finding {
     let name = &server.config.node_name;
     if server.debug_config.leave_on_term {
-        return Some(Finding::change(format!(
+        return Finding::change(format!(
             "{name} has leave_on_terminate = true. {LEAVES} Turn it off on all servers."
-        )));
+        ));
     }
     let signal = if server.debug_config.skip_leave_on_int {
         ""
     } else {
         " or send SIGINT"
     };
-    Some(Finding::unchecked(format!(
+    Finding::unchecked(format!(
         "{LEAVES} Check that your service manager does not run `consul leave`{signal}, and that \
          it does not restart a stopped server."
-    )))
+    ))
 }
 
 pub(super) fn of_files(old: Option<&OldConfig>) -> Vec<Finding> {
@@ -267,11 +280,11 @@ pub(super) fn of_files(old: Option<&OldConfig>) -> Vec<Finding> {
              CONSUL_TLS_SERVER_NAME to a name that it has.",
         ));
     }
-    let verifies = old.get("tls.internal_rpc.verify_incoming");
-    if verifies
-        .or(old.get("tls.defaults.verify_incoming"))
-        .is_none_or(|value| *value != true)
-    {
+    let verify_incoming = old
+        .get("tls.internal_rpc.verify_incoming")
+        .or(old.get("tls.defaults.verify_incoming"));
+    let requires_certificates = verify_incoming.is_some_and(|value| *value == true);
+    if !requires_certificates {
         found.push(Finding::note(
             "The servers do not require client certificates, so anybody who reaches their Raft \
              port can call them. Tribune's port will be as open while it serves Consul's agents.",
@@ -281,43 +294,35 @@ pub(super) fn of_files(old: Option<&OldConfig>) -> Vec<Finding> {
 }
 
 pub(crate) fn of_restore(report: &RestoreReport) -> Vec<Finding> {
-    let lost = report
-        .left_out
-        .iter()
-        .filter(|(what, _)| *what != INTERNAL_RECORDS);
-    let mut found: Vec<_> = lost
-        .map(|(what, left)| {
-            let effect = match what.as_str() {
-                CA_ROOTS => {
-                    "Sidecars and auto_encrypt would lose their certificates. Change the CA"
-                }
-                _ => "Remove or replace them",
-            };
-            let count = left.count;
-            let reason = &left.reason;
-            Finding::change(format!(
-                "A restore leaves out {count} {what}: {reason}. {effect} first."
-            ))
-        })
-        .collect();
-    let unusable = report.taken.get(UNUSABLE_AUTH_METHODS);
-    found.extend(unusable.map(|count| {
-        Finding::change(format!(
+    let mut found = Vec::new();
+    for (what, left_out) in &report.left_out {
+        if what == INTERNAL_RECORDS {
+            continue;
+        }
+        let advice = match what.as_str() {
+            CA_ROOTS => "Sidecars and auto_encrypt would lose their certificates. Change the CA",
+            _ => "Remove or replace them",
+        };
+        let count = left_out.count;
+        let reason = &left_out.reason;
+        found.push(Finding::change(format!(
+            "A restore leaves out {count} {what}: {reason}. {advice} first."
+        )));
+    }
+    if let Some(count) = report.taken.get(UNUSABLE_AUTH_METHODS) {
+        found.push(Finding::change(format!(
             "Tribune cannot log in with {count} of the ACL auth methods, for example of the type \
              aws-iam. Replace them first."
-        ))
-    }));
-    let kept = report
-        .tokens
-        .as_ref()
-        .map(|changes| changes.kept.as_slice())
-        .unwrap_or_default();
-    found.extend(kept.iter().map(|token| {
-        Finding::change(format!(
-            "Tribune has the token {token}, which Consul lacks and a restore would keep. Start \
-             Tribune's servers empty, with the files from `migrate plan`."
-        ))
-    }));
+        )));
+    }
+    if let Some(token_changes) = &report.tokens {
+        for token in &token_changes.kept {
+            found.push(Finding::change(format!(
+                "Tribune has the token {token}, which Consul lacks and a restore would keep. Start \
+                 Tribune's servers empty, with the files from `migrate plan`."
+            )));
+        }
+    }
     found
 }
 
@@ -329,7 +334,8 @@ pub(super) fn of_gap(usage: &Usage, gap: Duration) -> Vec<Finding> {
             seconds(gap)
         )));
     }
-    // A holder renews after half of the TTL, so only the other half is certain to be left.
+    // A session's holder renews it after half of the TTL, so only the other half is certain to be
+    // left when writes begin to fail.
     let short = usage.session_ttls.iter().filter(|(ttl, _)| *ttl / 2 < gap);
     let short: Vec<_> = short.map(|(_, name)| name).collect();
     if !short.is_empty() {
@@ -374,7 +380,7 @@ pub(crate) fn of_data(usage: &Usage, survey: &Survey) -> Vec<Finding> {
     found
 }
 
-/// The findings under their headings.
+/// Formats the findings as lists, with one heading for each severity.
 pub(crate) fn text(found: &[Finding]) -> String {
     let mut text = String::new();
     for (severity, heading) in [
@@ -383,7 +389,7 @@ pub(crate) fn text(found: &[Finding]) -> String {
         (Severity::Note, "Notes"),
     ] {
         let chosen = found.iter().filter(|finding| finding.severity == severity);
-        let items = String::from_iter(chosen.map(|finding| item(&finding.text)));
+        let items: String = chosen.map(|finding| item(&finding.text)).collect();
         if !items.is_empty() {
             text.push_str(&format!("\n{heading}:\n{items}"));
         }
@@ -391,12 +397,14 @@ pub(crate) fn text(found: &[Finding]) -> String {
     text
 }
 
+/// Formats `text` as a list item, wrapped at `LINE_CHARS_MAX` columns.
 fn item(text: &str) -> String {
     let mut lines = String::new();
     let mut line = "  -".to_owned();
     for word in text.split_whitespace() {
         if line.len() + word.len() >= LINE_CHARS_MAX {
-            lines.push_str(&std::mem::replace(&mut line, "\n   ".to_owned()));
+            lines.push_str(&line);
+            line = "\n   ".to_owned();
         }
         line.push_str(&format!(" {word}"));
     }

@@ -38,8 +38,8 @@ settings in those files with the running servers. It restores Consul's
 snapshot into a temporary server on this machine, and predicts how long writes
 will fail. It changes nothing in Consul. The token must be a management token.
 
-With -server, it writes a configuration file for each new server. It exits
-with 2 if something must change first.
+With -server, it also writes a configuration file for each new server. The
+command exits with 2 if something must change before the move.
 
     $ {program} migrate plan -consul-config=/etc/consul.d \\
         -server=t1=10.0.0.11 -server=t2=10.0.0.12 -server=t3=10.0.0.13
@@ -56,11 +56,11 @@ with 2 if something must change first.
         directory::FLAG,
         Flag::bool(
             "force",
-            "Overwrite existing files, and write them even if security settings differ.",
+            "Overwrite existing files, and write the files even if security settings differ.",
         ),
         Flag::map(
             "server",
-            "NAME=IP: node name and address of a new server. Give it for each.",
+            "NAME=IP: the node name and address of a new server. Repeat it for each server.",
         ),
         servers::ADDRESS_FLAG,
     ],
@@ -68,6 +68,7 @@ with 2 if something must change first.
     ..Command::FOR_AGENT
 };
 
+/// The exit code if something must change before the datacenter can move.
 const MUST_CHANGE: u8 = 2;
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -91,7 +92,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     ));
 
     let mut found = findings::of_cluster(&survey);
-    found.extend(findings::of_keyring(&survey));
+    if let Some(finding) = findings::of_keyring(&survey) {
+        found.push(finding);
+    }
     found.extend(findings::of_files(old.as_ref()));
     let mut keeps_security = true;
     if let Some(old) = &old {
@@ -102,6 +105,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             .all(|finding| finding.severity != Severity::Change);
         found.extend(compared);
     }
+
     let source = survey
         .leader
         .as_ref()
@@ -117,7 +121,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         }
         Err(failure) => found.push(Finding::change(failure.text.unwrap_or_default())),
     }
-    // Nobody should start a server by accident on files that are known to be wrong.
+
+    // Files with the wrong security settings are not written, so that nobody starts a server with
+    // them by accident.
     let may_write = keeps_security || flags.bool("force");
     if !may_write && !new_servers.is_empty() {
         console.line("No files were written, because security settings differ.");
@@ -137,11 +143,19 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         };
         let files = new_config::files(&old, &survey, &layout)?;
         found.extend(new_config::findings(&old));
-        let written = new_config::write(&directory, &files, flags.bool("force"))
-            .inspect_err(|_| console.print(&findings::text(&found)))?;
-        // All new servers have the same certificates.
-        let first = written.iter().find(|path| path.ends_with(".json"));
-        found.extend(first.and_then(|path| certificates::of_server(path)));
+        let written = match new_config::write(&directory, &files, flags.bool("force")) {
+            Ok(paths) => paths,
+            Err(failure) => {
+                console.print(&findings::text(&found));
+                return Err(failure);
+            }
+        };
+        // All new servers have the same certificates, so checking one file is enough.
+        if let Some(path) = written.iter().find(|path| path.ends_with(".json"))
+            && let Some(finding) = certificates::of_server(path)
+        {
+            found.push(finding);
+        }
         console.line(&format!(
             "Wrote these files, which contain secrets: {}",
             listed(written)
@@ -164,8 +178,8 @@ async fn compare_security(routes: &Routes, survey: &Survey, old: &OldConfig) -> 
 fn new_servers(flags: &Parsed) -> Result<BTreeMap<String, IpAddr>, Failure> {
     let mut servers = BTreeMap::new();
     for (name, address) in flags.map("server") {
-        let refuse = |why: &str| Failure::text(format!("-server={name}={address}: {why}"));
-        let is_plain = |sign: char| sign.is_ascii_alphanumeric() || "-_.".contains(sign);
+        let refuse = |reason: &str| Failure::text(format!("-server={name}={address}: {reason}"));
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
         if name.is_empty() || name.starts_with('.') || !name.chars().all(is_plain) {
             return Err(refuse(
                 "a name consists of letters, digits, dots and dashes",
@@ -174,22 +188,23 @@ fn new_servers(flags: &Parsed) -> Result<BTreeMap<String, IpAddr>, Failure> {
         let ip = address
             .parse()
             .map_err(|_| refuse("expected an IP address, without a port"))?;
-        if servers.values().any(|known| *known == ip) || servers.insert(name.into(), ip).is_some() {
+        if servers.values().any(|known| *known == ip) || servers.contains_key(name) {
             return Err(refuse("another new server has this name or address"));
         }
+        servers.insert(name.to_owned(), ip);
     }
     Ok(servers)
 }
 
 fn show_rehearsal(console: &mut Console, rehearsal: &Rehearsal) {
-    let taken = rehearsal
+    let restored = rehearsal
         .report
         .taken
         .iter()
         .map(|(what, count)| format!("{count} {what}"));
     console.line(&format!(
         "Restored in a rehearsal: {}",
-        taken.collect::<Vec<_>>().join(", ")
+        restored.collect::<Vec<_>>().join(", ")
     ));
     console.line(&format!(
         "Predicted gap: {}, of which {} to save and {} to restore on this machine",

@@ -1,8 +1,8 @@
 //! Makes the configuration of Tribune's servers from that of a Consul server.
 //!
-//! The empty cluster must accept the operator's token for the restore. Unless Consul's own files
-//! have that token, it goes into a file that the server deletes once it is stored. The restore then
-//! replaces it with Consul's row of the same token.
+//! The empty cluster must accept the operator's token for the restore. Unless Consul's
+//! configuration already contains that token, it goes into a file that the server deletes once it
+//! has stored the token. The restore then replaces it with Consul's record of the same token.
 //! Invariant: the move adds no token, and no secret to a configuration file.
 
 use std::collections::BTreeMap;
@@ -19,11 +19,13 @@ use tribune_sorted::{SortedMap, SortedSet};
 use super::findings::Finding;
 use super::old_config::OldConfig;
 use super::survey::{NewToken, Survey};
+use crate::consul::Member;
 use crate::directory::Directory;
 use crate::listed;
 use crate::security::SecuritySettings;
 
-/// Keys, and beginnings of keys, that the new servers get other values for.
+/// Prefixes of the configuration keys whose old values do not apply, because the new servers get
+/// their own.
 const REPLACED: &[&str] = &[
     "advertise_addr",
     "bind_addr",
@@ -37,7 +39,8 @@ const REPLACED: &[&str] = &[
     "retry_",
     "skip_leave_on_interrupt",
 ];
-/// The same for those that belong to the old machine, or tune Consul's Raft.
+/// Prefixes of the configuration keys that are dropped, because they belong to the old machine or
+/// tune Consul's Raft.
 const LEFT_OUT: &[&str] = &[
     "auto_config.",
     "log_file",
@@ -47,22 +50,23 @@ const LEFT_OUT: &[&str] = &[
     "tagged_addresses",
     "ui_config.dir",
 ];
-/// The same as whole keys.
-const OF_OLD_NODE: &[&str] = &[
+/// Configuration keys that are dropped because they describe the old node. Unlike the prefixes in
+/// `LEFT_OUT`, they must match exactly.
+const OLD_NODE_KEYS: &[&str] = &[
     "check", "checks", "serf_lan", "serf_wan", "service", "services", "watches",
 ];
 const MANAGEMENT_KEY: &str = "acl.tokens.initial_management";
 
-/// What the operator has chosen.
+/// The inputs for the new servers' configuration that do not come from Consul's files.
 pub(super) struct Layout<'a> {
     pub servers: &'a BTreeMap<String, IpAddr>,
     pub data_dir: &'a str,
     pub token: Option<&'a str>,
-    /// Consul has keys that Tribune's validation would refuse.
+    /// Whether Consul's KV store contains keys that Tribune's key validation would refuse.
     pub has_invalid_keys: bool,
 }
 
-/// The content of each file, by name.
+/// Generates the files for the new servers, and returns their contents by file name.
 pub(super) fn files(
     old: &OldConfig,
     survey: &Survey,
@@ -92,22 +96,26 @@ pub(super) fn files(
                 server.name
             )));
         }
+
         let mut settings = settings(old, survey, layout, name, *ip);
-        let token = survey.token.as_ref().zip(layout.token);
-        match token.filter(|(_, secret)| old.get(MANAGEMENT_KEY).is_none_or(|own| own != secret)) {
-            Some((token, secret)) if uuid::Uuid::try_parse(secret).is_ok() => {
+        if let Some(token) = &survey.token
+            && let Some(secret) = layout.token
+            && old
+                .get(MANAGEMENT_KEY)
+                .is_none_or(|configured| configured != secret)
+        {
+            if uuid::Uuid::try_parse(secret).is_ok() {
                 let file = format!("{name}.token");
                 settings.insert("acl.initial_file", json!(file));
                 settings.insert("paths_relative_to_file", json!(true));
                 let tokens = [NewToken::management(&token.accessor, secret)];
-                files.insert(
-                    file,
-                    indented(&json!({ "Policies": [], "Tokens": tokens }), "  ")?,
-                );
+                let content = indented(&json!({ "Policies": [], "Tokens": tokens }), "  ")?;
+                files.insert(file, content);
+            } else {
+                // Consul can only have got a secret that is not a UUID from its configuration,
+                // so the new servers get it in the same way.
+                settings.insert(MANAGEMENT_KEY, json!(secret));
             }
-            // Only a setting can have given Consul a token whose secret is not a UUID.
-            Some((_, secret)) => _ = settings.insert(MANAGEMENT_KEY, json!(secret)),
-            None => {}
         }
         files.insert(format!("{name}.json"), indented(&nested(settings), "  ")?);
     }
@@ -127,18 +135,9 @@ fn settings(
         .filter(|member| member.is_server())
         .collect();
     for (key, value) in &mut settings {
-        if let Json::String(text) = value
-            && (*key == "client_addr" || key.starts_with("addresses."))
-        {
-            let is_old = |word: &str| consul_servers.iter().any(|old| old.addr == word);
-            let moved = |word: &str| {
-                if is_old(word) {
-                    ip.to_string()
-                } else {
-                    word.to_owned()
-                }
-            };
-            *text = text.split(' ').map(moved).collect::<Vec<_>>().join(" ");
+        let is_listen_address = *key == "client_addr" || key.starts_with("addresses.");
+        if is_listen_address && let Json::String(addresses) = value {
+            *addresses = replace_old_addresses(addresses, &consul_servers, ip);
         }
     }
     let old_servers = consul_servers
@@ -164,21 +163,32 @@ fn settings(
     settings
 }
 
-/// What all new servers take over from the datacenter.
+/// In a space-separated list of addresses, replaces each address of a Consul server with `new_ip`.
+fn replace_old_addresses(addresses: &str, consul_servers: &[&Member], new_ip: IpAddr) -> String {
+    let mut replaced = Vec::new();
+    for address in addresses.split(' ') {
+        if consul_servers.iter().any(|server| server.addr == address) {
+            replaced.push(new_ip.to_string());
+        } else {
+            replaced.push(address.to_owned());
+        }
+    }
+    replaced.join(" ")
+}
+
+/// Returns the settings that all new servers inherit from Consul's datacenter.
 fn shared_settings(old: &OldConfig, survey: &Survey) -> SortedMap<&'static str, Json> {
     let kept = old
         .rows()
         .filter(|(row, _)| !is_replaced(row) && !is_left_out(row));
     let mut settings: SortedMap<&str, Json> =
         kept.map(|(row, value)| (row.key, value.clone())).collect();
-    // The key in the files is only the first that the datacenter had.
+    // Use the running cluster's gossip key. The files have only its initial key, which may have
+    // been rotated since.
     settings.remove("encrypt");
-    settings.extend(
-        survey
-            .gossip_keys
-            .first()
-            .map(|key| ("encrypt", json!(key))),
-    );
+    if let Some(key) = survey.gossip_keys.first() {
+        settings.insert("encrypt", json!(key));
+    }
     settings
 }
 
@@ -196,16 +206,21 @@ fn is_replaced(row: &Row) -> bool {
 }
 
 fn is_left_out(row: &Row) -> bool {
-    !row.used && row.guard != Guard::Obeyed
-        || OF_OLD_NODE.contains(&row.key)
+    let has_no_effect = !row.used && row.guard != Guard::Obeyed;
+    has_no_effect
+        || OLD_NODE_KEYS.contains(&row.key)
         || LEFT_OUT.iter().any(|start| row.key.starts_with(start))
 }
 
+/// Turns dotted keys such as `acl.enabled` into nested JSON objects.
 fn nested(settings: SortedMap<&'static str, Json>) -> Json {
     let mut root = json!({});
     for (key, value) in settings {
-        *key.split('.')
-            .fold(&mut root, |block, name| &mut block[name]) = value;
+        let mut target = &mut root;
+        for name in key.split('.') {
+            target = &mut target[name];
+        }
+        *target = value;
     }
     root
 }
@@ -218,11 +233,12 @@ pub(super) fn findings(old: &OldConfig) -> Vec<Finding> {
     let left_out = left_out
         .map(|(row, _)| row.key)
         .chain(old.unknown.iter().map(String::as_str));
-    let left_out = Vec::from_iter(left_out);
-    let of_tls = old.rows().filter(|(row, _)| {
-        row.key.starts_with("tls.") && (row.key.ends_with("_file") || row.key.ends_with("_path"))
+    let left_out: Vec<_> = left_out.collect();
+    let tls_files = old.rows().filter(|(row, _)| {
+        let is_path = row.key.ends_with("_file") || row.key.ends_with("_path");
+        row.key.starts_with("tls.") && is_path
     });
-    let paths: SortedSet<&str> = of_tls.filter_map(|(_, path)| path.as_str()).collect();
+    let paths: SortedSet<&str> = tls_files.filter_map(|(_, path)| path.as_str()).collect();
     let mut found = Vec::new();
     if !left_out.is_empty() {
         let keys = left_out.join(", ");
@@ -239,7 +255,8 @@ pub(super) fn findings(old: &OldConfig) -> Vec<Finding> {
     found
 }
 
-/// Writes all files or none, checks their settings, and returns their paths.
+/// Writes the files, validates their settings, and returns their paths. Unless `replaces` is set,
+/// nothing is written if one of the files already exists with different content.
 pub(super) fn write(
     directory: &Directory,
     files: &BTreeMap<String, String>,
@@ -258,9 +275,9 @@ pub(super) fn write(
             )));
         }
     }
-    files
-        .iter()
-        .try_for_each(|(name, content)| directory.write(name, content.as_bytes()))?;
+    for (name, content) in files {
+        directory.write(name, content.as_bytes())?;
+    }
     for name in files.keys().filter(|name| name.ends_with(".json")) {
         let args = AgentArgs {
             config_paths: vec![path(name)],

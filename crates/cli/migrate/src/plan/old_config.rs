@@ -1,5 +1,5 @@
-//! Reads the configuration files of a Consul server, under the present names of their keys. Unlike
-//! an agent, it accepts what Tribune does not have, so that the plan can name it.
+//! Reads the configuration files of a Consul server, and maps old key names to the current ones.
+//! Unlike an agent, it accepts settings that Tribune lacks, so that the plan can report them.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ pub(crate) struct OldConfig {
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ParseError {
-    /// The value is not shown, since it may be a secret.
+    /// An invalid value. The message does not show the value, since it may be a secret.
     #[error("invalid value at {0}")]
     Value(Position),
     #[error("{message}, at {position}")]
@@ -29,7 +29,8 @@ pub(crate) enum ParseError {
 }
 
 impl OldConfig {
-    /// Later files override earlier ones, and a directory is read in the order of names.
+    /// Reads the files and directories at `paths`. Later files override earlier ones, and the files
+    /// of a directory are read in the order of their names.
     pub fn read(paths: &[String]) -> Result<OldConfig, Failure> {
         let mut config = OldConfig::default();
         for path in paths {
@@ -87,18 +88,25 @@ impl OldConfig {
     fn add_block(&mut self, prefix: &str, block: &Value) {
         let members = match &block.data {
             Data::Object(members) => members,
-            Data::List(items) => return items.iter().for_each(|item| self.add_block(prefix, item)),
+            Data::List(items) => {
+                for item in items {
+                    self.add_block(prefix, item);
+                }
+                return;
+            }
             _ => return,
         };
-        for member in members
-            .iter()
-            .filter(|member| member.value.data != Data::Null)
-        {
+        for member in members {
+            if member.value.data == Data::Null {
+                continue;
+            }
             let key = format!("{prefix}{}", member.key.to_lowercase());
             match table::find(&key) {
                 Some(row) => self.set(row, &member.value),
                 None if table::is_block(&key) => self.add_block(&format!("{key}."), &member.value),
-                None => _ = self.unknown.insert(key),
+                None => {
+                    self.unknown.insert(key);
+                }
             }
         }
     }
@@ -112,12 +120,10 @@ impl OldConfig {
             (_, new) => new,
         };
         let is_map = matches!(row.kind, KeyType::Map | KeyType::Durations);
-        match (
-            self.values
-                .entry(row.alias_of.unwrap_or(row.key))
-                .or_default(),
-            new,
-        ) {
+        let key = row.alias_of.unwrap_or(row.key);
+        let old = self.values.entry(key).or_default();
+        // Lists and maps are merged with the value from earlier files. Other values replace it.
+        match (old, new) {
             (Json::Array(old), Json::Array(new)) => old.extend(new),
             (Json::Object(old), Json::Object(new)) if is_map => old.extend(new),
             (old, new) => *old = new,
@@ -136,7 +142,7 @@ fn files(path: &Path) -> std::io::Result<Vec<PathBuf>> {
         .collect();
     files.retain(|file| {
         file.extension()
-            .is_some_and(|end| end == "hcl" || end == "json")
+            .is_some_and(|extension| extension == "hcl" || extension == "json")
     });
     files.order();
     Ok(files)

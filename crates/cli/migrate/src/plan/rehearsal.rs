@@ -1,7 +1,7 @@
 //! Restores Consul's snapshot into a temporary server, and measures how long that takes.
 //!
 //! Invariant: that server listens only on the loopback interface, joins nobody, and has a gossip
-//! key and a token of its own. It ends, and its data is deleted, when the rehearsal does,
+//! key and a token of its own. It is stopped, and its data is deleted, when the rehearsal ends,
 //! even if this process is killed.
 
 use std::fs::File;
@@ -27,7 +27,8 @@ use crate::consul;
 use crate::directory::Directory;
 use crate::servers::POLL_INTERVAL;
 
-/// The rest of a gap: two servers stop, and gossip tells the agents about the new ones.
+/// The estimated time without writes, apart from saving and restoring the snapshot: two servers
+/// stop, and gossip tells the agents about the new ones.
 const SWITCH_TIME: Duration = Duration::from_millis(800);
 const START_TIME_MAX: Duration = Duration::from_secs(60);
 /// The file for the output of the temporary server.
@@ -41,6 +42,7 @@ pub(super) struct Rehearsal {
 }
 
 impl Rehearsal {
+    /// Predicts for how long writes will fail during the move.
     pub fn gap(&self) -> Duration {
         self.save_time + self.restore_time + SWITCH_TIME
     }
@@ -54,7 +56,7 @@ pub(super) async fn rehearse(
     let mut began = Instant::now();
     let archive = match consul::snapshot(source, true).await {
         Ok(archive) => archive,
-        // Only then does a plan add anything to Consul's log.
+        // `migrate plan` adds an entry to Consul's log only if the snapshot fails without one.
         Err(_) => {
             consul::allow_snapshot(source).await;
             began = Instant::now();
@@ -64,7 +66,7 @@ pub(super) async fn rehearse(
     let save_time = began.elapsed();
     let usage = Usage::read(&archive)?;
     let restored = restore(archive, directory, datacenter).await;
-    let (report, restore_time) = restored.map_err(|why| Failure::text(why.to_string()))?;
+    let (report, restore_time) = restored.map_err(|error| Failure::text(error.to_string()))?;
     Ok(Rehearsal {
         report,
         usage,
@@ -78,7 +80,7 @@ pub(crate) enum RehearsalError {
     /// The server was not started, so the snapshot was not tested.
     #[error("Cannot prepare the rehearsal: {0}")]
     Setup(#[from] io::Error),
-    /// The server has exited or stayed silent, so the snapshot was not tested.
+    /// The server has exited or did not answer in time, so the snapshot was not tested.
     #[error("Cannot start a temporary server for the rehearsal: {last_line}")]
     NoServer { last_line: String },
     #[error("The restore failed in the rehearsal: {0}")]
@@ -87,7 +89,7 @@ pub(crate) enum RehearsalError {
     Interrupted,
 }
 
-/// Returns the report of the restore, and its time.
+/// Restores `archive` into a temporary server. Returns the report, and how long the restore took.
 pub(crate) async fn restore(
     archive: Bytes,
     directory: &Directory,
@@ -106,12 +108,12 @@ async fn start_and_restore(
     directory: &Directory,
     datacenter: &str,
 ) -> Result<(RestoreReport, Duration), RehearsalError> {
-    let folder = tempfile::Builder::new()
+    let temp_dir = tempfile::Builder::new()
         .prefix("rehearsal")
         .tempdir_in(directory.path(""))?;
     let mut ports = PortBlock::claim()?;
-    let (mut server, client) = start(folder.path(), datacenter, &mut ports)?;
-    await_start(&mut server.process, &client, &folder.path().join(LOG)).await?;
+    let (mut server, client) = start(temp_dir.path(), datacenter, &mut ports)?;
+    await_start(&mut server.process, &client, &temp_dir.path().join(LOG)).await?;
     restore_into(&client, archive).await
 }
 
@@ -142,27 +144,28 @@ async fn restore_into(
         Cursor::new(archive),
     );
     let mut report = report.await?;
-    // These are the temporary server's own.
+    // The token changes in the report concern the temporary server, not the real new cluster.
     report.tokens = None;
     Ok((report, began.elapsed()))
 }
 
-/// Ends when it is dropped, or when this process dies.
+/// A server process that is killed when this value is dropped, or when our own process dies.
 struct TemporaryServer {
     process: Child,
-    /// None on a machine without a shell.
+    /// A shell that kills the server if our process dies. `None` on a machine without a shell.
     watchdog: Option<Child>,
 }
 
 impl TemporaryServer {
-    /// The watchdog's input ends when this process does. Its own process group keeps it alive if
-    /// ours is killed.
-    fn watch(process: Child, folder: &Path) -> TemporaryServer {
+    /// Starts the watchdog, which kills `process` and deletes `temp_dir` when its standard input
+    /// closes, as happens when our process dies. It has its own process group, so that it survives
+    /// if ours is killed.
+    fn watch(process: Child, temp_dir: &Path) -> TemporaryServer {
         const SCRIPT: &str = r#"read -r _; kill -9 "$1"; sleep 1; rm -rf -- "$2""#;
         let mut command = Command::new("/bin/sh");
         command
             .args(["-c", SCRIPT, "sh", &process.id().to_string()])
-            .arg(folder)
+            .arg(temp_dir)
             .process_group(0);
         command
             .stdin(Stdio::piped())
@@ -178,7 +181,7 @@ impl TemporaryServer {
 impl Drop for TemporaryServer {
     fn drop(&mut self) {
         for child in self.watchdog.iter_mut().chain([&mut self.process]) {
-            // It may have ended already.
+            // Errors are ignored, because the process may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -186,7 +189,7 @@ impl Drop for TemporaryServer {
 }
 
 fn start(
-    folder: &Path,
+    temp_dir: &Path,
     datacenter: &str,
     ports: &mut PortBlock,
 ) -> io::Result<(TemporaryServer, Client)> {
@@ -199,7 +202,7 @@ fn start(
         "bootstrap_expect": 1,
         "datacenter": datacenter,
         "node_name": "tribune-rehearsal",
-        "data_dir": folder.join("data"),
+        "data_dir": temp_dir.join("data"),
         "bind_addr": "127.0.0.1",
         "encrypt": new_key(),
         "disable_update_check": true,
@@ -211,8 +214,8 @@ fn start(
             "serf_wan": -1, "dns": -1, "grpc_tls": -1,
         },
     });
-    let file = folder.join("config.json");
-    let log = File::create(folder.join(LOG))?;
+    let file = temp_dir.join("config.json");
+    let log = File::create(temp_dir.join(LOG))?;
     private_file::write(&file, config.to_string().as_bytes())?;
     let client = Config {
         token: Some(Token::new(token)),
@@ -229,7 +232,7 @@ fn start(
         .stdout(log.try_clone()?)
         .stderr(log)
         .spawn()?;
-    Ok((TemporaryServer::watch(child, folder), client))
+    Ok((TemporaryServer::watch(child, temp_dir), client))
 }
 
 #[cfg(test)]

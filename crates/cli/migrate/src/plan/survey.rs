@@ -1,4 +1,4 @@
-//! Reads what the checks need from a running Consul datacenter. It judges nothing.
+//! Reads what the checks need from a running Consul datacenter. `findings` evaluates the result.
 
 use std::net::SocketAddr;
 
@@ -14,16 +14,16 @@ use crate::servers::{Routes, Servers, Unreachable};
 
 #[derive(Debug)]
 pub(crate) struct Survey {
-    /// The agent of `-http-addr`.
+    /// What the agent at `-http-addr` reports about itself.
     pub entry: AgentInfo,
     pub leader: Result<ReachedLeader, LeaderError>,
     pub raft: RaftConfiguration,
     pub members: Vec<Member>,
     pub datacenters: Vec<String>,
     pub is_healthy: bool,
-    /// None without access control.
+    /// The operator's token. `None` if the datacenter has no access control.
     pub token: Option<OwnToken>,
-    /// Empty without encryption, and until they are read.
+    /// The gossip keys, filled in by `read_gossip_keys`. Empty if gossip is not encrypted.
     pub gossip_keys: Vec<String>,
 }
 
@@ -68,7 +68,7 @@ impl OwnToken {
     }
 }
 
-/// The operator's token in the form in which it is created.
+/// The body that creates the operator's management token in an empty cluster.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct NewToken<'a> {
@@ -131,18 +131,19 @@ impl Survey {
         })
     }
 
-    /// It asks every agent, so only the plan does this. Only a server lists the keys.
+    /// Fills in `gossip_keys` by asking a server, since client agents do not list the keys. The
+    /// server queries every agent for this, so only `migrate plan` calls it.
     pub async fn read_gossip_keys(&mut self, entry: &Client) -> Result<(), Failure> {
         self.gossip_keys = match &self.leader {
             _ if !self.entry.stats.is_gossip_encrypted() => Vec::new(),
             Ok(leader) => consul::gossip_keys(&leader.client).await?,
             Err(_) if self.entry.config.server => consul::gossip_keys(entry).await?,
-            Err(why) => return Err(Failure::text(why.to_string())),
+            Err(error) => return Err(Failure::text(error.to_string())),
         };
         Ok(())
     }
 
-    /// The members of Consul's Raft.
+    /// The servers in Consul's Raft configuration.
     pub fn servers(&self) -> Servers {
         let servers = self.raft.servers.iter();
         servers
@@ -150,7 +151,7 @@ impl Survey {
             .collect_map()
     }
 
-    /// Consul's own agents that have not left.
+    /// The members of the pool that run Consul and have not left it.
     pub fn agents(&self) -> impl Iterator<Item = &Member> {
         self.members
             .iter()

@@ -14,15 +14,15 @@ use tribune_mesh_rules::validation::validate;
 use tribune_mesh_rules::warnings::{self, ONLY_ENVOY};
 use tribune_sorted::{SortedMap, SortedSet};
 
-/// The names of the entries, services and queries that each reason concerns.
+/// Maps each reason why something is unsupported to the entries, services and queries it affects.
 pub(crate) type Unsupported = SortedMap<String, SortedSet<String>>;
 
-/// Collects the rows of a snapshot.
+/// Collects the configuration entries and proxies of a snapshot, to find unsupported features.
 #[derive(Debug, Default)]
 pub(super) struct MeshUsage {
     unsupported: Unsupported,
-    /// Each proxy with the name of its service. `finish` checks them, since they need the entry
-    /// `proxy-defaults`.
+    /// The proxies, each with the name of its service. They are checked only in `finish`, because
+    /// that needs the `proxy-defaults` entry, which may come later in the snapshot.
     proxies: Vec<(String, Registration)>,
     global_config: RawConfig,
 }
@@ -32,17 +32,15 @@ impl MeshUsage {
         let name = format!("{} {:?}", row.kind, row.name);
         let entry = match Entry::parse(row.json.expose()) {
             Ok(entry) => entry,
-            Err(why) => return self.note(&name, [format!("Tribune cannot read this: {why}")]),
+            Err(error) => return self.note(&name, [format!("Tribune cannot read this: {error}")]),
         };
         match validate(&entry, row) {
             Ok(()) => self.note(&name, warnings::of_entry(&entry)),
-            Err(why) => self.note(&name, [format!("Tribune refuses such an entry: {why}")]),
+            Err(error) => self.note(&name, [format!("Tribune refuses such an entry: {error}")]),
         }
-        let withheld = withheld_field(&entry);
-        self.note(
-            &name,
-            withheld.map(|field| format!("Consul's agents would not get {field}")),
-        );
+        if let Some(field) = withheld_field(&entry) {
+            self.note(&name, [format!("Consul's agents would not get {field}")]);
+        }
         if let Entry::ProxyDefaults(global) = entry {
             self.global_config = global.raw_config();
         }
@@ -60,7 +58,8 @@ impl MeshUsage {
 
     pub fn finish(mut self) -> Unsupported {
         for (name, mut registration) in std::mem::take(&mut self.proxies) {
-            // Consul's agents copy these keys into each registration, whatever its kind.
+            // Ignore the settings that come from `proxy-defaults`. Consul's agents copy them into
+            // every registration, whatever its kind.
             if let Some(config) = &mut registration.proxy.config {
                 config.retain(|key, value| self.global_config.get(key) != Some(value));
             }
@@ -70,11 +69,12 @@ impl MeshUsage {
     }
 
     fn note(&mut self, name: &str, reasons: impl IntoIterator<Item = String>) {
-        // A fleet keeps its Envoys in a move, so settings that Envoy obeys are no obstacle.
-        for reason in reasons
-            .into_iter()
-            .filter(|reason| !reason.starts_with(ONLY_ENVOY))
-        {
+        for reason in reasons {
+            // A fleet keeps its Envoy proxies in a move, so a setting that only Envoy supports is
+            // not an obstacle.
+            if reason.starts_with(ONLY_ENVOY) {
+                continue;
+            }
             self.unsupported
                 .entry(reason)
                 .or_default()
@@ -83,8 +83,8 @@ impl MeshUsage {
     }
 }
 
-/// A field that Tribune's own agents obey, but that its servers cannot send to Consul's: no
-/// recording shows how `ConfigEntry.ResolveServiceConfig` carries it.
+/// Returns a field of `entry` that Tribune's agents obey, but that its servers cannot send to
+/// Consul's agents, because no recording shows how `ConfigEntry.ResolveServiceConfig` encodes it.
 fn withheld_field(entry: &Entry) -> Option<&'static str> {
     match entry {
         Entry::ServiceDefaults(entry) if entry.upstream_config.is_set() => Some("UpstreamConfig"),

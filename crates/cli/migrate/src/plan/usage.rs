@@ -1,4 +1,4 @@
-//! Finds in Consul's snapshot what a restore takes, but a move may harm.
+//! Finds the data in Consul's snapshot that can be restored, but that a move may still break.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use super::unsupported::{MeshUsage, Unsupported};
 
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
-    /// With the name of each session.
+    /// The TTL of each session that has one, with a description of the session for messages.
     pub session_ttls: Vec<(Duration, String)>,
     pub unsupported: Unsupported,
     /// The services and sessions of each node.
@@ -65,7 +65,7 @@ impl Usage {
     }
 
     fn add_query(&mut self, row: &PreparedRow) {
-        if let Some(why) = prepared_query::complaint(row) {
+        if let Some(reason) = prepared_query::complaint(row) {
             let name = if row.name.is_empty() {
                 &row.id
             } else {
@@ -73,7 +73,7 @@ impl Usage {
             };
             let names = self
                 .unsupported
-                .entry(format!("Tribune refuses such a query: {why}"));
+                .entry(format!("Tribune refuses such a query: {reason}"));
             names
                 .or_default()
                 .insert(format!("prepared query {name:?}"));

@@ -1,4 +1,4 @@
-//! Finds the HTTP APIs of Consul's client agents, through which a move makes its port tests.
+//! Finds the HTTP APIs of Consul's client agents, through which a move tests the new servers.
 //!
 //! Invariant: the HTTP clients made here carry no token. Any member of the pool can name any
 //! address, and a client machine must not learn the operator's token.
@@ -19,36 +19,42 @@ use crate::target::Tribune;
 
 pub(super) const FLAG: Flag = Flag::map(
     "agent-addr",
-    "NAME=ADDRESS: where the HTTP API of a Consul client agent answers, for example through a \
-     tunnel. The agent then tries the ports of the new servers.",
+    "NAME=ADDRESS: the address of the HTTP API of a Consul client agent, for example through a \
+     tunnel. That agent then tests whether it can reach the ports of the new servers.",
 );
 
-/// The most agents that are tried besides the named ones, since each takes a socket and a token.
+/// The maximum number of agents that are tested besides those named with `-agent-addr`. Each test
+/// needs a socket and a temporary token.
 const SAMPLE_MAX: usize = 64;
-/// A firewall that drops packets costs this time only once, because all agents are tried together.
+/// The timeout for an agent's HTTP API. All agents are tried concurrently, so a firewall that drops
+/// packets costs this time only once.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// The HTTP APIs that answer, by the names of their agents.
+/// A client for each agent whose HTTP API is reachable, by agent name.
 pub(super) type AgentApis = SortedMap<String, Client>;
 
 /// Consul's client agents that are alive in Tribune's pool.
 pub(super) async fn living(tribune: &Tribune) -> Result<Vec<Member>, Failure> {
-    let own: BTreeSet<String> = tribune.report().await?.tribune_agents.into_iter().collect();
+    let tribune_agents: BTreeSet<String> =
+        tribune.report().await?.tribune_agents.into_iter().collect();
     let mut members = consul::members(&tribune.client).await?;
-    members
-        .retain(|member| member.is_alive() && !member.is_server() && !own.contains(&member.name));
+    members.retain(|member| {
+        member.is_alive() && !member.is_server() && !tribune_agents.contains(&member.name)
+    });
     Ok(members)
 }
 
-/// Tries the addresses that the operator has given, and a sample of other agents. For those, it
-/// takes the port of `entry`, which is the agent of `-http-addr`.
+/// Finds reachable HTTP APIs among the agents named with `-agent-addr` and a sample of the others.
+/// For the sample, it assumes the same port as that of `entry`, the agent at `-http-addr`.
 pub(super) async fn find(entry: &Client, flags: &Parsed, agents: &[Member]) -> AgentApis {
     let given: HashMap<&str, &str> = flags.map("agent-addr").collect();
     let entry_info = consul::get::<AgentInfo>(entry, "/v1/agent/self").await;
     let entry_name = entry_info.ok().map(|info| info.config.node_name);
     let mut apis = AgentApis::new();
     for agent in sample(agents) {
-        apis.extend(on_own_host(entry, agent).map(|api| (agent.name.clone(), api)));
+        if let Some(api) = on_own_host(entry, agent) {
+            apis.insert(agent.name.clone(), api);
+        }
     }
     // An address from the operator replaces the guessed one.
     for agent in agents {
@@ -59,7 +65,9 @@ pub(super) async fn find(entry: &Client, flags: &Parsed, agents: &[Member]) -> A
         } else {
             None
         };
-        apis.extend(api.map(|api| (agent.name.clone(), api)));
+        if let Some(api) = api {
+            apis.insert(agent.name.clone(), api);
+        }
     }
     let probes = apis
         .into_iter()
@@ -67,7 +75,7 @@ pub(super) async fn find(entry: &Client, flags: &Parsed, agents: &[Member]) -> A
     join_some(probes).await.into_iter().collect()
 }
 
-/// Finds the names in `-agent-addr` that would be ignored.
+/// Reports each name in `-agent-addr` that is not one of `agents`, since it would be ignored.
 pub(super) fn unknown_names(flags: &Parsed, agents: &[Member]) -> Vec<Finding> {
     let mut found = Vec::new();
     for (name, _) in flags.map("agent-addr") {
@@ -79,7 +87,7 @@ pub(super) fn unknown_names(flags: &Parsed, agents: &[Member]) -> Vec<Finding> {
     found
 }
 
-/// Agents at even steps through the addresses, so that the sample covers many networks.
+/// Picks agents at even intervals in the order of their addresses, to cover many networks.
 fn sample(agents: &[Member]) -> Vec<&Member> {
     let mut sorted: Vec<&Member> = agents.iter().collect();
     sorted.order_by_cached_key(|agent| agent.gossip_address());
@@ -92,7 +100,8 @@ fn on_own_host(entry: &Client, agent: &Member) -> Option<Client> {
     at_address(entry, &address, certificate_name(agent))
 }
 
-/// Certificates from `consul tls` contain no address. A client agent's certificate has this name.
+/// Returns the name against which a client agent's certificate is verified. Certificates from
+/// `consul tls` contain this name, but not the agent's address.
 fn certificate_name(agent: &Member) -> Option<String> {
     agent
         .tags
@@ -105,14 +114,15 @@ fn at_address(entry: &Client, address: &str, server_name: Option<String>) -> Opt
     config.address = address.to_owned();
     config.token = None;
     config.basic_auth = None;
-    // The operator's name is one of a server. Without any, certificates contain their addresses.
+    // A TLS server name from the operator is that of a server, so it does not fit a client agent.
+    // If the operator needs no such name, the certificates contain their agents' addresses.
     if server_name.is_some() && config.tls_files.server_name.is_some() {
         config.tls_files.server_name = server_name;
     }
     Client::new(config).ok()
 }
 
-/// An agent answers this path by itself, whether it reaches a server or not.
+/// Whether the HTTP API is reachable. An agent answers the path `/` without asking a server.
 async fn answers(api: &Client) -> bool {
     match api.get("/").timeout(CONNECT_TIME_MAX).await {
         Ok(_) => true,

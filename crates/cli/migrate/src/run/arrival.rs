@@ -1,4 +1,4 @@
-//! After the switch: waits until real requests through Consul's client agents work.
+//! After the switch to Tribune's servers, waits until requests through Consul's client agents work.
 //!
 //! This command sends a request through each agent that it can reach. For the others, it asks the
 //! servers who has called them, and who has updated its network coordinate.
@@ -22,10 +22,11 @@ use crate::listed;
 use crate::servers::{Routes, ServerApis, Servers};
 use crate::target::Tribune;
 
-/// An idle agent sends its coordinate at least every 30 seconds, and the servers store those in
-/// batches.
+/// The base time to wait for all agents to reach the new servers. An idle agent sends its network
+/// coordinate at least every 30 seconds, and the servers store coordinates in batches.
 const ARRIVAL_TIME_BASE: Duration = Duration::from_secs(40);
-/// In a large pool, each member adds up to this time between an agent's coordinates.
+/// The extra time to wait per agent. In a large pool, each member lengthens the interval between an
+/// agent's coordinate updates by up to this much.
 const ARRIVAL_TIME_PER_AGENT: Duration = Duration::from_millis(32);
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
 const SERVED_PATH: &str = "/v1/operator/consul-agents";
@@ -34,21 +35,22 @@ const SERVED_PATH: &str = "/v1/operator/consul-agents";
 #[derive(Debug)]
 struct ExpectedAgent {
     name: String,
-    /// The agent's address, unless another agent has the same one.
-    own_ip: Option<IpAddr>,
+    /// The agent's IP address. `None` if the agent has failed, or shares the address with another.
+    unique_ip: Option<IpAddr>,
     is_alive: bool,
 }
 
-/// What is known of the agents' requests.
+/// The evidence collected so far about which agents have reached the new servers.
 #[derive(Debug, Default)]
 struct Evidence {
     /// The result of the last request through each agent, by its name.
     requests: HashMap<String, RequestResult>,
-    /// The addresses whose calls a server has answered.
+    /// The IP addresses of the agents whose calls one of the new servers has answered.
     served: HashSet<IpAddr>,
-    /// The coordinates when they were first read. They may come from Consul's snapshot.
+    /// The nodes' coordinates at the first read. These prove nothing, because they may come from
+    /// Consul's snapshot.
     first_coordinates: Option<HashMap<String, Option<Coordinate>>>,
-    /// The agents whose coordinates have changed since then.
+    /// The agents whose coordinate differs from the one in `first_coordinates`.
     updated: BTreeSet<String>,
 }
 
@@ -68,7 +70,8 @@ enum RequestError {
     NoServer(Error),
 }
 
-/// `alive_before` has the names of the client agents that were alive before the first stop.
+/// Waits until every Consul client agent has made a successful request to the new servers.
+/// `alive_before` names the client agents that were alive before the first server was stopped.
 pub(super) async fn verify(
     console: &mut Console,
     flags: &Parsed,
@@ -123,8 +126,8 @@ fn arrival_time_max(flags: &Parsed, agent_count: usize) -> Result<Duration, Fail
         .map_or(needed, |given| given.min(needed)))
 }
 
-/// Returns the named agents that still run Consul and belong to the datacenter. An agent
-/// that has only failed still belongs to it: its node stays in the catalog until it leaves.
+/// Returns the agents in `names` that still run Consul and belong to the datacenter. A failed agent
+/// still belongs to it, because its node stays in the catalog until it leaves.
 async fn read_expected(
     tribune: &Tribune,
     names: &BTreeSet<String>,
@@ -142,12 +145,13 @@ async fn read_expected(
         lost.retain(|name| in_catalog.contains(name));
     }
     let mut expected = ExpectedAgent::of_alive(&alive);
-    let lost_agent = |name| ExpectedAgent {
-        name,
-        own_ip: None,
-        is_alive: false,
-    };
-    expected.extend(lost.into_iter().map(lost_agent));
+    for name in lost {
+        expected.push(ExpectedAgent {
+            name,
+            unique_ip: None,
+            is_alive: false,
+        });
+    }
     expected.retain(|agent| !replaced.contains(&agent.name));
     Ok(expected)
 }
@@ -161,7 +165,7 @@ impl ExpectedAgent {
         }
         let expected = members.iter().map(|member| ExpectedAgent {
             name: member.name.clone(),
-            own_ip: ip_of(member).filter(|ip| agents_by_ip.get(ip) == Some(&1)),
+            unique_ip: ip_of(member).filter(|ip| agents_by_ip.get(ip) == Some(&1)),
             is_alive: true,
         });
         expected.collect()
@@ -188,7 +192,8 @@ impl Evidence {
         }
     }
 
-    /// Any one server has all coordinates, and knows their agents by name instead of by address.
+    /// Reads the coordinates of all nodes. Unlike the list of callers, these are available from any
+    /// single server, and identify agents by name instead of by address.
     async fn read_coordinates(&mut self, server: &Client) {
         if let Ok(entries) = consul::get(server, "/v1/coordinate/nodes").await {
             self.note_coordinates(entries);
@@ -216,7 +221,7 @@ impl Evidence {
             Some(RequestResult::Worked) => true,
             Some(RequestResult::Failed(_)) => false,
             Some(RequestResult::Inconclusive) | None => {
-                let has_called = agent.own_ip.is_some_and(|ip| self.served.contains(&ip));
+                let has_called = agent.unique_ip.is_some_and(|ip| self.served.contains(&ip));
                 has_called || self.updated.contains(&agent.name)
             }
         }
@@ -229,7 +234,7 @@ impl Evidence {
             return Some(format!(" ({name} has failed in the gossip pool)"));
         }
         match self.requests.get(name)? {
-            RequestResult::Failed(why) => Some(format!(" ({name}: {why})")),
+            RequestResult::Failed(error) => Some(format!(" ({name}: {error})")),
             RequestResult::Worked | RequestResult::Inconclusive => None,
         }
     }
@@ -249,17 +254,20 @@ impl Evidence {
     }
 }
 
-/// An agent needs a server for this request, but no token.
+/// Asks an agent for the leader's address, which needs a server but no token, and checks that the
+/// leader is one of the new `servers`.
 async fn request_through(api: &Client, servers: &Servers) -> RequestResult {
     match consul::get::<String>(api, "/v1/status/leader").await {
-        Ok(leader)
+        Ok(leader) => {
             if servers
                 .values()
-                .any(|address| leader.parse() == Ok(*address)) =>
-        {
-            RequestResult::Worked
+                .any(|address| leader.parse() == Ok(*address))
+            {
+                RequestResult::Worked
+            } else {
+                RequestResult::Failed(RequestError::OtherLeader(leader))
+            }
         }
-        Ok(leader) => RequestResult::Failed(RequestError::OtherLeader(leader)),
         Err(error) if is_failure_to_reach_servers(&error) => {
             RequestResult::Failed(RequestError::NoServer(error))
         }
@@ -285,7 +293,7 @@ mod tests {
     fn expected_agent(is_alive: bool) -> ExpectedAgent {
         ExpectedAgent {
             name: "a".to_owned(),
-            own_ip: Some(IP.into()),
+            unique_ip: Some(IP.into()),
             is_alive,
         }
     }
@@ -334,7 +342,7 @@ mod tests {
         let expected = ExpectedAgent::of_alive(&decode::answer::<Vec<Member>>(&pool).unwrap());
         let known: Vec<bool> = expected
             .iter()
-            .map(|agent| agent.own_ip.is_some())
+            .map(|agent| agent.unique_ip.is_some())
             .collect();
         assert_eq!(known, [false, false, true]);
     }

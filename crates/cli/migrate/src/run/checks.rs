@@ -46,7 +46,7 @@ impl Checks<'_> {
         let leader = survey
             .leader
             .as_ref()
-            .map_err(|why| Failure::text(why.to_string()))?;
+            .map_err(|error| Failure::text(error.to_string()))?;
         check_old_servers(&servers, &survey).await?;
         check_failed_servers(&report, self.flags.list("stopped")).await?;
 
@@ -61,19 +61,18 @@ impl Checks<'_> {
             self.check_connections(&survey, leader, &clients, &new_servers)
                 .await?,
         );
-        let failed_servers = report.servers.iter().filter(|server| !server.alive);
-        found.extend(failed_servers.map(|server| {
-            Finding::change(format!(
+        for server in report.servers.iter().filter(|server| !server.alive) {
+            found.push(Finding::change(format!(
                 "Tribune's server {} has failed. Start it.",
                 server.name
-            ))
-        }));
+            )));
+        }
 
         let mut known_from_plan = findings::of_cluster(&survey);
         consul::allow_snapshot(&leader.client).await;
         let archive = consul::snapshot(&leader.client, true).await?;
         known_from_plan.extend(self.check_snapshot(archive, &survey).await?);
-        // `plan` has already shown the notes, so only the obstacles are repeated.
+        // `migrate plan` has already shown these findings, so repeat only those that block a move.
         known_from_plan.retain(|finding| finding.severity == Severity::Change);
         found.extend(known_from_plan);
 
@@ -102,7 +101,7 @@ impl Checks<'_> {
         })
     }
 
-    /// Consul's running servers, if both clusters are in a state in which a move can begin.
+    /// Returns Consul's running servers. Fails if either cluster is not ready for a move to begin.
     async fn running_consul_servers(&self, report: &ModeReport) -> Result<Servers, Failure> {
         if report.mode == Mode::Standby {
             return Err(Failure::text(IN_STANDBY));
@@ -133,7 +132,7 @@ impl Checks<'_> {
         security::compare(&old, &new, security::ADVICE_FOR_RUN)
     }
 
-    /// Tests the agents' way to the new servers: TCP to both ports, gossip by UDP, and TLS.
+    /// Tests that the agents can reach the new servers: both ports by TCP, gossip by UDP, and TLS.
     async fn check_connections(
         &self,
         survey: &Survey,
@@ -173,26 +172,27 @@ impl Checks<'_> {
         survey: &Survey,
     ) -> Result<Vec<Finding>, Failure> {
         let mut found = findings::of_data(&Usage::read(&archive)?, survey);
-        // A dry run compares the tokens with the new servers' tokens, but loads no rows.
+        // A dry run compares the snapshot's tokens with those of the new servers. It loads no rows,
+        // so a real restore into a temporary server follows.
         found.extend(findings::of_restore(
             &self.tribune.try_restore(archive.clone()).await?,
         ));
         let datacenter = &survey.entry.config.datacenter;
-        if let Err(why) = rehearsal::restore(archive, self.directory, datacenter).await {
-            found.push(judge_failed_rehearsal(&why)?);
+        if let Err(error) = rehearsal::restore(archive, self.directory, datacenter).await {
+            found.push(judge_failed_rehearsal(&error)?);
         }
         Ok(found)
     }
 }
 
 /// A snapshot that does not restore is an error and not a finding, so that `-force` cannot skip it.
-fn judge_failed_rehearsal(why: &RehearsalError) -> Result<Finding, Failure> {
-    match why {
+fn judge_failed_rehearsal(error: &RehearsalError) -> Result<Finding, Failure> {
+    match error {
         RehearsalError::Setup(_) | RehearsalError::NoServer { .. } => {
-            Ok(Finding::change(format!("{why}.")))
+            Ok(Finding::change(format!("{error}.")))
         }
         RehearsalError::Restore(_) | RehearsalError::Interrupted => Err(Failure::text(format!(
-            "{why}. Consul's servers keep running"
+            "{error}. Consul's servers keep running"
         ))),
     }
 }
@@ -202,7 +202,8 @@ async fn check_old_servers(servers: &Servers, survey: &Survey) -> Result<(), Fai
     if let Some(name) = in_raft.find(|name| !servers.contains_key(*name)) {
         return Err(Failure::text(Halt::UnknownVoter(name.clone()).to_string()));
     }
-    // Otherwise a firewall that rejects connections would look like a stopped server.
+    // Every Raft port must accept connections now. Otherwise a firewall that rejects them would
+    // later look like a stopped server.
     let mut probed = servers::probe(servers, &[]).await;
     probed.retain(|_, liveness| *liveness != Liveness::Running);
     if probed.is_empty() {
@@ -215,8 +216,8 @@ async fn check_old_servers(servers: &Servers, survey: &Survey) -> Result<(), Fai
     )))
 }
 
-/// Tribune will not serve while a failed Consul server may still run. This finds that out before
-/// the gap.
+/// Fails if a Consul server that has failed in the pool may still be running. Tribune would refuse
+/// to serve in that case, and it is better to find that out before writes are interrupted.
 async fn check_failed_servers(report: &ModeReport, switched_off: &[String]) -> Result<(), Failure> {
     let mut probed = servers::probe(&servers::failed_in_pool(report), switched_off).await;
     probed.retain(|_, liveness| *liveness != Liveness::Stopped);

@@ -13,7 +13,8 @@ use tribune_sorted::SortedMap;
 use crate::listed;
 use crate::servers::Liveness;
 
-/// What was observed. `raft` was read after `servers`.
+/// What the driver has observed just before it asks for the next step. The field `raft` is always
+/// read after `servers`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Facts {
     pub is_serving: bool,
@@ -23,13 +24,15 @@ pub(super) struct Facts {
     pub servers: SortedMap<String, Liveness>,
     /// Stopped servers that agents may still call.
     pub lingering: Vec<String>,
-    /// Of the leader, or else of the last one. None if it does not answer.
+    /// The Raft state of Consul's leader, or of its last leader if it has none now. `None` if that
+    /// server does not answer.
     pub raft: Option<RaftState>,
-    /// This process has verified the snapshot and watched Consul since, or the operator vouches
-    /// that Consul has not run.
+    /// True if this process has verified the snapshot and has watched Consul ever since, or if the
+    /// operator has confirmed with `-trust-snapshot` that Consul has not run.
     pub is_snapshot_trusted: bool,
 }
 
+/// The Raft statistics of one Consul server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RaftState {
     pub server: String,
@@ -38,12 +41,12 @@ pub(super) struct RaftState {
     pub last_log_term: u64,
     pub last_log_index: u64,
     pub commit_index: u64,
-    /// True if it has applied all that is committed.
+    /// True if the server has applied every committed entry.
     pub is_applied: bool,
     pub voters: Vec<String>,
 }
 
-/// The part of a move that neither cluster remembers.
+/// The state of a move that the journal has to store, because neither cluster records it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Progress {
@@ -57,7 +60,8 @@ pub(super) struct Progress {
 pub(super) struct Lead {
     pub server: String,
     pub term: u64,
-    /// A lower one later means that the server has restarted, and forgotten what is committed.
+    /// The leader's commit index when it was recorded. If it later reports a lower one, it has
+    /// restarted and forgotten what is committed.
     pub commit_index: u64,
 }
 
@@ -68,24 +72,24 @@ pub(super) struct Saved {
     pub commit_index: u64,
     pub last_log_index: u64,
     pub is_restored: bool,
-    /// It was seen to be complete after the restore.
+    /// Whether the snapshot was confirmed, after the restore, to contain every acknowledged write.
     pub is_verified: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Consul keeps its quorum without this server.
+    /// Stops a server that Consul does not need for its quorum.
     StopSpare(String),
     /// Tells the agents about stopped servers.
     Announce(Vec<String>),
     RecordLead(Lead),
-    /// Begins the gap.
+    /// Stops the remaining followers. Consul loses its quorum, so writes fail from here on.
     StopFollowers(Vec<String>),
     Save(Saved),
-    /// The snapshot may lack writes.
+    /// Discards the saved snapshot, because it may lack writes.
     Discard,
     Restore,
-    /// Records that the snapshot is complete, and then stops this server.
+    /// Records that the snapshot is complete, and then stops Consul's leader.
     StopLeader(String),
     Serve,
     Done,
@@ -93,7 +97,7 @@ pub(super) enum Step {
     Halt(Halt),
 }
 
-/// What may pass by itself.
+/// A reason to wait: an obstacle that may go away without the operator's help.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Wait {
     Silent(String),
@@ -121,7 +125,7 @@ impl fmt::Display for Wait {
     }
 }
 
-/// What only the operator can change.
+/// A reason to stop the command: an obstacle that only the operator can remove.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Halt {
     #[error(
@@ -168,7 +172,7 @@ pub(super) enum Halt {
 /// How far a move has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Stage {
-    /// Before the checks have passed, and after an undo.
+    /// No move is under way: the checks have not passed yet, or the move was undone.
     #[default]
     Idle,
     UnderWay,
@@ -177,20 +181,16 @@ pub(super) enum Stage {
     Complete,
 }
 
-/// Whether Consul's servers may start again. `report` is None if Tribune does not answer, and
-/// `mode_index` is that of the start of the move.
+/// Checks that Consul's servers may start again without a loss of writes. `report` is `None` if
+/// Tribune does not answer. `mode_index` is the index of Tribune's mode when the move began.
 pub(super) fn check_undo(
     stage: Stage,
     mode_index: u64,
     report: Option<&ModeReport>,
 ) -> Result<(), Halt> {
-    let has_served = |report: &ModeReport| {
-        let is_current = report.has_leader || report.index >= mode_index;
-        let is_later = stage != Stage::Idle && report.index > mode_index;
-        is_later || is_current && report.mode == Mode::Serving
-    };
     let is_confirmed = |report: &ModeReport| report.has_leader && report.index == mode_index;
-    if stage == Stage::Complete || report.is_some_and(has_served) {
+    let tribune_has_served = report.is_some_and(|report| has_served(report, stage, mode_index));
+    if stage == Stage::Complete || tribune_has_served {
         return Err(Halt::HasServed);
     }
     if stage == Stage::Switching && !report.is_some_and(is_confirmed) {
@@ -199,6 +199,17 @@ pub(super) fn check_undo(
     Ok(())
 }
 
+/// Whether `report` shows that Tribune has served since the move began at `mode_index`.
+fn has_served(report: &ModeReport, stage: Stage, mode_index: u64) -> bool {
+    let has_mode_changed = stage != Stage::Idle && report.index > mode_index;
+    if has_mode_changed {
+        return true;
+    }
+    let is_current = report.has_leader || report.index >= mode_index;
+    is_current && report.mode == Mode::Serving
+}
+
+/// Chooses the next step. No Consul server is stopped while Tribune has no leader.
 pub(super) fn next(facts: &Facts, progress: &Progress) -> Step {
     match next_with_leader(facts, progress) {
         Step::StopSpare(_) | Step::StopFollowers(_) | Step::StopLeader(_)
@@ -219,10 +230,8 @@ fn next_with_leader(facts: &Facts, progress: &Progress) -> Step {
             Step::Halt(Halt::BothRun(running))
         };
     }
-    if progress
-        .saved
-        .as_ref()
-        .is_some_and(|saved| is_stale(saved, progress, facts))
+    if let Some(saved) = &progress.saved
+        && is_stale(saved, progress, facts)
     {
         return Step::Discard;
     }
@@ -255,19 +264,22 @@ fn next_with_leader(facts: &Facts, progress: &Progress) -> Step {
     before_gap(facts, raft, progress, followers)
 }
 
+/// Whether Consul may have accepted writes that the saved snapshot lacks.
 fn is_stale(saved: &Saved, progress: &Progress, facts: &Facts) -> bool {
     let leader = progress.lead.as_ref().map(|lead| &lead.server);
-    facts
-        .with(Liveness::Running)
-        .iter()
-        .any(|name| Some(name) != leader)
-        || facts.raft.as_ref().is_some_and(|raft| {
-            !progress.is_last_leader(raft)
-                || raft.commit_index != saved.commit_index
-                || raft.is_sole_voter()
-        })
+    let running = facts.with(Liveness::Running);
+    if running.iter().any(|name| Some(name) != leader) {
+        return true;
+    }
+    let Some(raft) = &facts.raft else {
+        return false;
+    };
+    !progress.is_last_leader(raft)
+        || raft.commit_index != saved.commit_index
+        || raft.is_sole_voter()
 }
 
+/// Chooses the next step while some of Consul's followers are still running.
 fn before_gap(
     facts: &Facts,
     raft: &RaftState,
@@ -306,6 +318,7 @@ fn before_gap(
     Step::StopFollowers(followers)
 }
 
+/// Chooses the next step while only one Consul server runs, which cannot commit anything.
 fn while_frozen(facts: &Facts, raft: &RaftState, progress: &Progress) -> Step {
     if !progress.is_last_leader(raft) {
         return Step::Halt(Halt::NotLastLeader(raft.server.clone()));
@@ -323,6 +336,7 @@ fn while_frozen(facts: &Facts, raft: &RaftState, progress: &Progress) -> Step {
     }
 }
 
+/// Chooses the next step once all of Consul's servers have stopped.
 fn after_consul(facts: &Facts, progress: &Progress) -> Step {
     match progress.saved.as_ref().filter(|saved| saved.is_verified) {
         None => Step::Halt(Halt::NoSnapshot),
@@ -333,6 +347,7 @@ fn after_consul(facts: &Facts, progress: &Progress) -> Step {
 }
 
 impl Facts {
+    /// Returns the names of the Consul servers whose liveness is `wanted`.
     pub fn with(&self, wanted: Liveness) -> Vec<String> {
         let found = self
             .servers
@@ -353,6 +368,8 @@ impl RaftState {
 }
 
 impl Progress {
+    /// Whether `raft` is the state of the recorded leader, and that server has neither received an
+    /// entry of another term nor forgotten what is committed.
     fn is_last_leader(&self, raft: &RaftState) -> bool {
         self.lead.as_ref().is_some_and(|lead| {
             lead.server == raft.server

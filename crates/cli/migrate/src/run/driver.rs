@@ -17,9 +17,9 @@ use crate::servers::{self, Liveness, POLL_INTERVAL, Requests, Routes};
 use crate::target::Tribune;
 use crate::{consul, interruptible, listed, seconds, since};
 
-/// Gossip reaches all agents of a large pool in this time.
+/// How long gossip takes to reach all agents of a large pool.
 const GOSSIP_TIME: Duration = Duration::from_secs(2);
-/// A wait that is shorter than this is not worth a line.
+/// A wait is reported to the operator only once it has lasted this long.
 const QUIET_TIME: Duration = Duration::from_secs(1);
 
 pub(super) struct Driver<'a> {
@@ -29,13 +29,13 @@ pub(super) struct Driver<'a> {
     leader: Leader,
     stops: Requests,
     switched_off: Vec<String>,
-    /// By the flag, or because this process has verified it.
+    /// True if `-trust-snapshot` was given, or if this process has verified the snapshot itself.
     trusts_snapshot: bool,
     time_max: Duration,
     /// The stopped servers that have been announced to the agents.
     announced: BTreeSet<String>,
     /// Why the last request to Consul's leader failed.
-    trouble: Option<String>,
+    last_error: Option<String>,
 }
 
 impl<'a> Driver<'a> {
@@ -57,12 +57,12 @@ impl<'a> Driver<'a> {
             journal,
             tribune,
             leader: Leader::new(routes, last_leader),
-            time_max: crate::timeout(flags, stops.is_by_hand())?,
+            time_max: crate::timeout(flags, stops.is_manual())?,
             stops,
             switched_off: flags.list("stopped").to_vec(),
             trusts_snapshot: flags.bool("trust-snapshot"),
             announced: BTreeSet::new(),
-            trouble: None,
+            last_error: None,
         })
     }
 
@@ -107,10 +107,11 @@ impl<'a> Driver<'a> {
                 began = Instant::now();
                 is_shown = false;
             }
-            if !is_shown && (!matches!(step, Step::Wait(_)) || began.elapsed() > QUIET_TIME) {
-                self.describe(&step, &facts)
-                    .iter()
-                    .for_each(|line| console.line(line));
+            let is_brief_wait = matches!(step, Step::Wait(_)) && began.elapsed() <= QUIET_TIME;
+            if !is_shown && !is_brief_wait {
+                if let Some(line) = self.describe(&step, &facts) {
+                    console.line(&line);
+                }
                 is_shown = true;
             }
             self.stops.poll(console);
@@ -145,7 +146,7 @@ impl<'a> Driver<'a> {
         );
         if !running.is_empty() {
             let state = self.leader.state(&self.journal.servers, &running).await;
-            self.trouble = state
+            self.last_error = state
                 .as_ref()
                 .err()
                 .and_then(|failure| failure.text.clone());
@@ -195,7 +196,7 @@ impl<'a> Driver<'a> {
             }
             Step::Serve => {
                 self.set_stage(Stage::Switching)?;
-                // The flag may name a server that had failed before the move.
+                // `-stopped` may also name a server that had already failed before the move.
                 let stopped = [facts.with(Liveness::Stopped), self.switched_off.clone()].concat();
                 self.tribune.set(Mode::Serving, stopped).await.map(drop)
             }
@@ -205,19 +206,19 @@ impl<'a> Driver<'a> {
     }
 
     fn stop(&mut self, console: &mut Console, names: &[String]) -> Result<(), Failure> {
-        let mut chosen = self
-            .journal
-            .servers
-            .iter()
-            .filter(|(name, _)| names.contains(name));
-        chosen.try_for_each(|(name, address)| self.stops.ask(console, name, *address))
+        for (name, address) in &self.journal.servers {
+            if names.contains(name) {
+                self.stops.ask(console, name, *address)?;
+            }
+        }
+        Ok(())
     }
 
-    /// A new leader knows what is committed only after its first own commit. A consistent read
-    /// waits for that.
+    /// Records Consul's leader in the journal once a consistent read has confirmed it. That read
+    /// waits for a new leader's first commit, before which it does not know what is committed.
     async fn record(&mut self, lead: Lead) -> Result<(), Failure> {
         if let Err(error) = consul::confirm_leader(self.leader.client()?).await {
-            self.trouble = Some(error.to_string());
+            self.last_error = Some(error.to_string());
             return Ok(());
         }
         consul::allow_snapshot(self.leader.client()?).await;
@@ -227,10 +228,9 @@ impl<'a> Driver<'a> {
     }
 
     async fn restore(&mut self) -> Result<(), Failure> {
-        let (Some(saved), Some(archive)) = (
-            self.journal.progress.saved.clone(),
-            self.directory.read(SNAPSHOT)?,
-        ) else {
+        let archive = self.directory.read(SNAPSHOT)?;
+        let saved = self.journal.progress.saved.clone();
+        let (Some(saved), Some(archive)) = (saved, archive) else {
             return self.set_saved(None);
         };
         self.tribune
@@ -257,7 +257,7 @@ impl<'a> Driver<'a> {
         Some(match step {
             Step::StopSpare(name) => format!("Stopping the spare server {name}"),
             Step::Announce(names) => format!("Waiting until agents drop {}", listed(names)),
-            Step::RecordLead(_) if self.stops.is_by_hand() => format!(
+            Step::RecordLead(_) if self.stops.is_manual() => format!(
                 "Get ready: writes fail from the next stop until you have stopped {leader} too"
             ),
             Step::StopFollowers(names) => {
@@ -281,17 +281,17 @@ impl<'a> Driver<'a> {
         })
     }
 
+    /// Explains to the operator why `step` has not finished.
     fn overdue(&self, step: &Step) -> String {
-        let trouble = self
-            .trouble
-            .as_ref()
-            .map(|why| format!(". {why}"))
-            .unwrap_or_default();
+        let cause = match &self.last_error {
+            Some(error) => format!(". {error}"),
+            None => String::new(),
+        };
         match step {
             Step::StopSpare(name) | Step::StopLeader(name) => format!("{name} is still running"),
             Step::StopFollowers(names) => format!("{} is still running", listed(names)),
-            Step::Wait(wait) => format!("{wait}{trouble}"),
-            _ => format!("The last step has had no effect{trouble}"),
+            Step::Wait(wait) => format!("{wait}{cause}"),
+            _ => format!("The last step has had no effect{cause}"),
         }
     }
 }

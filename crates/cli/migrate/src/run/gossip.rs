@@ -61,7 +61,7 @@ async fn test_server(consul_leader: &Client, api: Option<&Client>) -> Result<Tes
     let Ok(Replies::WithKeys(replies)) = roll_call::repeat_until(api, is_decided).await else {
         return Ok(TestResult::Untested);
     };
-    // An agent that has just stopped may be listed as failed by now.
+    // Count the members again, since an agent that had just stopped may be listed as failed by now.
     let alive = count_alive(consul_leader).await?.min(alive_before);
     if replies >= alive {
         return Ok(TestResult::AllAnswer);
@@ -72,7 +72,8 @@ async fn test_server(consul_leader: &Client, api: Option<&Client>) -> Result<Tes
     })
 }
 
-/// Asks Consul, because a new server may already have given up on members that cannot reach it.
+/// Counts the members of the pool that are alive. Consul's leader is asked, because a new server
+/// may already list the members that cannot reach it as failed.
 async fn count_alive(consul_leader: &Client) -> Result<usize, Failure> {
     let members = consul::members(consul_leader).await?;
     Ok(members.iter().filter(|member| member.is_alive()).count())

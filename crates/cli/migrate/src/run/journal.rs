@@ -13,17 +13,18 @@ pub(super) const SNAPSHOT: &str = "consul.snap";
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Journal {
-    /// The index of Tribune's last change of mode. If the mode has changed since, this journal
-    /// belongs to an earlier move.
+    /// The index of Tribune's last change of mode when the move began. If the mode has changed
+    /// since, this journal belongs to an earlier move.
     pub mode_index: u64,
     pub stage: Stage,
     pub servers: Servers,
-    /// The client agents that were alive before the first stop, until all of them are confirmed.
+    /// The client agents that were alive before the first server was stopped. The list is cleared
+    /// once all of them have reached the new servers.
     #[serde(default)]
     pub agents: Vec<String>,
-    /// The data directory of Consul's leader, for the way back.
+    /// The data directory of Consul's leader, which `migrate back` needs.
     pub data_dir: String,
-    /// The gossip addresses of Consul's servers, for the way back.
+    /// The gossip addresses of Consul's servers, which `migrate back` needs.
     pub gossip_addresses: Vec<SocketAddr>,
     /// When Consul was last seen to have a quorum.
     pub quorum_ms: u64,

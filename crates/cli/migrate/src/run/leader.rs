@@ -1,5 +1,5 @@
-//! Follows Consul's leader, and reads its Raft statistics. Once Consul has no leader, it stays
-//! with the last one.
+//! Tracks which server leads Consul, and reads its Raft statistics. Once Consul has no leader, the
+//! statistics come from the last one.
 //!
 //! Source: `agent/self` of Consul 1.8.7.
 
@@ -28,7 +28,7 @@ impl Leader {
         }
     }
 
-    /// Of the server whose state was read last.
+    /// Returns the client for the server whose Raft state was read last.
     pub fn client(&self) -> Result<&Client, Failure> {
         self.client
             .as_ref()
@@ -50,12 +50,15 @@ impl Leader {
             self.client = None;
         }
         let info = info?;
-        let named = info
+        let reported_leader = info
             .stats
             .consul
             .get("leader_addr")
             .and_then(|text| name_at(servers, text));
-        if let Some(other) = named.filter(|other| *other != name && running.contains(other)) {
+        if let Some(other) = reported_leader
+            && other != name
+            && running.contains(&other)
+        {
             self.name = Some(other.clone());
             self.client = None;
             return Err(Failure::text(format!("{other} has become the leader")));
@@ -68,15 +71,18 @@ impl Leader {
     }
 
     async fn ask(&mut self, name: &str, servers: &Servers) -> Result<AgentInfo, Failure> {
-        if let Some(address) = servers.get(name).filter(|_| self.client.is_none()) {
+        if self.client.is_none()
+            && let Some(address) = servers.get(name)
+        {
             let client = self.routes.reach(name, *address).await;
-            self.client = Some(client.map_err(|why| Failure::text(why.to_string()))?);
+            self.client = Some(client.map_err(|error| Failure::text(error.to_string()))?);
             self.name = Some(name.to_owned());
         }
         consul::read(self.client()?, "/v1/agent/self").await
     }
 
-    /// The leader that the entry names; otherwise any server that answers, since it may know more.
+    /// Returns the leader according to the agent at `-http-addr`. If that agent knows no running
+    /// leader, returns any server that answers, since that server may know the leader.
     async fn find(&mut self, servers: &Servers, running: &[String]) -> Result<String, Failure> {
         self.client = None;
         let named = consul::get::<String>(&self.routes.entry, "/v1/status/leader").await;
@@ -88,7 +94,10 @@ impl Leader {
         for name in running {
             match self.ask(name, servers).await {
                 Ok(_) => return Ok(name.clone()),
-                Err(error) => (failure, self.client) = (error, None),
+                Err(error) => {
+                    failure = error;
+                    self.client = None;
+                }
             }
         }
         Err(failure)
@@ -106,6 +115,7 @@ fn name_at(servers: &Servers, address: &str) -> Option<String> {
 fn raft_state(info: &AgentInfo, servers: &Servers) -> Option<RaftState> {
     let stats = &info.stats.raft;
     let number = |name: &str| stats.get(name)?.parse::<u64>().ok();
+    // Consul formats the Raft configuration like this:
     // [{Suffrage:Voter ID:493e85f7 Address:10.0.0.1:8300} {Suffrage:Nonvoter ...}]
     let entries = stats.get("latest_configuration")?.split(['{', '}']);
     let voters = entries

@@ -38,15 +38,17 @@ pub const COMMAND: Command = Command {
     synopsis: "Replaces Consul's servers with Tribune's",
     help: "
 Stops Consul's servers one by one, copies their data to Tribune's servers, and
-lets those serve. It verifies each step before the next. Writes fail during a
-short gap. -http-addr names any Consul agent; the HTTP API of Consul's leader
-must be reachable too. The token must be a management token.
+switches the agents over to those. Each step is verified before the next one
+begins. Writes fail for a short time, called the gap. -http-addr can name any
+Consul agent, but the HTTP API of Consul's leader must be reachable too. The
+token must be a management token.
 
-Before it stops a server, it compares the security settings of both clusters,
-tests that the agents can reach the new servers, and rehearses the restore. It
-succeeds once a request has worked through each of Consul's client agents.
+Before it stops a server, the command compares the security settings of both
+clusters, tests that the agents can reach the new servers, and rehearses the
+restore. The move is complete once each of Consul's client agents has made a
+successful request to the new servers.
 
-If it is interrupted, run it again to continue, or add -undo.
+If the command is interrupted, run it again to continue, or add -undo.
 
     $ {program} migrate run -tribune-addr=10.0.0.11:8500 \\
         -stop-command='ssh \"$ADDRESS\" systemctl disable --now consul'
@@ -56,7 +58,7 @@ If it is interrupted, run it again to continue, or add -undo.
         directory::FLAG,
         Flag::bool(
             "force",
-            "Move although the checks list something to change first.",
+            "Start the move even if the checks list something to change first.",
         ),
         servers::ADDRESS_FLAG,
         Flag::text(
@@ -69,7 +71,8 @@ If it is interrupted, run it again to continue, or add -undo.
         target::FLAG,
         Flag::bool(
             "trust-snapshot",
-            "Continue with the saved snapshot: no Consul server has run since the interruption.",
+            "Continue with the saved snapshot. Use this only if no Consul server has run since the \
+             interruption.",
         ),
         Flag::bool(
             "undo",
@@ -104,24 +107,21 @@ pub(crate) fn old_gossip_addresses(directory: &Directory) -> Result<Vec<SocketAd
         .gossip_addresses)
 }
 
+/// The wall-clock time at which the last move told the agents that Consul's servers had stopped.
 pub(crate) fn last_stop_ms(directory: &Directory) -> Result<Option<u64>, Failure> {
     Ok(directory
         .load::<Journal>(JOURNAL)?
         .and_then(|journal| journal.stopped_ms))
 }
 
-/// For when Consul's servers may have been in the pool again.
+/// Clears the recorded time at which Consul's servers stopped. That time no longer applies once
+/// they may have been in the gossip pool again.
 pub(crate) fn forget_last_stop(directory: &Directory) -> Result<(), Failure> {
-    let Some(journal) = directory.load::<Journal>(JOURNAL)? else {
+    let Some(mut journal) = directory.load::<Journal>(JOURNAL)? else {
         return Ok(());
     };
-    directory.store(
-        JOURNAL,
-        &Journal {
-            stopped_ms: None,
-            ..journal
-        },
-    )
+    journal.stopped_ms = None;
+    directory.store(JOURNAL, &journal)
 }
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -174,7 +174,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 /// True if the journal belongs to an unfinished move that has already stopped a server. Any other
-/// move begins with the checks, however long ago it has passed them.
+/// move begins with the checks, even if it has passed them before.
 async fn has_stopped_servers(journal: &Journal, report: &ModeReport) -> bool {
     if journal.mode_index != report.index {
         return false;
@@ -191,7 +191,7 @@ async fn has_stopped_servers(journal: &Journal, report: &ModeReport) -> bool {
     }
 }
 
-/// Waits until Tribune's servers offer themselves, and Consul's agents use them.
+/// Waits until Tribune's servers announce themselves as servers, and Consul's agents use them.
 async fn await_agents(
     console: &mut Console,
     flags: &Parsed,
@@ -199,7 +199,7 @@ async fn await_agents(
     tribune: &Tribune,
     entry: &Client,
 ) -> Result<(), Failure> {
-    let journal = directory.load::<Journal>(JOURNAL)?.unwrap_or_default();
+    let mut journal = directory.load::<Journal>(JOURNAL)?.unwrap_or_default();
     interruptible(async {
         tribune.await_offer().await?;
         arrival::verify(console, flags, tribune, entry, &journal.agents).await
@@ -208,17 +208,13 @@ async fn await_agents(
     if journal.agents.is_empty() {
         return Ok(());
     }
-    // An agent that fails from now on is no longer a failure of the move.
-    directory.store(
-        JOURNAL,
-        &Journal {
-            agents: Vec::new(),
-            ..journal
-        },
-    )
+    // Forget the agents, so that a later run does not blame the move for one that fails from now.
+    journal.agents.clear();
+    directory.store(JOURNAL, &journal)
 }
 
-/// Fails unless a move has made Tribune serve.
+/// For a Tribune cluster that is serving, checks that this is the result of a finished move: none
+/// of Consul's servers runs, and a snapshot was restored.
 async fn require_finished_move(report: &ModeReport) -> Result<(), Failure> {
     let servers = servers::probe(&servers::alive_in_pool(report), &[]).await;
     let alive = servers
@@ -243,15 +239,15 @@ async fn undo(
     routes: &Routes,
 ) -> Result<(), Failure> {
     let report = tribune.report().await;
-    if let Err(Failure {
-        text: Some(why), ..
-    }) = &report
+    if let Err(failure) = &report
+        && let Some(message) = &failure.text
     {
-        console.error(why);
+        console.error(message);
     }
     decision::check_undo(journal.stage, journal.mode_index, report.ok().as_ref())
         .map_err(|halt| Failure::text(halt.to_string()))?;
-    // A server that has just found its leader may lag behind it. A withdrawn leader fails this.
+    // The report may be stale if its server has only just found the leader. A consistent read
+    // settles the question, because a cluster that is still withdrawn refuses it.
     if journal.stage == Stage::Switching && consul::confirm_leader(&tribune.client).await.is_ok() {
         return Err(Failure::text(Halt::HasServed.to_string()));
     }
@@ -266,21 +262,22 @@ async fn undo(
         console.line("There is nothing to undo: no move is under way in this directory.");
         return Ok(());
     }
+
     journal.progress = Progress::default();
     directory.store(JOURNAL, &journal)?;
     directory.remove(SNAPSHOT)?;
     console.line("Starting Consul's servers");
     let mut starts = Requests::new(flags.given("start-command"), "start");
     let began = Instant::now();
-    let time_max = crate::timeout(flags, starts.is_by_hand())?;
+    let time_max = crate::timeout(flags, starts.is_manual())?;
     let switched_off = flags.list("stopped");
     let is_started =
         |name: &String, liveness| liveness == Liveness::Running || switched_off.contains(name);
     loop {
-        let why = match starts
+        let not_running = starts
             .ask_for_rest(console, &journal.servers, &[], is_started)
-            .await?
-        {
+            .await?;
+        let reason = match not_running {
             Some(names) => format!("these servers do not run: {names}"),
             None => match consul::confirm_leader(&routes.entry).await {
                 Ok(()) => break,
@@ -288,7 +285,7 @@ async fn undo(
             },
         };
         if began.elapsed() > time_max {
-            return Err(Failure::text(format!("The undo is not complete: {why}")));
+            return Err(Failure::text(format!("The undo is not complete: {reason}")));
         }
         sleep(10 * POLL_INTERVAL).await;
     }

@@ -13,11 +13,11 @@ use crate::consul::Member;
 use crate::join::join_some;
 use crate::servers::Servers;
 
-/// This leaves time for two lost packets.
+/// The timeout for connecting to a server, which leaves time to resend two lost packets.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Returns the server ports that refuse `source`, which is the address from which the agent calls.
-/// Returns None if the agent runs elsewhere.
+/// Returns the server ports that cannot be reached from `source`, the address from which the agent
+/// connects to servers. Returns `None` if the agent runs on another machine.
 pub(super) async fn blocked_ports(
     agent: &Member,
     source: IpAddr,
@@ -25,7 +25,7 @@ pub(super) async fn blocked_ports(
 ) -> Option<Vec<SocketAddr>> {
     let advertised = agent.gossip_address()?;
     let bound = SocketAddr::new(source, advertised.port());
-    if !is_of_this_machine(advertised) || !is_of_this_machine(bound) {
+    if !is_local_address(advertised) || !is_local_address(bound) {
         return None;
     }
     let attempts = servers.values().map(async |server| {
@@ -36,9 +36,10 @@ pub(super) async fn blocked_ports(
     Some(join_some(attempts).await)
 }
 
-/// Binding the address would prove nothing, since some machines let programs bind any address. But
-/// only an own address is its own source. Connecting a UDP socket sends no packet.
-fn is_of_this_machine(address: SocketAddr) -> bool {
+/// Whether `address` belongs to this machine. Binding it would prove nothing, since some machines
+/// let programs bind any address. Instead, this connects a UDP socket to it, which sends no packet:
+/// the kernel picks the destination as the source address only if that address is local.
+fn is_local_address(address: SocketAddr) -> bool {
     let wildcard = if address.is_ipv4() {
         IpAddr::from([0; 4])
     } else {

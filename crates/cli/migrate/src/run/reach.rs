@@ -23,10 +23,10 @@ use crate::listed;
 use crate::plan::findings::Finding;
 use crate::servers::Servers;
 
-/// Consul gives up on a connection after 10 seconds.
+/// The timeout of a join request. It exceeds the 10 seconds after which Consul stops connecting.
 const JOIN_TIME_MAX: Duration = Duration::from_secs(15);
-/// An agent asks any server for a token, and remembers a refusal. So a new token first gets this
-/// time to reach the followers, and another one replaces it if that was too short.
+/// How long a new token gets to reach Consul's followers before it is used. An agent may ask any
+/// server about a token, and caches a refusal, so a token that was refused has to be replaced.
 const TOKEN_SPREAD_TIME: Duration = Duration::from_millis(250);
 const TOKEN_ATTEMPTS_MAX: u32 = 3;
 
@@ -36,24 +36,26 @@ pub(super) type Ports = SortedMap<SocketAddr, String>;
 /// The results of all tests, by the names of the agents.
 #[derive(Debug, Default)]
 pub(super) struct PortTests {
-    by_agents: SortedMap<String, Result<PortTest, Untried>>,
-    /// The server ports that refuse the address of an agent on this machine.
+    by_agents: SortedMap<String, Result<PortTest, TestError>>,
+    /// For each agent on this machine, the server ports that this command could not reach from that
+    /// agent's address.
     by_this_command: HashMap<String, Vec<SocketAddr>>,
 }
 
-/// What the joins of one agent have shown.
+/// The result of asking one agent to join each port of the new servers.
 #[derive(Debug, Default)]
 struct PortTest {
     blocked: Vec<SocketAddr>,
-    /// None if the agent binds all addresses. Its calls and joins then share a source address.
+    /// The agent's bind address. `None` if it binds all addresses, in which case its calls to
+    /// servers and its joins come from the same source address.
     bind_ip: Option<IpAddr>,
-    /// True if a join came from another address than the agent's calls will.
+    /// True if a join came from a different address than the agent's calls to servers will use.
     has_other_source: bool,
 }
 
-/// Why an agent could not be tried.
+/// Why the ports could not be tested through an agent.
 #[derive(Debug, thiserror::Error)]
-enum Untried {
+enum TestError {
     #[error(transparent)]
     Request(#[from] Error),
     #[error("its address belongs to the agent {0:?}")]
@@ -62,7 +64,8 @@ enum Untried {
 
 #[derive(Debug, PartialEq, Eq)]
 enum JoinResult {
-    /// Only some errors name the address from which the agent has connected.
+    /// The agent made a connection. `source` is the address from which it connected, which only
+    /// some of Consul's error messages contain.
     Connected {
         source: Option<IpAddr>,
     },
@@ -74,21 +77,19 @@ pub(super) fn ports(new_servers: &Servers, pool: &[Member]) -> Ports {
         .iter()
         .map(|(name, address)| (*address, name.clone()))
         .collect();
-    for member in pool
-        .iter()
-        .filter(|member| new_servers.contains_key(&member.name))
-    {
-        ports.extend(
-            member
-                .gossip_address()
-                .map(|address| (address, member.name.clone())),
-        );
+    for member in pool {
+        if new_servers.contains_key(&member.name)
+            && let Some(address) = member.gossip_address()
+        {
+            ports.insert(address, member.name.clone());
+        }
     }
     ports
 }
 
 impl PortTests {
-    /// `acl_leader` is Consul's leader if the datacenter has access control.
+    /// Lets each agent in `apis` test the ports. `acl_leader` is Consul's leader if the datacenter
+    /// has access control, and is used to create temporary tokens for the agents.
     pub async fn through_apis(
         apis: &AgentApis,
         ports: &Ports,
@@ -121,7 +122,8 @@ impl PortTests {
         self.by_this_command.extend(results);
     }
 
-    /// Only an agent's API shows its bind address. Without it, the advertised one is assumed.
+    /// Returns an agent's bind address. Only the agent's HTTP API reveals it, so the advertised
+    /// address is assumed for an agent that was not tested through its API.
     fn bind_ip_of(&self, agent: &Member) -> Option<IpAddr> {
         match self.test_of(&agent.name) {
             Some(test) => test.bind_ip,
@@ -129,7 +131,8 @@ impl PortTests {
         }
     }
 
-    /// An operator who names agents with `-agent-addr` relies on a test, so one must then succeed.
+    /// Turns the results into findings. If `needs_one` is set, at least one agent must have run the
+    /// test, because an operator who names agents with `-agent-addr` relies on it.
     pub fn findings(&self, agents: &[Member], ports: &Ports, needs_one: bool) -> Vec<Finding> {
         let names = || agents.iter().map(|agent| agent.name.as_str());
         let mut found = Vec::new();
@@ -181,13 +184,14 @@ impl PortTests {
                 .is_some_and(|blocked| blocked.contains(port))
     }
 
-    /// Returns an addition for a message, which is empty if no test has failed.
+    /// Describes the first test that could not run, as a suffix for a message. Empty if all ran.
     fn first_failure(&self) -> String {
-        let failure = self.by_agents.iter().find_map(|(name, test)| {
-            let why = test.as_ref().err()?;
-            Some(format!(" ({name}: {why})"))
-        });
-        failure.unwrap_or_default()
+        for (name, test) in &self.by_agents {
+            if let Err(error) = test {
+                return format!(" ({name}: {error})");
+            }
+        }
+        String::new()
     }
 }
 
@@ -196,14 +200,14 @@ async fn try_agent(
     api: &Client,
     ports: &Ports,
     acl_leader: Option<&Client>,
-) -> Result<PortTest, Untried> {
+) -> Result<PortTest, TestError> {
     let api = match acl_leader {
         Some(leader) => with_own_token(name, api, leader).await?,
         None => api.clone(),
     };
     let info: AgentInfo = consul::get(&api, "/v1/agent/self").await?;
     if info.config.node_name != name {
-        return Err(Untried::OtherAgent(info.config.node_name));
+        return Err(TestError::OtherAgent(info.config.node_name));
     }
     let bind_ip = info.debug_config.bind_ip();
     let joins = ports
@@ -227,6 +231,7 @@ async fn try_agent(
     Ok(test)
 }
 
+/// Returns a client for the agent `name`, with a temporary token that is valid only for that agent.
 async fn with_own_token(name: &str, api: &Client, leader: &Client) -> Result<Client, Error> {
     let policy = TemporaryPolicy::create(leader, name).await?;
     let mut attempt = 1;
@@ -244,17 +249,17 @@ async fn with_own_token(name: &str, api: &Client, leader: &Client) -> Result<Cli
 }
 
 async fn join(api: &Client, port: SocketAddr) -> Result<JoinResult, Error> {
-    match api
+    let joined = api
         .put(&format!("/v1/agent/join/{port}"), "")
         .timeout(JOIN_TIME_MAX)
-        .await
-    {
+        .await;
+    match joined {
         Ok(_) => Ok(JoinResult::Connected { source: None }),
         Err(error) => result_in(&error).ok_or(error),
     }
 }
 
-/// Returns None if the error does not tell whether the agent had a connection.
+/// Interprets the error of a join. Returns `None` if it does not say whether the agent connected.
 fn result_in(error: &Error) -> Option<JoinResult> {
     let Error::Status { status: 500, body } = error else {
         return None;
@@ -265,13 +270,17 @@ fn result_in(error: &Error) -> Option<JoinResult> {
     }
     let had_connection = ["read tcp", "write tcp", "EOF"]
         .iter()
-        .any(|sign| cause.contains(sign));
-    had_connection.then(|| JoinResult::Connected {
+        .any(|fragment| cause.contains(fragment));
+    if !had_connection {
+        return None;
+    }
+    Some(JoinResult::Connected {
         source: source_in(cause),
     })
 }
 
-/// An error names a connection as `10.0.0.1:40000->10.0.0.9:8300`.
+/// Extracts the source address from a Consul error message, which describes a connection as
+/// `10.0.0.1:40000->10.0.0.9:8300`.
 fn source_in(cause: &str) -> Option<IpAddr> {
     let (before, _) = cause.split_once("->")?;
     let source: SocketAddr = before.rsplit(' ').next()?.parse().ok()?;
@@ -420,6 +429,6 @@ mod tests {
             json!({ "/v1/agent/self": { "Config": { "NodeName": "b" } } }),
         ));
         let test = try_agent("a", &api, &Ports::new(), None).await;
-        assert!(matches!(test, Err(Untried::OtherAgent(name)) if name == "b"));
+        assert!(matches!(test, Err(TestError::OtherAgent(name)) if name == "b"));
     }
 }

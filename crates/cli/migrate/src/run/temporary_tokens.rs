@@ -1,5 +1,5 @@
 //! Temporary tokens in Consul, each of which lets its holder manage one client agent. The agent
-//! sees the token, which gives it no power beyond itself.
+//! sees the token, but gains no permission on anything other than itself.
 //!
 //! Invariant: they are deleted before the snapshot. If the command is killed, the tokens expire,
 //! and the next run deletes whatever is left.
@@ -14,7 +14,7 @@ use crate::plan::survey::PolicyLink;
 
 const POLICY_PREFIX: &str = "tribune-migrate-trial-";
 const DESCRIPTION: &str = "Lets `tribune migrate run` try one agent. It is safe to delete";
-/// Longer than a port test in which every connection times out.
+/// The lifetime of a temporary token. It outlasts a port test in which every connection times out.
 const TOKEN_TTL: &str = "5m";
 
 /// A policy for one agent, as Consul has stored it.
@@ -85,14 +85,12 @@ async fn create<T: DeserializeOwned>(
     path: &str,
     request: &impl Serialize,
 ) -> Result<T, Error> {
-    let body = serde_json::to_vec(request).map_err(|why| Error::Invalid(why.to_string()))?;
-    consul::decode(
-        path,
-        &leader.put(path, body).timeout(ANSWER_TIME_MAX).await?,
-    )
+    let body = serde_json::to_vec(request).map_err(|error| Error::Invalid(error.to_string()))?;
+    let response = leader.put(path, body).timeout(ANSWER_TIME_MAX).await?;
+    consul::decode(path, &response)
 }
 
-/// Deletes the tokens and policies of this run, and of earlier ones.
+/// Deletes the temporary tokens and policies of this run, and any that earlier runs left behind.
 pub(super) async fn delete_all(leader: &Client) -> Result<(), Error> {
     let policies: Vec<TemporaryPolicy> = consul::get(leader, "/v1/acl/policies").await?;
     for policy in policies
@@ -102,7 +100,8 @@ pub(super) async fn delete_all(leader: &Client) -> Result<(), Error> {
         let path = format!("/v1/acl/tokens?policy={}", policy.id);
         let tokens: Option<Vec<ListedToken>> = consul::get(leader, &path).await?;
         let tokens = tokens.unwrap_or_default();
-        // An operator may have linked the policy to a token of their own.
+        // Delete only the tokens that this command made. An operator may have linked the policy to
+        // a token of their own.
         for token in tokens
             .iter()
             .filter(|token| token.description == DESCRIPTION)

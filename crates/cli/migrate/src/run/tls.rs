@@ -29,9 +29,9 @@ use crate::join::join_some;
 use crate::plan::findings::Finding;
 use crate::servers::{ServerApis, Servers};
 
-/// The first byte of a connection to the server port on which TLS follows.
+/// The byte that a client sends first on the server port to announce that a TLS handshake follows.
 const TLS: u8 = 3;
-/// The time for connecting and for the handshake, on a busy server.
+/// The timeout for connecting and for the TLS handshake together. It allows for a busy server.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
@@ -59,7 +59,7 @@ enum Mismatch {
     DistrustsCa,
 }
 
-/// What decides whether an agent accepts a server's certificate.
+/// The properties of a server's certificate that decide whether an agent accepts it.
 #[derive(Debug)]
 struct ServerCertificate {
     /// The issuers of the certificate, and of the intermediates that came with it.
@@ -71,7 +71,8 @@ struct ServerCertificate {
 #[derive(Debug)]
 struct Issuer {
     name: String,
-    /// Tells CAs with the same name apart. Not every tool writes it.
+    /// The authority key identifier, which distinguishes CAs with the same name. Not every tool
+    /// writes it into certificates.
     key_id: Option<Vec<u8>>,
 }
 
@@ -89,15 +90,19 @@ pub(super) async fn check(
     };
     let old = match fetch(address, datacenter).await {
         Ok(certificate) => certificate,
-        Err(why) => return vec![not_compared(&leader.name, &why)],
+        Err(error) => return vec![not_compared(&leader.name, &error)],
     };
     let checks = new_servers.iter().map(async |(name, address)| {
         let mismatch = match fetch(*address, datacenter).await {
-            Ok(new) => compare(&old, &new, &trusted_cas(apis.get(name)).await)
-                .err()?
-                .to_string(),
-            Err(why @ HandshakeError::NoCertificate) => why.to_string(),
-            Err(why) => return Some(not_compared(name, &why)),
+            Ok(new) => {
+                let trusted = trusted_cas(apis.get(name)).await;
+                match compare(&old, &new, &trusted) {
+                    Ok(()) => return None,
+                    Err(mismatch) => mismatch.to_string(),
+                }
+            }
+            Err(error @ HandshakeError::NoCertificate) => error.to_string(),
+            Err(error) => return Some(not_compared(name, &error)),
         };
         Some(Finding::change(format!(
             "Agents cannot use TLS with {name}: {mismatch}. Give it the CA of Consul's servers and \
@@ -107,14 +112,15 @@ pub(super) async fn check(
     join_some(checks).await
 }
 
-fn not_compared(server: &str, why: &HandshakeError) -> Finding {
+fn not_compared(server: &str, error: &HandshakeError) -> Finding {
     Finding::unchecked(format!(
-        "The certificate of {server} cannot be compared, because {why}. Check that the old and the \
-         new servers have the same CA."
+        "The certificate of {server} cannot be compared, because {error}. Check that the old and \
+         the new servers have the same CA."
     ))
 }
 
-/// Returns the names of the CAs that a new server trusts on its server port, as far as it tells.
+/// Returns the names of the CAs that a new server trusts on its server port. The list is empty if
+/// the server cannot be asked, in which case `compare` skips the check of its trust.
 async fn trusted_cas(api: Option<&Client>) -> Vec<String> {
     let Some(api) = api else { return Vec::new() };
     let listed = consul::get::<Certificates>(api, "/v1/operator/certificates").await;
@@ -199,7 +205,8 @@ async fn fetch(address: SocketAddr, datacenter: &str) -> Result<ServerCertificat
     let handshake = async {
         let mut socket = TcpStream::connect(address).await?;
         socket.write_u8(TLS).await?;
-        // A server may refuse a client without a certificate, but only after showing its own.
+        // The result of the handshake is ignored. A server may refuse a client that has no
+        // certificate, but by then the verifier has recorded the server's certificate.
         let _ = TlsConnector::from(Arc::new(config))
             .connect(name.clone(), socket)
             .await;

@@ -1,5 +1,5 @@
 //! Compares the new servers' security settings with the settings of Consul's running servers. Files
-//! alone prove nothing: they may be another agent's, and lack what a command line has set.
+//! alone prove nothing: they may be another agent's, and they lack the command-line settings.
 //!
 //! Invariant: each setting is the same, or a finding says that it differs or cannot be read.
 
@@ -61,8 +61,8 @@ async fn read_one(
     })
 }
 
-/// An agent hides its tokens. But a request without a token runs as the default token, so
-/// `token/self` reveals it.
+/// Finds out a server's default token. An agent hides the tokens in its configuration, but a
+/// request without a token uses the default token, so `/v1/acl/token/self` reveals it.
 async fn default_token(anonymous: &Client) -> DefaultToken {
     let own_token = anonymous
         .acl()
@@ -87,7 +87,8 @@ async fn default_token(anonymous: &Client) -> DefaultToken {
     }
 }
 
-/// Both directions count: a weaker setting lets others in, and a stricter one shuts users out.
+/// Reports each security setting that differs between an old and a new server. Both directions
+/// count: a weaker setting lets intruders in, and a stricter one locks users out.
 pub(crate) fn compare(old: &ServerSettings, new: &ServerSettings, advice: &str) -> Vec<Finding> {
     let mut differences = SortedMap::<Difference<'_>, Sides<'_>>::new();
     for (old_name, old_settings) in readable(old) {
@@ -99,21 +100,11 @@ pub(crate) fn compare(old: &ServerSettings, new: &ServerSettings, advice: &str) 
             }
         }
     }
-    let finding = |(difference, sides): (Difference<'_>, Sides<'_>)| {
-        let Difference { keys, old, new } = difference;
-        let key = keys.first().copied().unwrap_or_default();
-        let old_names = listed(sides.old);
-        let new_names = listed(sides.new);
-        let mut text = format!("{key} is {old} on {old_names}, but {new} on {new_names}.");
-        if keys.len() > 1 {
-            text.push_str(&format!(
-                " It also depends on {}.",
-                listed(keys.iter().skip(1))
-            ));
-        }
-        Finding::change(text)
-    };
-    let mut found: Vec<Finding> = differences.into_iter().map(finding).collect();
+
+    let mut found = Vec::new();
+    for (difference, sides) in differences {
+        found.push(describe_difference(difference, sides));
+    }
     if !found.is_empty() {
         found.push(Finding::change(advice));
     }
@@ -122,6 +113,20 @@ pub(crate) fn compare(old: &ServerSettings, new: &ServerSettings, advice: &str) 
     found
 }
 
+fn describe_difference(difference: Difference<'_>, sides: Sides<'_>) -> Finding {
+    let Difference { keys, old, new } = difference;
+    let key = keys.first().copied().unwrap_or_default();
+    let old_names = listed(sides.old);
+    let new_names = listed(sides.new);
+    let mut text = format!("{key} is {old} on {old_names}, but {new} on {new_names}.");
+    if keys.len() > 1 {
+        let other_keys = listed(keys.iter().skip(1));
+        text.push_str(&format!(" It also depends on {other_keys}."));
+    }
+    Finding::change(text)
+}
+
+/// A setting that differs, with its value on the old and on the new servers.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Difference<'a> {
     keys: &'static [&'static str],
@@ -156,31 +161,32 @@ fn differences_of<'a>(old: &'a SecuritySettings, new: &'a SecuritySettings) -> V
             });
         }
     }
-    differences.extend(token_difference(&old.default_token, &new.default_token));
+    if let Some(difference) = token_difference(&old.default_token, &new.default_token) {
+        differences.push(difference);
+    }
     differences
 }
 
-/// Finds no difference if a secret is not known. [`unreadable`] then names the setting.
+/// Compares the default tokens of two servers. If the comparison needs a secret that is not known,
+/// no difference is reported here, and [`unreadable`] lists the setting instead.
 fn token_difference(old: &DefaultToken, new: &DefaultToken) -> Option<Difference<'static>> {
-    let difference = |old, new| {
-        Some(Difference {
-            keys: &[DEFAULT_TOKEN_KEY],
-            old,
-            new,
-        })
-    };
-    match (old, new) {
+    let (old, new) = match (old, new) {
         (DefaultToken::None, DefaultToken::Known(_) | DefaultToken::Unresolved) => {
-            difference("not set", "set")
+            ("not set", "set")
         }
         (DefaultToken::Known(_) | DefaultToken::Unresolved, DefaultToken::None) => {
-            difference("set", "not set")
+            ("set", "not set")
         }
         (DefaultToken::Known(old), DefaultToken::Known(new)) if old != new => {
-            difference("one token", "another")
+            ("one token", "another")
         }
-        _ => None,
-    }
+        _ => return None,
+    };
+    Some(Difference {
+        keys: &[DEFAULT_TOKEN_KEY],
+        old,
+        new,
+    })
 }
 
 fn unreadable(servers: &ServerSettings) -> Vec<Finding> {
@@ -192,8 +198,8 @@ fn unreadable(servers: &ServerSettings) -> Vec<Finding> {
                 .entry(settings.unreadable_keys())
                 .or_default()
                 .push(name),
-            Err(why) => found.push(Finding::unchecked(format!(
-                "The security settings of {name} cannot be read ({why}). To compare them, add \
+            Err(error) => found.push(Finding::unchecked(format!(
+                "The security settings of {name} cannot be read ({error}). To compare them, add \
                  -server-addr={name}=ADDRESS."
             ))),
         }

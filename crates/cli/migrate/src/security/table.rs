@@ -6,7 +6,8 @@
 
 use tribune_archive::ConsulVersion;
 
-/// The JSON pointer that [`super::SecuritySettings`] fills in from an agent's statistics.
+/// The JSON pointer to the gossip key in `DebugConfig`. An agent hides the key, so
+/// [`super::SecuritySettings`] fills in from the agent's statistics whether it has one.
 pub(super) const GOSSIP_KEY: &str = "/EncryptKey";
 const ACL: &str = "/ACLsEnabled";
 const HTTPS: &str = "/HTTPSAddrs";
@@ -16,32 +17,34 @@ pub(super) struct Setting {
     /// The setting's key in the files, followed by any others that have the same effect. A
     /// [`Form::Listener`] has three, in this order: its port, its address, and a fallback.
     pub keys: &'static [&'static str],
-    /// The JSON pointers at which different versions show it. A switch or a presence is on if it is
-    /// on at any of them. The other forms take the first that exists.
+    /// The JSON pointers at which different Consul versions show the setting in `DebugConfig`. A
+    /// `Switch` or `Presence` is on if it is on at any of them. Other forms use the first found.
     pub pointers: &'static [&'static str],
     pub form: Form,
-    /// Earlier versions behave as the default does.
+    /// The first Consul version that has the setting. Earlier versions behave like its default.
     pub since: ConsulVersion,
-    /// The setting has no effect on an agent that shows nothing, or `false`, at this pointer.
+    /// The JSON pointer to a prerequisite. The setting has no effect on an agent whose value there
+    /// is missing, empty or `false`.
     pub needs: Option<&'static str>,
 }
 
-/// What is compared of a value, since files and versions write the same one in different ways.
+/// How the values of a setting are normalized for comparison, since files and different Consul
+/// versions write the same value in different ways.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
     Switch,
     Text,
-    /// A number, which may stand for no limit.
+    /// A numeric limit, for which some values mean "unlimited".
     Limit,
-    /// Only whether it is set. Paths differ between machines, and Consul 1.8 shows cipher suites
-    /// as numbers.
+    /// Only whether the setting is set is compared, because paths differ between machines, and
+    /// Consul 1.8 shows cipher suites as numbers.
     Presence,
-    /// Strings in any order.
+    /// A list of strings whose order does not matter.
     List,
     Networks,
     TlsVersion,
     RateMode,
-    /// Who can connect to a port.
+    /// A listener is compared by who can connect to it: nobody, its own machine, or other machines.
     Listener,
 }
 

@@ -1,4 +1,5 @@
-//! The security settings of one server, from what it shows or from files, in one form. It is pure.
+//! Converts a server's security settings into one comparable form, whether they come from its HTTP
+//! API or from configuration files. This module is pure.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -18,7 +19,7 @@ use crate::consul::{Identity, Stats};
 const SET: &str = "set";
 const NOT_SET: &str = "not set";
 
-/// The answer of `agent/self`, with all settings.
+/// The response of `/v1/agent/self`, with all of `DebugConfig` kept as JSON.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct AgentSelf {
@@ -29,7 +30,7 @@ pub(super) struct AgentSelf {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SecuritySettings {
-    /// In words for the operator, by key. A setting that cannot be read is missing.
+    /// The value of each setting by key, worded for the operator. Unreadable settings are absent.
     pub(super) values: HashMap<&'static str, String>,
     /// The keys that have no effect on this server.
     pub(super) without_effect: BTreeSet<&'static str>,
@@ -53,7 +54,8 @@ impl SecuritySettings {
         let version = ConsulVersion::of(&shown.config.version);
         let mut config = Json::Object(shown.debug_config);
         if let Some(key) = config.pointer_mut(GOSSIP_KEY) {
-            // An agent shows `hidden` here, whether it has a key or not.
+            // An agent shows its gossip key as `hidden` whether or not it has one, so the value is
+            // taken from its statistics instead.
             *key = shown.stats.is_gossip_encrypted().into();
         }
         let mut settings = SecuritySettings::default();
@@ -81,7 +83,7 @@ impl SecuritySettings {
         settings
     }
 
-    /// What a server of Tribune would do with these files.
+    /// Returns the security settings that a Tribune server would have with this configuration.
     pub fn of_files(files: &Settings) -> SecuritySettings {
         let secret: String = files.get(DEFAULT_TOKEN_KEY);
         let default_token = if files.get::<bool>("acl.enabled") && !secret.is_empty() {
@@ -112,32 +114,37 @@ impl SecuritySettings {
     }
 }
 
-/// The settings of an agent that has no files.
+/// Returns the settings of an agent that is started without any configuration.
 pub(crate) fn default_settings() -> Settings {
     let is_dev_mode = false;
     Settings::new(is_dev_mode)
 }
 
 fn in_files(setting: &Setting, files: &Settings) -> String {
-    if let (Form::Listener, [port, own, general]) = (setting.form, setting.keys) {
-        if files.get::<i64>(port) <= 0 {
+    if let (Form::Listener, [port_key, address_key, fallback_key]) = (setting.form, setting.keys) {
+        if files.get::<i64>(port_key) <= 0 {
             return describe_listener([]);
         }
-        let has_own = !files.get::<String>(own).is_empty();
-        let addresses: String = files.get(if has_own { own } else { general });
+        let mut addresses: String = files.get(address_key);
+        if addresses.is_empty() {
+            addresses = files.get(fallback_key);
+        }
         return describe_listener(addresses.split_whitespace());
     }
-    let value = |key: &&str| {
-        // `display` would hide whether there is a gossip key.
-        if *key == "encrypt" {
-            return files.get(key);
-        }
-        display::setting(files, key).unwrap_or_default()
-    };
-    describe(
-        setting.form,
-        &setting.keys.iter().map(value).collect::<Vec<_>>(),
-    )
+    let values: Vec<Json> = setting
+        .keys
+        .iter()
+        .map(|key| value_in_files(files, key))
+        .collect();
+    describe(setting.form, &values)
+}
+
+fn value_in_files(files: &Settings, key: &str) -> Json {
+    // Read the gossip key directly, because `display::setting` would hide whether there is one.
+    if key == "encrypt" {
+        return files.get(key);
+    }
+    display::setting(files, key).unwrap_or_default()
 }
 
 fn describe(form: Form, values: &[Json]) -> String {
@@ -154,7 +161,7 @@ fn describe(form: Form, values: &[Json]) -> String {
         Form::Presence => NOT_SET.to_owned(),
         Form::Text if text.is_empty() => NOT_SET.to_owned(),
         Form::Text => format!("{text:?}"),
-        // Both a negative number and the largest one stand for no limit.
+        // Both a negative number and `f64::MAX` mean that there is no limit.
         Form::Limit => match first.as_f64() {
             Some(limit) if (0.0..f64::MAX).contains(&limit) => limit.to_string(),
             _ => "unlimited".to_owned(),
@@ -162,7 +169,7 @@ fn describe(form: Form, values: &[Json]) -> String {
         Form::List => describe_list(items.map(str::to_owned).collect()),
         Form::Networks => describe_list(items.map(network).collect()),
         Form::TlsVersion if ["TLSv1_3", "tls13"].contains(&text) => "TLSv1_3".to_owned(),
-        // Tribune has no version below 1.2.
+        // Tribune supports nothing below TLS 1.2, so all lower minimum versions count as equal.
         Form::TlsVersion => "below TLSv1_3".to_owned(),
         Form::RateMode => match first.as_u64() {
             Some(0) => "disabled".to_owned(),
@@ -188,7 +195,7 @@ fn describe_list(items: BTreeSet<String>) -> String {
     format!("{:?}", items.into_iter().collect::<Vec<_>>())
 }
 
-/// Consul shows `10.1.2.3/8` as `10.0.0.0/8`.
+/// Clears the host bits of a network, because Consul shows `10.1.2.3/8` as `10.0.0.0/8`.
 fn network(text: &str) -> String {
     text.parse::<IpNet>()
         .map_or_else(|_| text.to_owned(), |network| network.trunc().to_string())
@@ -206,7 +213,8 @@ fn describe_listener<'a>(addresses: impl IntoIterator<Item = &'a str>) -> String
     text.to_owned()
 }
 
-/// Files have an IP address, a Unix socket or a template. A running agent shows a URL.
+/// Whether only the same machine can connect to a listen address. In files, the address is an IP
+/// address, a Unix socket or a template. A running agent shows it as a URL.
 fn is_local(address: &str) -> bool {
     if address.contains("unix://") {
         return true;
