@@ -21,9 +21,6 @@ pub(crate) const TEMPORARY_INLINE: &str = "tmp-wal-inline";
 /// [`TEMPORARY_INLINE`] because both kinds of segment can be in progress at the same time.
 pub(crate) const TEMPORARY_PREFILL: &str = "tmp-wal-prefill";
 
-/// The minimum distance between two entries of `Segment::marks`, in bytes.
-const MARK_BYTES: u64 = 64 << 10;
-
 const MAGIC: [u8; 8] = *b"TribWal\0";
 const SEGMENT_VERSION: u8 = 1;
 const HEADER_BYTES: usize = 44;
@@ -42,9 +39,6 @@ pub(crate) struct Segment {
     /// The highest entry index in the segment, or 0 if it has no entries. Entries that a later
     /// batch has replaced do not count.
     pub index_max: u64,
-    /// Checkpoints about [`MARK_BYTES`] apart. Each is the highest entry index so far, and the
-    /// offset at which a frame ends.
-    marks: Vec<(u64, u64)>,
 }
 
 /// The result of reading the header of a segment.
@@ -63,7 +57,6 @@ impl Segment {
             capacity_bytes,
             end_offset: FRAMES_OFFSET,
             index_max: 0,
-            marks: Vec::new(),
         }
     }
 
@@ -87,22 +80,12 @@ impl Segment {
     pub(crate) fn add_frame(&mut self, end_offset: u64, last_index: u64) {
         self.end_offset = end_offset;
         self.index_max = self.index_max.max(last_index);
-        let last_mark_offset = self
-            .marks
-            .last()
-            .map_or(FRAMES_OFFSET, |(_, offset)| *offset);
-        if end_offset - last_mark_offset >= MARK_BYTES {
-            self.marks.push((self.index_max, end_offset));
-        }
     }
 
     /// Records that a later batch has replaced the entries from `from_index` onwards.
     pub(crate) fn supersede(&mut self, from_index: u64) {
         let index_max = from_index.saturating_sub(1);
         self.index_max = self.index_max.min(index_max);
-        for (index, _) in &mut self.marks {
-            *index = (*index).min(index_max);
-        }
     }
 }
 
