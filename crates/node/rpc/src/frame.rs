@@ -54,8 +54,7 @@ pub async fn read_length(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Opti
     from.read_exact(&mut head[1..]).await?;
     let length = usize::try_from(u32::from_le_bytes(head)).unwrap_or(usize::MAX);
     if length > FRAME_BYTES_MAX {
-        let text = format!("a frame of {length} bytes exceeds the limit of {FRAME_BYTES_MAX}");
-        return Err(io::Error::new(ErrorKind::InvalidData, text));
+        return Err(too_long(ErrorKind::InvalidData, length));
     }
     Ok(Some(length))
 }
@@ -96,10 +95,12 @@ pub async fn write(into: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Re
 /// Writes one frame.
 ///
 /// # Errors
-/// The same errors as [`write()`].
+/// If the content exceeds the limit, in which case nothing is written, or if [`write()`] fails.
 pub async fn write_frame(into: &mut (impl AsyncWrite + Unpin), content: &[u8]) -> io::Result<()> {
     let mut frame = Vec::new();
-    put_frame(&mut frame, content);
+    if !put_frame(&mut frame, content) {
+        return Err(too_long(ErrorKind::InvalidInput, content.len()));
+    }
     write(into, &frame).await
 }
 
@@ -110,6 +111,11 @@ pub async fn write_frame(into: &mut (impl AsyncWrite + Unpin), content: &[u8]) -
 pub async fn read_frame(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let length = read_length(from).await?.ok_or(ErrorKind::UnexpectedEof)?;
     read_content(from, length).await
+}
+
+fn too_long(kind: ErrorKind, length: usize) -> io::Error {
+    let text = format!("a frame of {length} bytes exceeds the limit of {FRAME_BYTES_MAX}");
+    io::Error::new(kind, text)
 }
 
 #[cfg(test)]
@@ -189,5 +195,13 @@ mod tests {
             (ErrorKind::TimedOut, WRITE_STALL_MAX)
         );
         drop(theirs);
+    }
+
+    #[test]
+    fn writing_a_frame_above_the_limit_fails() {
+        let mut written = Vec::new();
+        let result = block_on(write_frame(&mut written, &vec![0; FRAME_BYTES_MAX + 1]));
+        assert_eq!(result.unwrap_err().kind(), ErrorKind::InvalidInput);
+        assert!(written.is_empty());
     }
 }
