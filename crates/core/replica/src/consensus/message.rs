@@ -181,11 +181,12 @@ impl RaftMessage {
         })
     }
 
-    /// Converts this message into the form that the `raft` crate processes.
-    pub(super) fn into_raft(self, from: u64, to: u64) -> Message {
-        let mapping = KINDS.iter().find(|(kind, _)| *kind == self.kind);
+    /// Converts this message into the form that the `raft` crate processes. Returns `None` for a
+    /// snapshot offer whose members cannot be decoded.
+    pub(super) fn into_raft(self, from: u64, to: u64) -> Option<Message> {
+        let &(_, msg_type) = KINDS.iter().find(|(kind, _)| *kind == self.kind)?;
         let mut message = Message {
-            msg_type: mapping.map_or(MessageType::MsgHeartbeat, |(_, raft_type)| *raft_type),
+            msg_type,
             from,
             to,
             term: self.term,
@@ -202,9 +203,7 @@ impl RaftMessage {
             message.entries = self.entries.iter().map(raft_entry).collect();
         }
         if self.kind == MessageKind::Snapshot {
-            let members = Members::decode(&message.context)
-                .map(|(_, members)| members)
-                .unwrap_or_default();
+            let (_, members) = Members::decode(&message.context)?;
             let index = message.index;
             let term = message.log_term;
             let metadata = message.mut_snapshot().mut_metadata();
@@ -212,7 +211,7 @@ impl RaftMessage {
             metadata.term = term;
             metadata.set_conf_state(ConfState::from(&members));
         }
-        message
+        Some(message)
     }
 }
 
@@ -351,5 +350,22 @@ mod tests {
         assert_eq!(counts, [1, 0, 1, 1, 1]);
         sent.tick();
         assert_eq!(sent.without_repeated(vec![response(false)]).len(), 1);
+    }
+
+    #[test]
+    fn a_snapshot_offer_needs_members_that_can_be_decoded() {
+        let offer = |context: Vec<u8>| RaftMessage {
+            kind: MessageKind::Snapshot,
+            context: context.into(),
+            ..RaftMessage::default()
+        };
+        let members = Members {
+            voters: vec![1, 2],
+            ..Members::default()
+        };
+        let message = offer(members.encode()).into_raft(1, 2).unwrap();
+        let metadata = message.get_snapshot().get_metadata();
+        assert_eq!(Members::from(metadata.get_conf_state()), members);
+        assert_eq!(offer(Vec::new()).into_raft(1, 2), None);
     }
 }

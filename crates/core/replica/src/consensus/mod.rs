@@ -383,8 +383,12 @@ impl Consensus {
 
     /// Processes a message from another server.
     pub fn receive(&mut self, from: u64, message: RaftMessage) {
+        // A malformed message is treated like a lost one, which the leader sends again.
+        let Some(message) = message.into_raft(from, self.node.raft.id) else {
+            return;
+        };
         // The `raft` crate refuses messages from servers that it does not know, which is harmless.
-        let _ = self.node.step(message.into_raft(from, self.node.raft.id));
+        let _ = self.node.step(message);
     }
 
     /// Appends an entry to the log and returns its index and term, or `None` if this server cannot
