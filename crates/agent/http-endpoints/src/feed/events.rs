@@ -218,12 +218,16 @@ fn put_change(out: &mut Vec<u8>, change: &Change, position: Option<Position>, va
     put(out, kind, position.map(id).as_deref(), &data);
 }
 
-/// Converts a key to a string. Bytes that are not valid UTF-8 are percent-encoded, so that keys
-/// that differ only in such bytes get different names.
+/// Converts a key to a string. A key that is valid UTF-8 is its own name, because clients use the
+/// name as the key. In any other key, the invalid bytes and `%` are percent-encoded, so that no two
+/// such keys get the same name.
 fn key_name(key: &[u8]) -> String {
+    if let Ok(name) = str::from_utf8(key) {
+        return name.to_owned();
+    }
     let mut name = String::new();
     for chunk in key.utf8_chunks() {
-        name.push_str(chunk.valid());
+        name.push_str(&chunk.valid().replace('%', "%25"));
         for byte in chunk.invalid() {
             let _ = write!(name, "%{byte:02X}");
         }

@@ -1,4 +1,4 @@
-//! The feed with a slow server.
+//! The feed: the names of its rows, and its behaviour with a slow server.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use tribune_cluster::feed::BOOKMARK_INTERVAL;
 use tribune_http_api::Api;
 use tribune_http_endpoints::ROUTES;
 
-use super::memory::{MemoryCluster, config, parts, send};
+use super::memory::{MemoryCluster, api, config, parts, send};
 
 #[tokio::test(start_paused = true)]
 async fn a_bookmark_does_not_end_the_read_of_a_reader_that_catches_up() {
@@ -48,4 +48,24 @@ async fn a_bookmark_does_not_end_the_read_of_a_reader_that_catches_up() {
         "the read from before the third"
     );
     assert_eq!(keys(next().await), [false, false, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_keys_that_are_not_utf8_have_percent_encoded_names() {
+    for (key_in_path, name) in [
+        ("a%2520b", "a%20b"),
+        ("%FF%FE", "%FF%FE"),
+        ("%25FF%FE", "%25FF%FE"),
+    ] {
+        let api = api("");
+        send(&api, Method::PUT, &format!("/v1/kv/{key_in_path}"), b"1").await;
+        let reply = send(&api, Method::GET, "/v1/feed?topic=kv:", b"").await;
+        let mut stream = reply.stream.unwrap();
+        let mut events = String::new();
+        while !events.contains("event: bookmark") {
+            let part = stream.frame().await.unwrap().unwrap().into_data().unwrap();
+            events.push_str(&String::from_utf8_lossy(&part));
+        }
+        assert!(events.contains(&format!(r#""Name":"{name}""#)), "{events}");
+    }
 }
