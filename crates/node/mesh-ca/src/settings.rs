@@ -51,17 +51,22 @@ const KEYS: [(&str, Setting); 8] = [
 ];
 
 impl CaSettings {
+    /// The settings for an empty `Config`. `lifetimes` comes from the configuration files.
+    pub fn of_files(lifetimes: Lifetimes) -> CaSettings {
+        CaSettings {
+            lifetimes,
+            intermediate_ttl: YEAR,
+            leaves_per_s: LEAVES_PER_S,
+            ..CaSettings::default()
+        }
+    }
+
     /// Parses the CA's `Config`. `lifetimes` holds the defaults from the configuration files.
     ///
     /// # Errors
     /// Fails if a value cannot be parsed, or asks for a kind of key that the CA does not support.
     pub fn parse(config: &RawConfig, lifetimes: Lifetimes) -> Result<CaSettings, CaError> {
-        let mut settings = CaSettings {
-            lifetimes,
-            intermediate_ttl: YEAR,
-            leaves_per_s: LEAVES_PER_S,
-            ..CaSettings::default()
-        };
+        let mut settings = CaSettings::of_files(lifetimes);
         for (key, value) in given_values(config) {
             let text = value
                 .as_str()

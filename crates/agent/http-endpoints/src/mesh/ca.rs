@@ -91,11 +91,12 @@ pub async fn configuration(api: Arc<Api>, call: Call) -> Result<Reply, HttpError
     else {
         return Err(ClusterError::UnknownRequest.into());
     };
-    Ok(reply(
-        &api,
-        &call,
-        &Opaque(json.expose().parse().unwrap_or_default()),
-    ))
+    let configuration = json.expose().parse().map_err(|error| {
+        HttpError::internal(format!(
+            "a server sent an invalid CA configuration: {error}"
+        ))
+    })?;
+    Ok(reply(&api, &call, &Opaque(configuration)))
 }
 
 pub async fn configure(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {

@@ -19,6 +19,7 @@ use tribune_mesh_model::entry::{IngressGateway, StoredEntries as _};
 use tribune_mesh_model::identity::ServiceIdentity;
 use tribune_mesh_model::settings::RawConfig;
 use tribune_mesh_rules::gateway;
+use tribune_pki::built_in::Lifetimes;
 use tribune_pki::{LeafSpec, LeafUse};
 use tribune_state::connect::{CaChange, CaRoot, ConnectCommand, LeafKind, MeshCa, ROOTS_MAX};
 use tribune_state::level::LEVEL_COPIES;
@@ -30,18 +31,46 @@ use super::{MeshError, MeshHost, ledger, newest_view, promotion, propose};
 const BURST: Duration = Duration::from_secs(1);
 const NAME_BYTES_MAX: usize = 256;
 
-/// The CA configuration that an operator has set, or `None` if none is stored or it cannot be read.
-pub(super) fn stored_config(view: &View) -> Option<RawConfig> {
-    serde_json::from_slice(view.mesh_ca().config.as_ref()?.expose().as_bytes()).ok()
+/// The CA configuration that an operator has set, or `None` if none is stored.
+pub(super) fn stored_config(view: &View) -> Result<Option<RawConfig>, MeshError> {
+    parse_config(view.mesh_ca().config.as_ref())
 }
 
-/// The CA's settings. If none are stored or they are invalid, the server's configuration files
-/// apply.
+/// Parses a configuration. `null` stands for a request without `Config`, so it sets nothing.
+fn parse_config(json: Option<&Secret<String>>) -> Result<Option<RawConfig>, MeshError> {
+    let Some(json) = json else {
+        return Ok(None);
+    };
+    // The parser's message is left out, because it may quote a private key.
+    serde_json::from_slice(json.expose().as_bytes())
+        .map_err(|_| "the CA's Config is not a JSON object".into())
+}
+
+/// Parses the stored configuration, and takes what it does not set from the configuration files. It
+/// can be invalid, because the one in a Consul snapshot is stored unchecked.
+fn parse_stored(ca: &MeshCa, file_lifetimes: Lifetimes) -> Result<CaSettings, MeshError> {
+    let config = parse_config(ca.config.as_ref())?.unwrap_or_default();
+    CaSettings::parse(&config, file_lifetimes).map_err(|error| {
+        MeshError::Refused(format!(
+            "the stored configuration of the CA is invalid, so set it again with `tribune connect \
+             ca set-config`: {error}"
+        ))
+    })
+}
+
+/// Fails if the stored configuration is invalid, in which case [`settings`] ignores it.
+pub(super) fn check_stored(server: &dyn MeshHost, view: &View) -> Result<(), MeshError> {
+    parse_stored(view.mesh_ca(), server.mesh().settings.lifetimes)?;
+    Ok(())
+}
+
+/// The settings with which the CA signs. If the stored configuration is invalid, the server's
+/// configuration files apply, because all services would lose their certificates if signing
+/// stopped. The leader logs a warning in that case.
 pub(super) fn settings(server: &dyn MeshHost, view: &View) -> CaSettings {
-    let parse = |config| CaSettings::parse(&config, server.mesh().settings.lifetimes);
-    parse(stored_config(view).unwrap_or_default())
-        .or_else(|_| parse(RawConfig::new()))
-        .unwrap_or_default()
+    let file_lifetimes = server.mesh().settings.lifetimes;
+    parse_stored(view.mesh_ca(), file_lifetimes)
+        .unwrap_or_else(|_| CaSettings::of_files(file_lifetimes))
 }
 
 /// Bundles the state and the settings of the CA for the decisions of `tribune-mesh-ca-core`.
@@ -57,7 +86,7 @@ pub(super) fn site<'a>(server: &dyn MeshHost, view: &'a View) -> CaSite<'a> {
 }
 
 /// Returns the CA configuration in the JSON form of Consul's API.
-pub(super) fn configuration(server: &dyn MeshHost, view: &View) -> MeshOutcome {
+pub(super) fn configuration(server: &dyn MeshHost, view: &View) -> Result<MeshOutcome, MeshError> {
     let CaSettings {
         lifetimes,
         intermediate_ttl,
@@ -80,7 +109,7 @@ pub(super) fn configuration(server: &dyn MeshHost, view: &View) -> MeshOutcome {
         .roots()
         .first()
         .map_or(1, |root| root.create_index.0.saturating_sub(1));
-    let config = stored_config(view).unwrap_or(defaults);
+    let config = stored_config(view)?.unwrap_or(defaults);
     let shown = json!({
         "Provider": "consul",
         "Config": config,
@@ -91,7 +120,7 @@ pub(super) fn configuration(server: &dyn MeshHost, view: &View) -> MeshOutcome {
         "CreateIndex": created,
         "ModifyIndex": view.connect().index,
     });
-    MeshOutcome::CaConfig(Secret::new(shown.to_string()))
+    Ok(MeshOutcome::CaConfig(Secret::new(shown.to_string())))
 }
 
 /// Stores a new CA configuration. If it contains a new private key or root certificate, the root is
@@ -103,8 +132,7 @@ pub(super) async fn configure(
     let view = newest_view(server).await?;
     let configured_lifetimes = server.mesh().settings.lifetimes;
     let failed = |error: &dyn Display| format!("error configuring provider: {error}");
-    // The HTTP API sends `null` for a request without `Config`, which means that nothing is set.
-    let fields = serde_json::from_slice(config.expose().as_bytes()).unwrap_or_default();
+    let fields = parse_config(Some(&config))?.unwrap_or_default();
     let old = settings(server, &view);
     let new = CaSettings::parse(&fields, configured_lifetimes).map_err(|error| failed(&error))?;
     new.check(configured_lifetimes)
@@ -133,9 +161,17 @@ pub(super) async fn configure(
 /// Replaces the active root by one with a newly generated key.
 pub(crate) async fn rotate(server: &dyn MeshHost) -> Result<(), MeshError> {
     let view = newest_view(server).await?;
+    let settings = rotation_settings(view.mesh_ca(), server.mesh().settings.lifetimes)?;
+    let root = settings.new_root(rotation::active_root(&view)?)?;
+    change(server, &view, view.mesh_ca().clone(), Some(root)).await
+}
+
+/// Returns the settings for a root with a newly generated key. An invalid configuration is an error
+/// here, because it may contain the operator's own root, which must not be replaced.
+fn rotation_settings(ca: &MeshCa, file_lifetimes: Lifetimes) -> Result<CaSettings, MeshError> {
     let settings = CaSettings {
         private_key: String::new(),
-        ..settings(server, &view)
+        ..parse_stored(ca, file_lifetimes)?
     };
     if !settings.root_cert.is_empty() {
         return Err(
@@ -143,8 +179,7 @@ pub(crate) async fn rotate(server: &dyn MeshHost) -> Result<(), MeshError> {
                 .into(),
         );
     }
-    let root = settings.new_root(rotation::active_root(&view)?)?;
-    change(server, &view, view.mesh_ca().clone(), Some(root)).await
+    Ok(settings)
 }
 
 /// Stores `ca`. If `root` differs from the active root, it is cross-signed and becomes the active
@@ -434,4 +469,34 @@ pub(super) async fn sign_intermediate(
         trust: view.trust(),
         index: view.index(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_root_is_not_rotated_while_the_stored_configuration_is_invalid() {
+        for (config, expected_error) in [
+            ("null", None),
+            (r#"{"LeafCertTTL": "2h"}"#, None),
+            (r#"{"RootCert": "own"}"#, Some("your own RootCert")),
+            (
+                r#"{"RootCert": "own", "LeafCertTTL": "soon"}"#,
+                Some("'LeafCertTTL'"),
+            ),
+            ("[]", Some("not a JSON object")),
+        ] {
+            let ca = MeshCa {
+                config: Some(Secret::new(config.to_owned())),
+                ..MeshCa::default()
+            };
+            let error = rotation_settings(&ca, Lifetimes::default()).err();
+            match (error, expected_error) {
+                (Some(error), Some(part)) => assert!(error.to_string().contains(part), "{error}"),
+                (None, None) => {}
+                (error, _) => panic!("{config}: {error:?}"),
+            }
+        }
+    }
 }

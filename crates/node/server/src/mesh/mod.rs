@@ -83,6 +83,15 @@ pub(super) enum MeshError {
 }
 
 impl MeshError {
+    /// Decodes the refusal of a server of `datacenter`. Servers send only the message.
+    fn decode(message: String, datacenter: &str) -> MeshError {
+        if message.strip_suffix(NOT_PRIMARY) == Some(datacenter) {
+            MeshError::NotPrimary(datacenter.to_owned())
+        } else {
+            MeshError::Refused(message)
+        }
+    }
+
     pub fn into_outcome(self) -> Result<CallOutcome, ClusterError> {
         match self {
             MeshError::Cluster(error) => Err(error),
@@ -204,7 +213,7 @@ async fn carry_out(
         // `Status` and `RootReport` cannot get here: they were answered above, without a token.
         MeshCall::CaConfig | MeshCall::Status | MeshCall::RootReport => {
             require_operator(&rights)?;
-            Ok(ca::configuration(server, &newest_view(server).await?))
+            ca::configuration(server, &newest_view(server).await?)
         }
     }
 }
@@ -341,11 +350,7 @@ async fn ask_primary(
         .await?
     {
         CallOutcome::Mesh(outcome) => Ok(outcome),
-        // The refusal arrives as text, which is all that servers of earlier versions send.
-        CallOutcome::Failed(error) if error.strip_suffix(NOT_PRIMARY) == Some(primary) => {
-            Err(MeshError::NotPrimary(primary.to_owned()))
-        }
-        CallOutcome::Failed(error) => Err(error.into()),
+        CallOutcome::Failed(message) => Err(MeshError::decode(message, primary)),
         _ => Err(ClusterError::UnknownRequest.into()),
     }
 }
@@ -405,5 +410,19 @@ async fn propose(server: &dyn MeshHost, command: Command) -> Result<bool, MeshEr
         )),
         Outcome::Refused(refusal) => Err(refusal.to_string().into()),
         outcome => Ok(outcome == Outcome::Flag(true)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_asked_datacenter_can_report_that_it_is_not_the_primary() {
+        let message = MeshError::NotPrimary("east".to_owned()).to_string();
+        let from_east = MeshError::decode(message.clone(), "east");
+        assert!(matches!(from_east, MeshError::NotPrimary(name) if name == "east"));
+        let from_west = MeshError::decode(message, "west");
+        assert!(matches!(from_west, MeshError::Refused(_)));
     }
 }

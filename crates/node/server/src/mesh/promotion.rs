@@ -27,7 +27,7 @@ pub(super) fn own_settings(
     server: &dyn MeshHost,
     view: &View,
 ) -> Result<SharedSettings, MeshError> {
-    let config = ca::stored_config(view).unwrap_or_default();
+    let config = ca::stored_config(view)?.unwrap_or_default();
     Ok(ca::settings(server, view).shared(&config, rotation::active_root(view)?))
 }
 
@@ -140,9 +140,13 @@ fn settings_after_promotion(
         return Ok(after);
     }
 
-    let mut config = ca::stored_config(view).unwrap_or_default();
+    let mut config = ca::stored_config(view)?.unwrap_or_default();
     for (name, value) in inherited {
-        config.insert(name.to_owned(), value.json.parse().unwrap_or_default());
+        let value = value
+            .json
+            .parse()
+            .map_err(|error| format!("cannot read {name} of the primary's CA: {error}"))?;
+        config.insert(name.to_owned(), value);
     }
     config.sort_keys();
     let configured_lifetimes = server.mesh().settings.lifetimes;

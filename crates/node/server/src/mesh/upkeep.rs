@@ -11,7 +11,7 @@ use tribune_mesh_ca_core::datacenters::Enrollment;
 use tribune_mesh_ca_core::holds::Countdown;
 use tribune_mesh_ca_core::renewal::{self, RootRenewal};
 use tribune_mesh_ca_core::retirement;
-use tribune_state::Caller;
+use tribune_state::{Caller, View};
 
 use super::{MeshHost as _, ca, ledger};
 use crate::Server;
@@ -24,6 +24,8 @@ struct Upkeep {
     renewal: RootRenewal,
     /// The silent datacenters that the last warning listed, so that the warning is not repeated.
     reported_silent: Vec<String>,
+    /// True if a warning has reported that the stored configuration is invalid.
+    has_reported_config: bool,
 }
 
 /// Returns the task that renews and retires roots. The task runs until it is dropped.
@@ -51,6 +53,7 @@ pub(crate) fn awaited_datacenters(server: &Server) -> Vec<String> {
 impl Upkeep {
     async fn step(&mut self, server: &Server, clock: Clock) -> Result<(), ClusterError> {
         let view = server.view();
+        self.report_invalid_config(server, &view);
         let site = ca::site(server, &view);
         let mut commands = self.enrollment.step(site, &server.wan_datacenters());
         commands.extend(self.countdown.step(site, clock.now()));
@@ -68,6 +71,16 @@ impl Upkeep {
             tracing::warn!("cannot replace the root of the built-in CA: {reason}");
         }
         Ok(())
+    }
+
+    fn report_invalid_config(&mut self, server: &Server, view: &View) {
+        let checked = ca::check_stored(server, view);
+        if let Err(error) = &checked
+            && !self.has_reported_config
+        {
+            tracing::warn!("the built-in CA signs with its default settings: {error}");
+        }
+        self.has_reported_config = checked.is_err();
     }
 
     async fn retire_roots(&mut self, server: &Server) -> Result<(), ClusterError> {
