@@ -19,7 +19,7 @@ use tribune_cluster::server_call::{CallOutcome, ServerCall};
 use tribune_cluster::{Cluster, ClusterError, Read as ReadOptions, Write};
 use tribune_sorted::SortedMap;
 use tribune_state::acl::{AclCommand, AclKind, AclRow, AclTables};
-use tribune_state::backup::{BackupCommand, RestoreScope, Row, is_interruption};
+use tribune_state::backup::{BackupCommand, RestoreRefusal, RestoreScope, Row};
 use tribune_state::level::{LEVEL_COPIES, LEVEL_HISTORY, LEVEL_MESH, LEVEL_QUERIES, Level};
 use tribune_state::{Caller, Command, Index, Outcome, Refusal, query};
 
@@ -411,7 +411,9 @@ async fn write(
                 return Err(RestoreError::Unchanged(EARLIER_VERSION.to_owned()));
             }
             Ok(Outcome::Refused(refusal @ Refusal::ResultUnknown)) => refusal.to_string(),
-            Ok(Outcome::Refused(Refusal::Restore(reason))) if !is_interruption(&reason) => {
+            Ok(Outcome::Refused(Refusal::Restore(reason)))
+                if RestoreRefusal::decode(&reason) == RestoreRefusal::Rejected =>
+            {
                 return Err(RestoreError::Refused(reason));
             }
             Ok(Outcome::Refused(refusal)) => {

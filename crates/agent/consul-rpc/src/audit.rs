@@ -7,11 +7,10 @@
 
 use hyper::StatusCode;
 use tribune_cluster::Pending;
-use tribune_consul_wire::error::PERMISSION_DENIED;
 use tribune_consul_wire::{Reply, RpcError};
 use tribune_http_api::AuditedRequest;
 use tribune_http_api::audit_notes::AuditNotes;
-use tribune_state::acl::Denial;
+use tribune_state::acl::DenialKind;
 
 use crate::Context;
 
@@ -73,16 +72,11 @@ impl Audit {
 }
 
 /// Returns the HTTP status that a Consul agent gives its client for this error. The agent sees only
-/// the text of the error, so this function also has to match the text.
+/// the text of the error, so the status depends on that text.
 fn status_of(error: &RpcError) -> StatusCode {
     match error {
         RpcError::Denied => StatusCode::FORBIDDEN,
-        RpcError::Failed(text)
-            if text.starts_with(PERMISSION_DENIED)
-                || text.ends_with(&Denial::UnknownToken.to_string()) =>
-        {
-            StatusCode::FORBIDDEN
-        }
+        RpcError::Failed(text) if DenialKind::decode(text).is_some() => StatusCode::FORBIDDEN,
         RpcError::Busy(_) => StatusCode::TOO_MANY_REQUESTS,
         _ => StatusCode::INTERNAL_SERVER_ERROR,
     }

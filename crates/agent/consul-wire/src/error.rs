@@ -13,7 +13,7 @@ use tribune_state::filter::FilterError;
 use crate::msgpack::CodecError;
 
 /// An agent answers its client with status 403 if an error begins with this.
-pub const PERMISSION_DENIED: &str = "Permission denied";
+pub const PERMISSION_DENIED: &str = tribune_state::acl::PERMISSION_DENIED;
 pub const MUST_PROVIDE_SERVICE: &str = "Must provide service name";
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

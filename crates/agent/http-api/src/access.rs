@@ -197,11 +197,7 @@ pub async fn with_txn_reason(
     reply: Reply,
 ) -> Reply {
     let has_token = !caller.is_anonymous() && *caller != api.security.access.default_token();
-    let is_denied = outcome
-        .errors
-        .iter()
-        .any(|(_, text)| text.starts_with("Permission denied"));
-    if !has_token || !is_denied {
+    if !has_token || !outcome.is_denied() {
         return reply;
     }
     let Ok(rights) = rights(api, caller).await else {

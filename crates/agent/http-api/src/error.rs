@@ -17,7 +17,6 @@ use tribune_config::policy::PolicyError;
 use tribune_http_server::body::BodyError;
 use tribune_http_server::reply::{ErrorCause, Reply};
 use tribune_mesh_control::ControlError;
-use tribune_mesh_rules::OVER_LIMIT;
 use tribune_state::acl::Denial;
 use tribune_state::filter::FilterError;
 
@@ -36,11 +35,22 @@ pub struct HttpError {
     pub lacks_leader: bool,
     /// Distinguishes errors that have the same status.
     pub cause: Option<ErrorCause>,
+    /// Set if a server cannot answer this request, but may be able to answer a simpler one.
+    pub unsupported: Option<Unsupported>,
     /// Why access control refuses the request.
     pub denial: Option<Denial>,
     /// The location of a mistake in a policy. It is sent in a header, because the body must match
     /// Consul's.
     pub hint: Option<Box<str>>,
+}
+
+/// What a server cannot handle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unsupported {
+    /// The server runs an earlier version, which does not know the request.
+    Request,
+    /// The answer would be longer than a server may send.
+    AnswerLength,
 }
 
 impl HttpError {
@@ -52,6 +62,7 @@ impl HttpError {
             hangs_up: false,
             lacks_leader: false,
             cause: None,
+            unsupported: None,
             denial: None,
             hint: None,
         }
@@ -85,6 +96,11 @@ impl HttpError {
 
     pub fn text(&self) -> &str {
         &self.text
+    }
+
+    /// True if the request has failed because a server of an earlier version does not know it.
+    pub fn is_unknown_request(&self) -> bool {
+        self.unsupported == Some(Unsupported::Request)
     }
 
     /// An error that closes the connection without a response. `reason` is only logged.
@@ -189,7 +205,12 @@ impl From<ClusterError> for HttpError {
             }
             ClusterError::Denied(denial) => return denial.into(),
             ClusterError::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
-            ClusterError::AnswerTooLong => StatusCode::BAD_REQUEST,
+            ClusterError::AnswerTooLong => {
+                return HttpError {
+                    unsupported: Some(Unsupported::AnswerLength),
+                    ..HttpError::bad(error.to_string())
+                };
+            }
             ClusterError::Stopping => {
                 let stopping = HttpError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string());
                 return stopping.because(ErrorCause::Stopping);
@@ -198,8 +219,12 @@ impl From<ClusterError> for HttpError {
                 StatusCode::INSUFFICIENT_STORAGE
             }
             // Consul sends 500 for these errors, and clients recognise them by their message.
-            ClusterError::NoPathToDatacenter | ClusterError::UnknownRequest => {
-                StatusCode::INTERNAL_SERVER_ERROR
+            ClusterError::NoPathToDatacenter => StatusCode::INTERNAL_SERVER_ERROR,
+            ClusterError::UnknownRequest => {
+                return HttpError {
+                    unsupported: Some(Unsupported::Request),
+                    ..HttpError::internal(error.to_string())
+                };
             }
         };
         HttpError::new(status, error.to_string())
@@ -211,12 +236,9 @@ impl From<ControlError> for HttpError {
         let status = match error {
             ControlError::Cluster(error) => return error.into(),
             ControlError::UnknownProxy(_) => StatusCode::NOT_FOUND,
-            ControlError::NotAProxy(_) => StatusCode::BAD_REQUEST,
+            ControlError::NotAProxy(_) | ControlError::OverLimit(_) => StatusCode::BAD_REQUEST,
             ControlError::SigningLimit | ControlError::OverBudget(_) => {
                 StatusCode::TOO_MANY_REQUESTS
-            }
-            ControlError::Failed(ref message) if message.contains(OVER_LIMIT) => {
-                StatusCode::BAD_REQUEST
             }
             ControlError::Disabled | ControlError::OldServers | ControlError::Failed(_) => {
                 StatusCode::INTERNAL_SERVER_ERROR
@@ -328,5 +350,12 @@ mod tests {
             (lost.status.as_u16(), &*lost.body),
             (500, b"No cluster leader".as_slice())
         );
+    }
+
+    #[test]
+    fn an_unknown_request_is_recognised_by_its_origin_and_not_by_its_message() {
+        let unknown = HttpError::from(ClusterError::UnknownRequest);
+        assert!(!HttpError::internal(unknown.text.clone()).is_unknown_request());
+        assert!(unknown.with_meta().is_unknown_request());
     }
 }

@@ -39,7 +39,7 @@ pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         match page(&api, &call, List::FoldedServices).await {
             // An older server cannot fold sidecars into their services. Fall back to the
             // plain list, which shows sidecars as separate services.
-            Err(error) if error == ClusterError::UnknownRequest.into() => {}
+            Err(error) if error.is_unknown_request() => {}
             reply => return reply,
         }
     }

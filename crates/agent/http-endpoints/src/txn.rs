@@ -14,6 +14,7 @@ use tribune_api::json::Layout;
 use tribune_api::{messages, txn as wire};
 use tribune_cluster::{Consistency, Read, Write};
 use tribune_http_api::access::with_txn_reason;
+use tribune_http_api::audit_notes::AuditNotes;
 use tribune_http_api::audit_sessions::EndingSessions;
 use tribune_http_api::convert::kv::RowJson;
 use tribune_http_api::meta::{INDEX, KNOWN_LEADER, flag, mark_filtered};
@@ -72,6 +73,7 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .any(|op| matches!(op, TxnOp::Kv(KvOp::GetTree(_))));
     let handle = api.clone();
     let transfer = call.transfer;
+    let notes = call.notes;
     let run = async move {
         // Reserve memory for the response first: a transaction that is rejected for lack of memory
         // must not have written anything.
@@ -79,9 +81,9 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         let handle = api.clone();
         let work = async move {
             if plan.writes {
-                commit(&api, plan.ops, write, layout).await
+                commit(&api, plan.ops, write, layout, &notes).await
             } else {
-                read(&api, &plan.ops, &options, layout).await
+                read(&api, &plan.ops, &options, layout, &notes).await
             }
         };
         handle.make_answer(&transfer, bytes, work).await
@@ -97,9 +99,6 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         keys.name(&handle).await;
     }
     ending.name_keys(&handle).await;
-    if reply.status == StatusCode::CONFLICT && is_denied(&reply.body) {
-        call.notes.denied();
-    }
     Ok(reply)
 }
 
@@ -119,28 +118,12 @@ fn end_cause(ops: &[TxnOp]) -> Option<EndCause> {
     Some(EndCause::Nodes(nodes))
 }
 
-/// Returns whether a transaction's response reports a permission error. Servers send the errors of
-/// operations only as strings, so this has to match the message.
-fn is_denied(body: &[u8]) -> bool {
-    #[derive(serde::Deserialize)]
-    #[serde(rename_all = "PascalCase")]
-    struct Errors {
-        errors: Option<Vec<wire::TxnError>>,
-    }
-    let errors = serde_json::from_slice::<Errors>(body)
-        .ok()
-        .and_then(|response| response.errors);
-    errors
-        .iter()
-        .flatten()
-        .any(|error| error.what.starts_with("Permission denied"))
-}
-
 async fn commit(
     api: &Api,
     ops: Vec<TxnOp>,
     write: Write,
     layout: Layout,
+    notes: &AuditNotes,
 ) -> Result<Reply, HttpError> {
     let caller = write.caller.clone();
     let sent = if api.config.security.acl_enabled {
@@ -154,6 +137,9 @@ async fn commit(
         .await?
     {
         Outcome::Txn(outcome) => {
+            if outcome.is_denied() {
+                notes.denied();
+            }
             let reply = print(&outcome, None, layout);
             Ok(with_txn_reason(api, &caller, &sent, &outcome, reply).await)
         }
@@ -167,12 +153,16 @@ async fn read(
     ops: &[TxnOp],
     options: &Options,
     layout: Layout,
+    notes: &AuditNotes,
 ) -> Result<Reply, HttpError> {
     let read = Read {
         wait: None,
         ..options.read.clone()
     };
     let outcome = api.cluster.read(query::txn(encode_ops(ops)), read).await?;
+    if outcome.is_denied() {
+        notes.denied();
+    }
     let status = api.cluster.status();
     let stale = options.read.consistency == Consistency::Stale;
     let is_filtered = outcome.shared().answer().is_filtered;

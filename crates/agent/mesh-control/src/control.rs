@@ -104,7 +104,7 @@ impl MeshControl {
         Box::pin(async {
             match outcome.await {
                 Ok(CallOutcome::Mesh(outcome)) => Ok(outcome),
-                Ok(CallOutcome::Failed(reason)) => Err(ControlError::Failed(reason)),
+                Ok(CallOutcome::Failed(reason)) => Err(ControlError::decode(reason)),
                 Ok(_) | Err(ClusterError::UnknownRequest) => Err(ControlError::OldServers),
                 Err(error) => Err(error.into()),
             }

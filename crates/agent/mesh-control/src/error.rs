@@ -4,6 +4,8 @@ use tribune_api::messages;
 use tribune_cluster::ClusterError;
 use tribune_mesh_control_core::{OverBudget, ReadError, Refusal};
 use tribune_mesh_model::NotAProxy;
+use tribune_mesh_rules::OVER_LIMIT;
+use tribune_mesh_rules::chain::ChainError;
 use tribune_state::acl::Denial;
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -24,12 +26,24 @@ pub enum ControlError {
     SigningLimit,
     #[error(transparent)]
     OverBudget(#[from] OverBudget),
+    /// A configuration entry or a discovery chain exceeds one of the mesh's limits.
+    #[error("{0}")]
+    OverLimit(String),
     /// Any other failure, with the reason that a server or a library has given.
     #[error("{0}")]
     Failed(String),
 }
 
 impl ControlError {
+    /// Decodes a server's refusal of a mesh call. Servers send only the message.
+    pub(crate) fn decode(message: String) -> ControlError {
+        if message.contains(OVER_LIMIT) {
+            ControlError::OverLimit(message)
+        } else {
+            ControlError::Failed(message)
+        }
+    }
+
     pub(crate) fn failed(reason: impl ToString) -> ControlError {
         ControlError::Failed(reason.to_string())
     }
@@ -42,6 +56,24 @@ impl ControlError {
 impl From<Denial> for ControlError {
     fn from(denial: Denial) -> ControlError {
         ControlError::Cluster(denial.into())
+    }
+}
+
+impl From<ChainError> for ControlError {
+    fn from(error: ChainError) -> ControlError {
+        let message = error.to_string();
+        match error {
+            ChainError::TooLong(_)
+            | ChainError::TooDeep(_)
+            | ChainError::TooLarge(_)
+            | ChainError::PlanTooLarge(_) => ControlError::OverLimit(message),
+            ChainError::NeedsHttp { .. }
+            | ChainError::MixedProtocols { .. }
+            | ChainError::SplitterCycle(_)
+            | ChainError::RedirectCycle(_)
+            | ChainError::UnknownSubset { .. }
+            | ChainError::External { .. } => ControlError::Failed(message),
+        }
     }
 }
 
@@ -59,6 +91,25 @@ impl From<ControlError> for ReadError {
         ReadError {
             is_denial: error.is_denial(),
             text: error.to_string(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_from_a_server_is_decoded_like_the_same_local_error() {
+        for error in [
+            ChainError::TooLong("web".to_owned()),
+            ChainError::TooDeep("web".to_owned()),
+            ChainError::TooLarge("web".to_owned()),
+            ChainError::PlanTooLarge(1),
+            ChainError::RedirectCycle(vec!["web".to_owned()]),
+        ] {
+            let decoded = ControlError::decode(error.to_string());
+            assert_eq!(decoded, ControlError::from(error));
         }
     }
 }

@@ -10,7 +10,7 @@ use tribune_http_api::options::Options;
 use tribune_http_api::{Api, HttpError};
 use tribune_state::prepared_query::execute::{Execute, Execution};
 use tribune_state::prepared_query::{
-    PreparedCommand, PreparedError, PreparedRead, PreparedRow, is_over_limit,
+    PreparedCommand, PreparedError, PreparedRead, PreparedRefusal, PreparedRow,
 };
 use tribune_state::{Caller, Command, Outcome, Refusal, query};
 
@@ -45,7 +45,9 @@ pub async fn propose(api: &Api, command: PreparedCommand, write: Write) -> Resul
         Ok(Outcome::Refused(Refusal::Level { .. })) | Err(ClusterError::UnknownRequest) => Err(
             HttpError::internal("prepared queries need this version on all servers"),
         ),
-        Ok(Outcome::Refused(Refusal::Invalid(message))) if is_over_limit(&message) => {
+        Ok(Outcome::Refused(Refusal::Invalid(message)))
+            if PreparedRefusal::decode(&message) == PreparedRefusal::OverLimit =>
+        {
             Err(HttpError::bad(message))
         }
         Ok(Outcome::Refused(refusal)) => Err(HttpError::internal(refusal.to_string())),

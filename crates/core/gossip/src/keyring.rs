@@ -47,6 +47,26 @@ pub enum KeyError {
     Full,
 }
 
+impl KeyError {
+    const ALL: [KeyError; 7] = [
+        KeyError::Empty,
+        KeyError::NothingToModify,
+        KeyError::PartlyEncrypted,
+        KeyError::Size,
+        KeyError::NotInstalled,
+        KeyError::IsPrimary,
+        KeyError::Full,
+    ];
+
+    /// Decodes the failure in a member's answer, which carries only the message. Returns `None` for
+    /// any other message, such as an error of the member's disk.
+    pub fn decode(message: &str) -> Option<KeyError> {
+        KeyError::ALL
+            .into_iter()
+            .find(|error| error.to_string() == message)
+    }
+}
+
 impl Keyring {
     /// Returns the key that encrypts this member's messages, or `None` if they are unencrypted.
     pub fn outgoing(&self) -> Option<&GossipKey> {
@@ -148,5 +168,13 @@ mod tests {
             after(&Vec::from_iter(1..=12), Install, 13),
             Err(KeyError::Full)
         );
+    }
+
+    #[test]
+    fn an_error_is_decoded_from_its_message() {
+        for error in KeyError::ALL {
+            assert_eq!(KeyError::decode(&error.to_string()), Some(error));
+        }
+        assert_eq!(KeyError::decode("no space left on device"), None);
     }
 }

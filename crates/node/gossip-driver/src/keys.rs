@@ -144,9 +144,10 @@ fn reports(pools: &[(bool, &PoolKeys)], answers: Vec<Answers>) -> Vec<PoolReport
 /// Returns the error that a member would report for `action`, judging by its list of keys.
 fn predict_failure(action: KeyAction, key: &str, list: &KeyAnswer) -> Option<String> {
     let error = match (&list.failure, action) {
-        // The failure arrives as text, possibly from a Consul agent, so it is matched as text.
-        (Some(message), _) if *message == KeyError::Empty.to_string() => KeyError::NothingToModify,
-        (Some(message), _) => return Some(message.clone()),
+        (Some(message), _) => match KeyError::decode(message) {
+            Some(KeyError::Empty) => KeyError::NothingToModify,
+            _ => return Some(message.clone()),
+        },
         (None, KeyAction::Use) if !list.keys.iter().any(|known| known == key) => {
             KeyError::NotInstalled
         }

@@ -54,9 +54,7 @@ pub(super) async fn versions(
     let query = if wants_newer { newer } else { all.clone() };
     let found = match api.read(query, options).await {
         // An older server cannot select the newer versions, so read all and filter them below.
-        Err(error) if wants_newer && error == ClusterError::UnknownRequest.into() => {
-            api.read(all, options).await?
-        }
+        Err(error) if wants_newer && error.is_unknown_request() => api.read(all, options).await?,
         found => found?,
     };
     let shown: Vec<_> = found

@@ -49,7 +49,9 @@ pub async fn run(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     match api.mesh().call(&call.caller, MeshCall::DryRun(write)).await {
         Ok(MeshOutcome::Written(_)) => {}
         Ok(_) => return Ok(refusal(&api, &call, CAS_FAILED.to_owned())),
-        Err(ControlError::Failed(message)) => return Ok(refusal(&api, &call, message)),
+        Err(ControlError::Failed(message) | ControlError::OverLimit(message)) => {
+            return Ok(refusal(&api, &call, message));
+        }
         Err(ControlError::OldServers) => {
             let message =
                 "the servers run an earlier version, which checks an entry only in a write";

@@ -3,8 +3,8 @@
 //!
 //! Invariant: a part may contain more instances than were asked for, but never fewer.
 
+use tribune_cluster::Read;
 use tribune_cluster::shared_answer::Rows;
-use tribune_cluster::{ClusterError, Read};
 use tribune_http_api::options::Options;
 use tribune_http_api::{Api, HttpError};
 use tribune_ordering::CollectOrdered as _;
@@ -80,7 +80,5 @@ impl CatalogPart {
 /// Returns whether an error may mean that a server is too old for the query. That includes
 /// `AnswerTooLong`: a follower with a stalled disk reports it if its leader cannot decode a query.
 fn may_be_earlier_server(error: &HttpError) -> bool {
-    [ClusterError::UnknownRequest, ClusterError::AnswerTooLong]
-        .map(HttpError::from)
-        .contains(error)
+    error.unsupported.is_some()
 }

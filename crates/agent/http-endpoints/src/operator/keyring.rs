@@ -200,13 +200,14 @@ async fn cut_off_servers(home: &Api, datacenter: &Datacenter) -> Result<Vec<Stri
     let CallOutcome::Links(tests) = home.cluster.call(call, Caller::Anonymous).await? else {
         return Err(ClusterError::UnknownRequest.into());
     };
-    let has_key = |test: &&LinkTest| test.link == Link::Key && test.state == LinkState::Ok;
-    let running = failed.into_iter().filter(|server| {
-        tests
-            .iter()
-            .filter(has_key)
-            .any(|test| test.detail.ends_with(&format!(" {}", server.address)))
-    });
+    let reached: Vec<_> = tests
+        .iter()
+        .filter(|test| test.link == Link::Key && test.state == LinkState::Ok)
+        .filter_map(LinkTest::peer_address)
+        .collect();
+    let running = failed
+        .into_iter()
+        .filter(|server| reached.contains(&server.address));
     let problem = "runs, but does not answer in the WAN pool: check its port serf_wan";
     let name = &datacenter.name;
     Ok(running

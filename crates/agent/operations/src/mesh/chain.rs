@@ -38,8 +38,8 @@ impl ChainFacts {
         request: &ChainRequest<'_>,
     ) -> Result<ApiChain, HttpError> {
         let entries = EntryTables::of(rows);
-        let mut chain = chain::shown(&entries, request, &self.trust_domain)
-            .map_err(|error| ControlError::Failed(error.to_string()))?;
+        let mut chain =
+            chain::shown(&entries, request, &self.trust_domain).map_err(ControlError::from)?;
         if let Some(address) = self.virtual_address {
             chain.auto_virtual_ips = vec![address.to_string()].into();
             chain.manual_virtual_ips = entries

@@ -35,7 +35,9 @@ pub use self::caller::{AgentTokens, Caller};
 pub use self::read::AclQuery;
 pub(crate) use self::read::answer;
 pub use self::resolver::Resolver;
-pub use self::rights::{Denial, MissingRight, Rights, RightsId, TokenRules};
+pub use self::rights::{
+    Denial, DenialKind, MissingRight, PERMISSION_DENIED, Rights, RightsId, TokenRules,
+};
 pub use self::row_filter::RowFilter;
 pub(crate) use self::rows::digest;
 pub use self::rows::*;

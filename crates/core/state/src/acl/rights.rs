@@ -193,12 +193,12 @@ compare_by_key!(TokenRights, |rights| rights.key());
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional, thiserror::Error)]
 pub enum Denial {
     /// The token does not exist, or has expired.
-    #[error("ACL not found")]
+    #[error("{UNKNOWN_TOKEN}")]
     UnknownToken,
-    #[error("Permission denied: {0}")]
+    #[error("{PERMISSION_DENIED}: {0}")]
     Missing(Box<MissingRight>),
     /// Only servers may perform the operation; no token can allow it.
-    #[error("Permission denied")]
+    #[error("{PERMISSION_DENIED}")]
     ServersOnly,
     /// The request is about ACLs, but access control is disabled on this server.
     #[error("ACL support disabled")]
@@ -207,7 +207,7 @@ pub enum Denial {
     /// Source: the Go client's TestAPI_ACLBootstrap.
     #[error(
         "ACL system must be bootstrapped before making any requests that require authorization: \
-         ACL not found"
+         {UNKNOWN_TOKEN}"
     )]
     NotBootstrapped,
 }
@@ -215,6 +215,31 @@ pub enum Denial {
 impl Denial {
     pub fn is_unknown_token(&self) -> bool {
         matches!(self, Denial::UnknownToken | Denial::NotBootstrapped)
+    }
+}
+
+/// The start of the message for a missing permission. Clients and other servers match it.
+pub const PERMISSION_DENIED: &str = "Permission denied";
+/// The end of the message for an unknown token. Clients match it.
+const UNKNOWN_TOKEN: &str = "ACL not found";
+
+/// What can be recovered from a [`Denial`] that has arrived only as its message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DenialKind {
+    MissingPermission,
+    UnknownToken,
+}
+
+impl DenialKind {
+    /// Returns `None` if `message` reports neither a missing permission nor an unknown token.
+    pub fn decode(message: &str) -> Option<DenialKind> {
+        if message.starts_with(PERMISSION_DENIED) {
+            Some(DenialKind::MissingPermission)
+        } else if message.ends_with(UNKNOWN_TOKEN) {
+            Some(DenialKind::UnknownToken)
+        } else {
+            None
+        }
     }
 }
 
@@ -264,6 +289,33 @@ impl fmt::Display for MissingRight {
                 out,
                 "token with AccessorID '{id}' lacks permission {permission}"
             ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_kind_of_a_denial_is_decoded_from_its_message() {
+        let missing = Denial::Missing(Box::new(MissingRight {
+            accessor: ANONYMOUS_ID.to_owned(),
+            need: Resource::Key.write("a").rule(),
+            reason: String::new(),
+        }));
+        for (denial, expected) in [
+            (missing, Some(DenialKind::MissingPermission)),
+            (Denial::ServersOnly, Some(DenialKind::MissingPermission)),
+            (Denial::UnknownToken, Some(DenialKind::UnknownToken)),
+            (Denial::NotBootstrapped, Some(DenialKind::UnknownToken)),
+            (Denial::Disabled, None),
+        ] {
+            assert_eq!(
+                DenialKind::decode(&denial.to_string()),
+                expected,
+                "{denial}"
+            );
         }
     }
 }

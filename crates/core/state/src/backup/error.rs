@@ -50,10 +50,25 @@ pub(crate) enum RestoreError {
     UnorderedHistory,
 }
 
-/// True if the text of a [`Refusal::Restore`] says that the restore was interrupted, so that the
-/// same backup may succeed later. Servers send each other only the text.
-pub fn is_interruption(message: &str) -> bool {
-    message == RestoreError::Cancelled.to_string() || message.ends_with(PART_MISSING_SUFFIX)
+/// Whether a refused restore is worth repeating.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreRefusal {
+    /// The restore was interrupted, so the same backup may succeed later.
+    Interrupted,
+    /// The backup itself was refused.
+    Rejected,
+}
+
+impl RestoreRefusal {
+    /// Decodes the message of a [`Refusal::Restore`], which is all that servers send.
+    pub fn decode(message: &str) -> RestoreRefusal {
+        let is_cancelled = message == RestoreError::Cancelled.to_string();
+        if is_cancelled || message.ends_with(PART_MISSING_SUFFIX) {
+            RestoreRefusal::Interrupted
+        } else {
+            RestoreRefusal::Rejected
+        }
+    }
 }
 
 #[cfg(test)]
@@ -63,21 +78,28 @@ mod tests {
     #[test]
     fn only_an_interrupted_restore_is_worth_repeating() {
         for (error, expected) in [
-            (RestoreError::Cancelled, true),
+            (RestoreError::Cancelled, RestoreRefusal::Interrupted),
             (
                 RestoreError::PartMissing {
                     arrived: 1,
                     expected: 2,
                 },
-                true,
+                RestoreRefusal::Interrupted,
             ),
             (
                 RestoreError::MisplacedCheck(PART_MISSING_SUFFIX.into()),
-                false,
+                RestoreRefusal::Rejected,
             ),
-            (RestoreError::Row(RowError::Damaged), false),
+            (
+                RestoreError::Row(RowError::Damaged),
+                RestoreRefusal::Rejected,
+            ),
         ] {
-            assert_eq!(is_interruption(&error.to_string()), expected, "{error}");
+            assert_eq!(
+                RestoreRefusal::decode(&error.to_string()),
+                expected,
+                "{error}"
+            );
         }
     }
 }

@@ -19,7 +19,7 @@ use serde::Serialize;
 use tribune_positional::DeserializePositional;
 
 use self::error::RestoreError;
-pub use self::error::{RowError, is_interruption};
+pub use self::error::{RestoreRefusal, RowError};
 pub use self::rows::{INDEX_MAX, RESTORE_BYTES_MAX, ROW_BYTES_MAX, Row, RowDecoder};
 pub(crate) use self::rows::{bytes, rows};
 pub(crate) use self::size::BackupBytes;

@@ -39,18 +39,31 @@ pub(super) enum QueryWriteError {
     InvalidSession(String),
 }
 
-/// True if `refusal` is the message for a write that exceeds a limit. This has to compare strings,
-/// because servers send only the message of a refusal.
-pub fn is_over_limit(refusal: &str) -> bool {
-    let errors = [
-        QueryWriteError::TooMany,
-        QueryWriteError::TooManyBytes,
-        DefinitionError::NameTooLong.into(),
-        DefinitionError::TooManyTargets.into(),
-        DefinitionError::TooManyVariables.into(),
-        TemplateError::RegexpTooLarge.into(),
-    ];
-    errors.iter().any(|error| error.to_string() == refusal)
+/// The kinds of refused writes that a caller treats differently.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PreparedRefusal {
+    /// The query, or all queries together, would exceed a limit.
+    OverLimit,
+    Other,
+}
+
+impl PreparedRefusal {
+    /// Decodes the message of a [`Refusal::Invalid`], which is all that servers send.
+    pub fn decode(message: &str) -> PreparedRefusal {
+        let limits = [
+            QueryWriteError::TooMany,
+            QueryWriteError::TooManyBytes,
+            DefinitionError::NameTooLong.into(),
+            DefinitionError::TooManyTargets.into(),
+            DefinitionError::TooManyVariables.into(),
+            TemplateError::RegexpTooLarge.into(),
+        ];
+        if limits.iter().any(|limit| limit.to_string() == message) {
+            PreparedRefusal::OverLimit
+        } else {
+            PreparedRefusal::Other
+        }
+    }
 }
 
 impl From<QueryWriteError> for Outcome {

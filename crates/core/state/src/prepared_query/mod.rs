@@ -13,7 +13,7 @@ mod write;
 
 pub(crate) use self::admit::admit;
 pub use self::admit::complaint;
-pub use self::error::is_over_limit;
+pub use self::error::PreparedRefusal;
 pub(crate) use self::read::answer;
 pub use self::read::{PreparedError, PreparedRead};
 pub use self::rows::{PreparedRow, PreparedTables};

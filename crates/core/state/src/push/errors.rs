@@ -19,17 +19,51 @@ const HIDDEN: &str =
     "a node has failed. Details are hidden: the token cannot read the node or some of its keys";
 const PURGED: &str = "the error may contain values that are purged or have no history";
 
-/// True if a rollout has ended early for any reason other than a manual stop or a restore.
-pub fn has_failed(rollout: &Rollout) -> bool {
-    rollout
-        .end
-        .as_ref()
-        .is_some_and(|end| !end.error.is_empty() && !is_requested_stop(&end.error))
+/// Why a rollout has ended. The log and the snapshots store only the error message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum EndReason<'a> {
+    /// All steps have passed.
+    Completed,
+    /// An operator has ended the rollout, directly or with a restore.
+    Requested,
+    /// Another write has changed one of the rollout's keys.
+    Conflict,
+    /// The node with this name has failed.
+    NodeFailed(&'a str),
+    /// The rollout has failed, and the message does not start with a name.
+    Unknown,
 }
 
-/// True if this error says that an operator has ended the rollout, directly or with a restore.
-fn is_requested_stop(error: &str) -> bool {
-    error.starts_with(STOPPED_BY_HAND) || error.starts_with(RESTORED)
+impl<'a> EndReason<'a> {
+    /// Returns `None` while the rollout is running.
+    fn of(rollout: &'a Rollout) -> Option<EndReason<'a>> {
+        let end = rollout.end.as_ref()?;
+        Some(EndReason::decode(&end.error))
+    }
+
+    fn decode(error: &'a str) -> EndReason<'a> {
+        if error.is_empty() {
+            return EndReason::Completed;
+        }
+        if error.starts_with(STOPPED_BY_HAND) || error.starts_with(RESTORED) {
+            return EndReason::Requested;
+        }
+        if error.starts_with(CONFLICT) {
+            return EndReason::Conflict;
+        }
+        match error.split([':', ' ']).next() {
+            None | Some("") => EndReason::Unknown,
+            Some(node) => EndReason::NodeFailed(node),
+        }
+    }
+}
+
+/// True if a rollout has ended early for any reason other than a manual stop or a restore.
+pub fn has_failed(rollout: &Rollout) -> bool {
+    match EndReason::of(rollout) {
+        Some(EndReason::Conflict | EndReason::NodeFailed(_) | EndReason::Unknown) => true,
+        Some(EndReason::Completed | EndReason::Requested) | None => false,
+    }
 }
 
 /// Returns a copy of the rollout without the nodes and the error that the caller may not read.
@@ -70,10 +104,15 @@ pub(crate) fn purge(tables: &mut Tables, target: Option<&KeyOrPrefix>) {
 
         let mut purged = Rollout::clone(rollout);
         if let Some(end) = &mut purged.end {
-            end.error = format!("{node}: {PURGED}");
+            end.error = purged_error(node);
         }
         tables.pushes.rollouts.insert(*id, Arc::new(purged));
     }
+}
+
+/// Returns the message that replaces a purged error. It still starts with the node's name.
+fn purged_error(node: &str) -> String {
+    format!("{node}: {PURGED}")
 }
 
 /// True if `scope`, which the rollout's nodes apply, contains a key whose history is off.
@@ -90,17 +129,33 @@ fn applies_keys_without_history(tables: &Tables, rollout: &Rollout, scope: &KeyO
 
 /// Returns the name of the node that the rollout's error comes from, if it comes from a node.
 fn failed_node(rollout: &Rollout) -> Option<&str> {
-    let error = &rollout.end.as_ref()?.error;
-    if is_requested_stop(error) || error.starts_with(CONFLICT) {
+    let EndReason::NodeFailed(node) = EndReason::of(rollout)? else {
         return None;
-    }
-    error
-        .split([':', ' '])
-        .next()
-        .filter(|node| !node.is_empty())
+    };
+    Some(node)
 }
 
 /// Returns the keys whose values the rollout's error may contain. If that is unknown, all keys.
 fn scope(rollout: &Rollout) -> KeyOrPrefix {
     KeyOrPrefix::prefix(rollout.scope.clone().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reason_for_an_end_is_decoded_from_the_stored_error() {
+        for (error, expected) in [
+            ("", EndReason::Completed),
+            (STOPPED_BY_HAND, EndReason::Requested),
+            (RESTORED, EndReason::Requested),
+            (&format!("{CONFLICT} \"app/a\""), EndReason::Conflict),
+            (&purged_error("web-1"), EndReason::NodeFailed("web-1")),
+            ("web-1 has left", EndReason::NodeFailed("web-1")),
+            (": no name", EndReason::Unknown),
+        ] {
+            assert_eq!(EndReason::decode(error), expected, "{error}");
+        }
+    }
 }

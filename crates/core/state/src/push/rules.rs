@@ -68,7 +68,7 @@ pub(crate) fn allow_undo_of_last(
     }
     // Only a few ended rollouts are kept. For older ones, the reason in the history is the only
     // record that the last change was a rollout undoing itself.
-    if let Some(id) = parse_undo_reason(&last.by.reason) {
+    if let ChangeReason::RolloutUndo(id) = ChangeReason::decode(&last.by.reason) {
         return Err(undo_refusal(id, ALREADY_UNDONE, last));
     }
     Ok(())
@@ -114,17 +114,54 @@ fn undo_refusal(rollout_id: Index, obstacle: &str, last: &Change) -> Refusal {
 /// Returns the reason that the history records when a stopped rollout writes the old values back.
 ///
 /// A change in the history has no field for a rollout, and snapshots and backups fix its format. So
-/// the id is stored in the reason, from which `parse_undo_reason` reads it back.
+/// the id is stored in the reason, from which [`ChangeReason::decode`] reads it back.
 pub(super) fn undo_reason(rollout_id: Index) -> String {
     format!("{UNDO_REASON_PREFIX}{}", rollout_id.0)
 }
 
-/// Returns the id of the rollout if `reason` has the form that `undo_reason` writes.
-fn parse_undo_reason(reason: &str) -> Option<Index> {
-    let id = reason.strip_prefix(UNDO_REASON_PREFIX)?;
-    id.parse().ok().map(Index)
+/// What the reason in the history says about a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ChangeReason {
+    /// The rollout with this id has written the old values back.
+    RolloutUndo(Index),
+    Other,
+}
+
+impl ChangeReason {
+    /// Decodes what [`undo_reason`] writes.
+    ///
+    /// A client can give its own write the same reason. The author cannot tell the two apart,
+    /// because a rollout that is stopped by hand has the operator as its author. The only
+    /// consequence is that undoing such a write needs an index.
+    fn decode(reason: &str) -> ChangeReason {
+        let Some(id) = reason.strip_prefix(UNDO_REASON_PREFIX) else {
+            return ChangeReason::Other;
+        };
+        match id.parse() {
+            Ok(id) => ChangeReason::RolloutUndo(Index(id)),
+            Err(_) => ChangeReason::Other,
+        }
+    }
 }
 
 const UNDO_REASON_PREFIX: &str = "undo of push ";
 const ALREADY_UNDONE: &str = "has already undone itself";
 const RESTORES_FAILED_VALUES: &str = "has failed, and this would bring its values back";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_id_of_a_rollout_is_decoded_from_the_reason_of_its_undo() {
+        let reason = undo_reason(Index(7));
+        assert_eq!(reason, "undo of push 7");
+        assert_eq!(
+            ChangeReason::decode(&reason),
+            ChangeReason::RolloutUndo(Index(7))
+        );
+        for other in ["", "undo of push ", "undo of push 7 by hand"] {
+            assert_eq!(ChangeReason::decode(other), ChangeReason::Other, "{other}");
+        }
+    }
+}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
 
+use crate::acl::DenialKind;
 use crate::catalog::{CheckRow, NodeRow, ServiceRow};
 use crate::ids::{Index, Key};
 use crate::kv::KvRow;
@@ -19,6 +20,15 @@ pub struct TxnOutcome {
     pub uncollected: usize,
     /// The zero-based position and the error message of each operation that failed.
     pub errors: Vec<(usize, String)>,
+}
+
+impl TxnOutcome {
+    /// True if the caller lacks the permission for at least one operation.
+    pub fn is_denied(&self) -> bool {
+        self.errors
+            .iter()
+            .any(|(_, message)| DenialKind::decode(message) == Some(DenialKind::MissingPermission))
+    }
 }
 
 /// Hashes an outcome for the chain hash by which servers compare their states. Only the number of

@@ -6,7 +6,7 @@ use tribune_api::prepared_query::PreparedQuery;
 use tribune_state::backup::{BackupCommand, RestoreScope};
 use tribune_state::catalog::{CatalogCommand, NodeRow, Register};
 use tribune_state::prepared_query::execute::failover_order;
-use tribune_state::prepared_query::{PreparedCommand, PreparedRead, PreparedRow, is_over_limit};
+use tribune_state::prepared_query::{PreparedCommand, PreparedRead, PreparedRefusal, PreparedRow};
 use tribune_state::session::{SessionCommand, SessionCreate};
 use tribune_state::{
     Command, Entry, Index, LogIndex, Outcome, Restore, Rights, SessionId, Stamp, Store, acl, query,
@@ -127,7 +127,8 @@ fn a_refusal_past_a_limit_is_told_from_others() {
         (template("a", "${nope}"), None),
     ] {
         let why = create(&mut Store::default(), definition).unwrap_err();
-        assert_eq!(is_over_limit(&why), limit.is_some(), "{why}");
+        let is_over_limit = PreparedRefusal::decode(&why) == PreparedRefusal::OverLimit;
+        assert_eq!(is_over_limit, limit.is_some(), "{why}");
         assert!(why.contains(limit.unwrap_or_default()), "{why}");
     }
 }

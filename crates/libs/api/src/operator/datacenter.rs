@@ -1,6 +1,8 @@
 //! The state of all datacenters, and the tests of the links between two. Consul has no such routes.
 //! Invariant: servers also exchange these types in a binary form, so their fields never change.
 
+use std::net::SocketAddr;
+
 use serde::{Deserialize, Serialize};
 
 /// The value of `dc` that stands for all datacenters.
@@ -86,6 +88,23 @@ pub struct LinkTest {
     /// The servers that were tested, and the cause of a failure.
     pub detail: String,
 }
+
+impl LinkTest {
+    /// Returns the `detail` of a successful test of the server port. Agents of all versions read
+    /// the address from its end, so the address must stay there.
+    pub fn describe_endpoints(server: &str, peer: &str, peer_address: SocketAddr) -> String {
+        format!("{server} to {peer}{ADDRESS_SEPARATOR}{peer_address}")
+    }
+
+    /// Returns the address of the tested server, if `detail` is the result of
+    /// [`LinkTest::describe_endpoints`].
+    pub fn peer_address(&self) -> Option<SocketAddr> {
+        let (_, address) = self.detail.rsplit_once(ADDRESS_SEPARATOR)?;
+        address.parse().ok()
+    }
+}
+
+const ADDRESS_SEPARATOR: &str = " at ";
 
 /// The things that must work for one datacenter to use another, in the order they are needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -11,6 +11,7 @@
 mod agent;
 mod catalog;
 mod coordinate;
+mod datacenter;
 mod decode;
 mod duration;
 mod feature;

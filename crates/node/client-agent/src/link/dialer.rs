@@ -38,6 +38,9 @@ const NO_WAY_OUT: &str = "no server of this agent's own datacenter answers, and 
 pub enum NoCertificate {
     #[error("the server {0} refuses: {1}")]
     Refused(SocketAddr, String),
+    /// The cluster cannot sign certificates yet, which is normal in a new one.
+    #[error("the server {0} refuses: {1}")]
+    ClusterNotReady(SocketAddr, String),
     #[error("cannot use the server {0}: {1}")]
     Unusable(SocketAddr, String),
     #[error("{0}")]
@@ -48,13 +51,25 @@ pub enum NoCertificate {
 pub const CLUSTER_NOT_READY: &str = "the cluster is not ready yet";
 
 impl NoCertificate {
+    /// Decodes the refusal of the server at `address`. Servers send only the message.
+    pub fn decode_refusal(address: SocketAddr, message: String) -> NoCertificate {
+        if message.starts_with(CLUSTER_NOT_READY) {
+            NoCertificate::ClusterNotReady(address, message)
+        } else {
+            NoCertificate::Refused(address, message)
+        }
+    }
+
     pub fn is_cluster_not_ready(&self) -> bool {
-        matches!(self, Self::Refused(_, reason) if reason.starts_with(CLUSTER_NOT_READY))
+        matches!(self, Self::ClusterNotReady(..))
     }
 
     /// The reason without the server's address.
     pub fn reason(&self) -> &str {
-        let (Self::Refused(_, reason) | Self::Unusable(_, reason) | Self::Other(reason)) = self;
+        let (Self::Refused(_, reason)
+        | Self::ClusterNotReady(_, reason)
+        | Self::Unusable(_, reason)
+        | Self::Other(reason)) = self;
         reason
     }
 }
@@ -183,7 +198,7 @@ impl Dialer {
         for address in servers {
             match self.ask_for_certificate(address, request).await {
                 Ok(Ok(certificate)) => return Ok(certificate),
-                Ok(Err(reason)) => refusal = Some(NoCertificate::Refused(address, reason)),
+                Ok(Err(reason)) => refusal = Some(NoCertificate::decode_refusal(address, reason)),
                 Err(error) => failure = NoCertificate::Unusable(address, error.to_string()),
             }
         }

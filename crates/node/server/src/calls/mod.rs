@@ -637,4 +637,17 @@ mod tests {
             "the certificate of the active root does not contain a cluster id"
         );
     }
+
+    #[test]
+    fn an_agent_decodes_whether_the_cluster_is_not_ready() {
+        let address = ([127, 0, 0, 1], 8300).into();
+        for (refusal, expected) in [
+            (AgentRefusal::NotReady("it has no leader"), true),
+            (AgentRefusal::NotRegistered, false),
+        ] {
+            let decoded =
+                tribune_client_agent::NoCertificate::decode_refusal(address, refusal.to_string());
+            assert_eq!(decoded.is_cluster_not_ready(), expected, "{refusal}");
+        }
+    }
 }

@@ -194,7 +194,7 @@ async fn test_peer(
     direction: Direction<'_>,
     peer: &WanServer,
 ) -> Vec<LinkTest> {
-    let endpoints = format!("{} to {} at {}", node(server), peer.node, peer.address);
+    let endpoints = LinkTest::describe_endpoints(&node(server), &peer.node, peer.address);
     let dial = in_time(access.dial_in(direction.to, peer.address));
     let (gossip, dialled) = tokio::join!(test_gossip(server, direction, peer), dial);
 

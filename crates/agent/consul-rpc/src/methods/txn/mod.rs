@@ -14,7 +14,6 @@ use tribune_api::messages;
 use tribune_api::txn::{CheckOp, KvOp, NodeOp, ServiceOp, TxnError, TxnOp};
 use tribune_cluster::shared_answer::ANSWER_BYTES_MAX;
 use tribune_cluster::{ClusterError, Read};
-use tribune_consul_wire::error::PERMISSION_DENIED;
 use tribune_consul_wire::msgpack::{self, CodecError, RawBytes};
 use tribune_consul_wire::{Reply, RpcError};
 use tribune_http_api::audit_notes::AuditNotes;
@@ -203,11 +202,7 @@ async fn run(
         TxnOutcome::clone(&found)
     };
 
-    let is_denied = outcome
-        .errors
-        .iter()
-        .any(|(_, message)| message.starts_with(PERMISSION_DENIED));
-    if is_denied {
+    if outcome.is_denied() {
         notes.denied();
     } else if !outcome.errors.is_empty() {
         notes.failed();
