@@ -128,9 +128,7 @@ pub(crate) fn answer(call: &Call, reply: Reply) -> Result<Reply, Error> {
         (_, TxnOutcome::Applied(_)) => (200, Bytes::from_static(b"true")),
         (_, TxnOutcome::Refused(errors)) => {
             let what = errors.into_iter().next().unwrap_or_default().what;
-            // This prefix means that the key has a different index or lock holder than the write
-            // required. Source: transcripts/txn.
-            if what.starts_with("failed to ") {
+            if is_failed_condition(&what) {
                 (200, Bytes::from_static(b"false"))
             } else {
                 (status, Bytes::from(what))
@@ -140,6 +138,12 @@ pub(crate) fn answer(call: &Call, reply: Reply) -> Result<Reply, Error> {
     reply.status = status;
     reply.body = body;
     Ok(reply)
+}
+
+/// Whether the agent refused an operation because the key has a different index or lock holder than
+/// the write required. Source: transcripts/txn.
+fn is_failed_condition(refusal: &str) -> bool {
+    refusal.starts_with("failed to ")
 }
 
 /// The explanation in the error for a path that agents would normalise.

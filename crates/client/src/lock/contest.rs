@@ -97,13 +97,18 @@ impl Failures {
         let since = *self.since.get_or_insert(now);
         // While an agent restarts, its node may be missing from the catalog. A session cannot be
         // created until the node is back.
-        let message = error.to_string();
-        let is_restart = MISSING_NODE_MESSAGES
-            .iter()
-            .any(|text| message.contains(text));
-        let may_pass = error.is_transient() || is_restart;
+        let may_pass = error.is_transient() || is_node_missing(error);
         may_pass && now < deadline && now < since + FAILING_TIME_MAX
     }
+}
+
+/// Whether the servers refused a session because its node is not fully registered. Their response
+/// says so only in its text.
+fn is_node_missing(error: &Error) -> bool {
+    let message = error.to_string();
+    MISSING_NODE_MESSAGES
+        .iter()
+        .any(|text| message.contains(text))
 }
 
 /// The errors with which servers refuse a session whose node is not fully registered.
