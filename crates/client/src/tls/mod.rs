@@ -134,7 +134,7 @@ impl Credentials {
     /// A file cannot be read or has invalid contents, or the key does not match the certificate.
     pub fn load(files: &TlsFiles) -> Result<Credentials, TlsError> {
         Ok(Credentials {
-            roots: roots(files)?,
+            roots: configured_roots(files)?,
             identity: identity(files)?,
         })
     }
@@ -245,13 +245,53 @@ fn handshake_failure(error: std::io::Error) -> Cause {
 /// Builds the rustls configuration for a client of the agent's API.
 ///
 /// # Errors
-/// Fails like [`Credentials::load`], and also if the system's roots are needed but cannot be read.
+/// Fails like [`Credentials::load`]. Also fails if only one of the client certificate and its key
+/// is configured, or if roots are needed but neither `ca_path` nor the system supplies any.
 pub(crate) fn config_of_api(files: &TlsFiles, verify: bool) -> Result<ClientConfig, TlsError> {
-    let (config, roots_error) = Credentials::load(files)?.client_config(verify);
+    check_identity_is_complete(files)?;
+    let credentials = Credentials::load(files)?;
+    let trusts_nobody = credentials
+        .roots
+        .as_ref()
+        .is_some_and(RootCertStore::is_empty);
+    if verify
+        && trusts_nobody
+        && let Some(directory) = &files.ca_path
+    {
+        return Err(TlsError::new(
+            directory,
+            "it contains no certificate in PEM form",
+        ));
+    }
+
+    let (config, roots_error) = credentials.client_config(verify);
     match roots_error {
         Some(error) => Err(error),
         None => Ok(config),
     }
+}
+
+fn check_identity_is_complete(files: &TlsFiles) -> Result<(), TlsError> {
+    match (&files.cert_file, &files.key_file) {
+        (Some(cert_file), None) => Err(TlsError::new(
+            cert_file,
+            "a client certificate needs its key: set -client-key or CONSUL_CLIENT_KEY",
+        )),
+        (None, Some(key_file)) => Err(TlsError::new(
+            key_file,
+            "a client key needs its certificate: set -client-cert or CONSUL_CLIENT_CERT",
+        )),
+        (Some(_), Some(_)) | (None, None) => Ok(()),
+    }
+}
+
+/// Returns the roots that replace the system's, or `None` if no CA is configured. A configured CA
+/// always replaces them, so an empty `ca_path` means that no server is trusted.
+fn configured_roots(files: &TlsFiles) -> Result<Option<RootCertStore>, TlsError> {
+    if files.ca_file.is_none() && files.ca_path.is_none() {
+        return Ok(None);
+    }
+    Ok(Some(roots(files)?.unwrap_or_else(RootCertStore::empty)))
 }
 
 /// Loads the root certificates from `ca_file` and `ca_path`. Returns `None` if these settings do
@@ -428,6 +468,38 @@ mod tests {
                 .err()
                 .map(String::from);
             assert_eq!(refused.as_deref(), Some(expected));
+        }
+    }
+
+    #[test]
+    fn an_empty_ca_path_does_not_fall_back_to_the_roots_of_the_system() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = TlsFiles {
+            ca_path: Some(directory.path().to_owned()),
+            ..TlsFiles::default()
+        };
+        let credentials = Credentials::load(&files).unwrap();
+        assert!(credentials.trusted_roots().unwrap().is_empty());
+
+        let error = config_of_api(&files, true).unwrap_err();
+        assert_eq!(error.path, directory.path());
+        config_of_api(&files, false).unwrap();
+    }
+
+    #[test]
+    fn a_client_certificate_and_its_key_need_each_other() {
+        let path = Some(PathBuf::from("client.pem"));
+        for (cert_file, key_file, expected) in [
+            (path.clone(), None, "needs its key"),
+            (None, path.clone(), "needs its certificate"),
+        ] {
+            let files = TlsFiles {
+                cert_file,
+                key_file,
+                ..TlsFiles::default()
+            };
+            let error = config_of_api(&files, false).unwrap_err();
+            assert!(error.why.contains(expected), "{error}");
         }
     }
 }
