@@ -110,25 +110,15 @@ impl<'a> Moves<'a> {
             all: Vec::new(),
         };
         let intent = tree.text(&moves.list("intent"))?;
-        let text = intent
-            .clone()
-            .or(tree.text(&moves.list("plan")).ok().flatten())
-            .unwrap_or_default();
-        // An unreadable plan counts as empty: if writing it was interrupted, no other file exists.
-        moves.all = serde_json::from_slice(text.as_bytes()).unwrap_or_default();
-        let has_unsafe_name = moves
-            .all
-            .iter()
-            .any(|(name, _)| name.split('/').any(|part| matches!(part, "" | "." | "..")));
-        if has_unsafe_name {
-            moves.all.clear();
-        }
-
-        if intent.is_some() {
+        if let Some(text) = &intent {
+            moves.all = parse_list(text).ok_or_else(|| moves.damaged_intent())?;
             for number in (0..moves.all.len()).rev() {
                 moves.go(number, true)?;
             }
             moves.rename_list("intent", "plan")?;
+        } else if let Ok(Some(text)) = tree.text(&moves.list("plan")) {
+            // A damaged plan counts as empty: if writing it was interrupted, no other file exists.
+            moves.all = parse_list(&text).unwrap_or_default();
         }
 
         folder.drop_copy();
@@ -138,6 +128,17 @@ impl<'a> Moves<'a> {
                 .map_err(|error| tree.failure(name, &error))?;
         }
         Ok(intent.is_some())
+    }
+
+    /// Returns the error for an `intent` that cannot be parsed. The file is complete before it gets
+    /// that name, so something else has damaged it, and only an operator can sort out the files.
+    fn damaged_intent(&self) -> FolderError {
+        FolderError(format!(
+            "cannot roll back an interrupted update of {}, so old and new files may be mixed: {} \
+             is damaged. Check the files, and then delete it",
+            self.folder.tree.path.display(),
+            self.list("intent")
+        ))
     }
 
     /// Does all the work that needs disk space, and then renames `plan` to `intent`.
@@ -320,4 +321,14 @@ impl<'a> Moves<'a> {
     fn list(&self, name: &str) -> String {
         format!("{}/{name}", self.hidden(""))
     }
+}
+
+/// Parses a list of moves. Returns `None` if it is damaged, or a name could leave the directory.
+fn parse_list(text: &str) -> Option<Vec<(String, Action)>> {
+    let moves: Vec<(String, Action)> = serde_json::from_slice(text.as_bytes()).ok()?;
+    let mut segments = moves.iter().flat_map(|(name, _)| name.split('/'));
+    if segments.any(|segment| matches!(segment, "" | "." | "..")) {
+        return None;
+    }
+    Some(moves)
 }

@@ -115,6 +115,35 @@ fn listing(root: &Path) -> Vec<String> {
 }
 
 #[test]
+fn a_damaged_intent_stops_updates_and_keeps_the_old_files_until_it_is_deleted() {
+    for damaged in [r#"[["a","Repl"#, r#"[["../a","Replace"]]"#] {
+        let root = tempfile::tempdir().unwrap();
+        update(root.path(), &[], &[("a", "1"), ("b", "1")]).unwrap();
+        let mut folder = Folder::open(root.path(), "", Permissions::default()).unwrap();
+        let new = files(&[("a", "2"), ("b", "2")]);
+        let changes = folder
+            .compare(&new, &new.keys().cloned().collect())
+            .unwrap();
+        folder.lock().unwrap();
+        let moves = Moves::plan(&folder, &changes).unwrap();
+        moves.prepare(&changes).unwrap();
+        moves.go(0, false).unwrap();
+        drop(folder);
+        let hidden = root.path().join(".tribune-0");
+        fs::write(hidden.join("intent"), damaged).unwrap();
+
+        let next_update = || update(root.path(), &["a", "b"], &[("a", "3"), ("b", "3")]);
+        let FolderError(error) = next_update().unwrap_err();
+        assert!(error.contains(".tribune-0/intent is damaged"), "{error}");
+        assert_eq!(fs::read(hidden.join("0.old")).unwrap(), b"1");
+
+        fs::remove_file(hidden.join("intent")).unwrap();
+        next_update().unwrap();
+        assert_eq!(listing(root.path()), ["a=3", "b=3"]);
+    }
+}
+
+#[test]
 fn an_update_and_its_rollback_may_be_interrupted_after_any_move() {
     let old = [
         ("a", "1"),
