@@ -16,7 +16,7 @@ impl Filter {
     pub fn new(config: &TelemetryConfig) -> Filter {
         let mut rules = Vec::new();
         for rule in &config.prefix_filter {
-            // A rule that starts with neither `+` nor `-` is ignored.
+            // A rule without a sign is ignored. Loading the configuration has warned about it.
             if let Some(prefix) = rule.strip_prefix('+') {
                 rules.push((prefix.to_owned(), true));
             } else if let Some(prefix) = rule.strip_prefix('-') {

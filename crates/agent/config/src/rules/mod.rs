@@ -207,6 +207,7 @@ pub fn complete(
     flap(&config.flap, findings);
     rates(&config.limits, settings, findings);
     telemetry::collectors(&config.telemetry, settings, host, findings);
+    telemetry::prefix_filter(&config.telemetry, findings);
     backup::complete(config, settings, findings);
     acls(settings, findings);
     entries(

@@ -1,4 +1,4 @@
-//! Where metrics go: the addresses of collectors.
+//! Checks the `telemetry` block: the addresses of collectors, and the rules that select metrics.
 
 use std::path::PathBuf;
 
@@ -100,6 +100,18 @@ pub fn collectors(
                 "{origin}: {address:?} has no port, so metrics go to port {COLLECTOR_PORT} there"
             )),
             Some(_) => {}
+        }
+    }
+}
+
+/// Warns about each rule of `prefix_filter` that has no effect because it lacks a sign.
+pub fn prefix_filter(config: &TelemetryConfig, findings: &mut Findings) {
+    for rule in &config.prefix_filter {
+        if !rule.starts_with(['+', '-']) {
+            findings.warn(format!(
+                "telemetry.prefix_filter: the rule {rule:?} is ignored. Start it with + to show \
+                 the metrics, or with - to hide them"
+            ));
         }
     }
 }
