@@ -109,9 +109,7 @@ impl Reloader {
             tracing::error!(%error, "keeping the old tokens: make data_dir writable, then reload");
         }
         for warning in &loaded.warnings {
-            if !tribune_config::is_remark(warning) {
-                tracing::warn!("{warning}");
-            }
+            tracing::warn!("{warning}");
         }
         if !need_restart.is_empty() {
             let keys = need_restart.join(", ");

@@ -280,11 +280,10 @@ async fn report_end(ended: &Result<(), Failure>, pool: &LanPool) {
 
 fn warn_of_settings(loaded: &Loaded) {
     for warning in &loaded.warnings {
-        if tribune_config::is_remark(warning) {
-            tracing::info!("{warning}")
-        } else {
-            tracing::warn!("{warning}")
-        }
+        tracing::warn!("{warning}");
+    }
+    for remark in &loaded.remarks {
+        tracing::info!("{remark}");
     }
     if !loaded.unused.is_empty() {
         tracing::warn!(

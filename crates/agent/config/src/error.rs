@@ -37,6 +37,8 @@ pub struct ConfigErrors(pub Vec<ConfigError>);
 pub struct Findings {
     pub errors: Vec<ConfigError>,
     pub warnings: Vec<String>,
+    /// Descriptions of correct settings, which leave the operator nothing to fix.
+    pub remarks: Vec<String>,
     /// The number of unknown keys found so far, across all files.
     pub unknown_keys: usize,
 }

@@ -39,7 +39,6 @@ pub use self::error::{ConfigError, ConfigErrors};
 pub use self::flags::{AgentArgs, parse_agent_args};
 pub use self::local_services::settings as local_service_settings;
 pub use self::network::cloud::{CloudJoin, CloudJoinError, Provider};
-pub use self::rules::cluster::is_remark;
 pub use self::rules::hardened::open_parts;
 use self::runtime::Host;
 pub use self::runtime::RuntimeConfig;
@@ -52,6 +51,9 @@ pub struct Loaded {
     pub config: RuntimeConfig,
     /// Warnings for the user, in the order of reading.
     pub warnings: Vec<String>,
+    /// Descriptions of correct settings, which the agent logs as information. [`validate`] moves
+    /// them to `warnings`, because Consul's `validate` prints them among its warnings.
+    pub remarks: Vec<String>,
     /// Keys that were set and that the agent accepts without using them yet.
     pub unused: Vec<String>,
     /// The merged settings, kept so that a reload can find out which keys have changed.
@@ -92,6 +94,7 @@ pub fn validate(args: &AgentArgs, environment: &dyn Environment) -> Result<Loade
         running: None,
     };
     let mut loaded = load_for(args, host)?;
+    loaded.warnings.append(&mut loaded.remarks);
     if !loaded.unused.is_empty() {
         let keys = loaded.unused.join(", ");
         loaded.warnings.push(format!(
@@ -187,6 +190,7 @@ fn load_for(args: &AgentArgs, host: Host) -> Result<Loaded, ConfigErrors> {
     rules::hardened::require(&mut settings, &mut findings);
     network::expand_joins(&mut settings, host, &mut findings);
     let config = build::build(&settings, host, &mut findings);
+    let remarks = std::mem::take(&mut findings.remarks);
     let warnings = findings.finish()?;
 
     let unused = settings
@@ -197,6 +201,7 @@ fn load_for(args: &AgentArgs, host: Host) -> Result<Loaded, ConfigErrors> {
     Ok(Loaded {
         config,
         warnings,
+        remarks,
         unused,
         settings,
     })

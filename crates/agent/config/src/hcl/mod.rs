@@ -140,28 +140,23 @@ impl Parser<'_> {
             Some('[') => self.list(depth)?,
             Some('<') => Data::Text(self.heredoc()?),
             Some('-' | '0'..='9') => self.number()?,
-            next => {
-                let is_word = next.is_some_and(is_word_start);
-                let found = if is_word {
-                    format!("IDENT {}", self.word())
-                } else {
-                    self.found()
-                };
-                match found.as_str() {
-                    "IDENT true" => Data::Bool(true),
-                    "IDENT false" => Data::Bool(false),
-                    _ => {
-                        let found = shortened(found, SHOWN_CHARS_MAX);
-                        let error = position.error(format!("Unknown token: {position} {found}"));
-                        return Err(SyntaxError {
-                            shows_value: is_word,
-                            ..error
-                        });
-                    }
-                }
-            }
+            Some(start) if is_word_start(start) => self.boolean()?,
+            _ => return Err(unknown_token(position, self.found())),
         };
         Ok(Value { position, data })
+    }
+
+    /// Reads a bare word. The only ones that are values are `true` and `false`.
+    fn boolean(&mut self) -> Result<Data, SyntaxError> {
+        let position = self.cursor.position();
+        match &*self.word() {
+            "true" => Ok(Data::Bool(true)),
+            "false" => Ok(Data::Bool(false)),
+            word => Err(SyntaxError {
+                shows_value: true,
+                ..unknown_token(position, format!("IDENT {word}"))
+            }),
+        }
     }
 
     fn list(&mut self, depth: usize) -> Result<Data, SyntaxError> {
@@ -393,6 +388,11 @@ fn is_word_start(c: char) -> bool {
 
 fn is_word_part(c: char) -> bool {
     c.is_alphanumeric() || matches!(c, '_' | '-' | '.')
+}
+
+fn unknown_token(position: Position, token: String) -> SyntaxError {
+    let token = shortened(token, SHOWN_CHARS_MAX);
+    position.error(format!("Unknown token: {position} {token}"))
 }
 
 #[cfg(test)]

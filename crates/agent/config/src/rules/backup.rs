@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use crate::display::setting;
+use tribune_api::duration::GoDuration;
+
 use crate::error::Findings;
 use crate::runtime::RuntimeConfig;
 use crate::settings::Settings;
@@ -18,7 +19,7 @@ pub(super) fn complete(config: &mut RuntimeConfig, settings: &Settings, findings
         .into_iter()
         .any(is_set);
     for key in ["backup.interval", "backup.keep_for"] {
-        if setting(settings, key).is_some_and(|time| time.to_string().contains('-')) {
+        if is_negative(settings, key) {
             findings.rule(format!("{key} must not be negative"));
         }
     }
@@ -53,4 +54,10 @@ pub(super) fn complete(config: &mut RuntimeConfig, settings: &Settings, findings
     if is_set("keep_for") && !is_set("keep") {
         backup.keep = 0;
     }
+}
+
+/// Whether the duration under `key` is negative. `RuntimeConfig` holds zero for such a value.
+fn is_negative(settings: &Settings, key: &str) -> bool {
+    let text: String = settings.get(key);
+    text.parse().is_ok_and(|GoDuration(time_ns)| time_ns < 0)
 }

@@ -86,17 +86,11 @@ fn bootstrap(role: &RoleConfig, settings: &Settings, findings: &mut Findings) {
         _ => {}
     }
     if expect > 1 {
-        findings.warn(format!("{EXPECTING} {expect} servers"));
+        findings
+            .remarks
+            .push(format!("bootstrap_expect > 0: expecting {expect} servers"));
     }
 }
-
-/// Whether a warning merely describes a correct setting. `validate` prints such a line, as Consul
-/// does, but the agent does not log it as a warning because the operator has nothing to fix.
-pub fn is_remark(warning: &str) -> bool {
-    warning.starts_with(EXPECTING)
-}
-
-const EXPECTING: &str = "bootstrap_expect > 0: expecting";
 
 /// Refuses gossip settings of zero, with which gossip would never pause or every node would seem
 /// failed.

@@ -156,6 +156,37 @@ fn a_value_that_the_agent_replaces_gets_a_warning() {
 }
 
 #[test]
+fn a_prefix_filter_rule_without_a_sign_gets_a_warning() {
+    let loaded = check(r#"telemetry { prefix_filter = ["+a", "consul.raft", "-b"] }"#).unwrap();
+    let expected = "telemetry.prefix_filter: the rule \"consul.raft\" is ignored. Start it with + \
+                    to show the metrics, or with - to hide them";
+    assert_eq!(loaded.warnings, [expected]);
+}
+
+#[test]
+fn an_agent_gets_a_remark_and_no_warning_about_the_expected_servers() {
+    let flags = [
+        "-server",
+        "-bootstrap-expect=3",
+        "-data-dir=data",
+        "-bind=127.0.0.1",
+    ];
+    let loaded = agent(&flags, &[]).unwrap();
+    let remark = "bootstrap_expect > 0: expecting 3 servers".to_owned();
+    assert!(!loaded.warnings.contains(&remark));
+    assert_eq!(loaded.remarks, [remark]);
+}
+
+#[test]
+fn a_negative_backup_duration_is_refused() {
+    for key in ["interval", "keep_for"] {
+        let error = check(&format!("backup {{ {key} = \"-1h\" }}")).unwrap_err();
+        let expected = format!("backup.{key} must not be negative");
+        assert!(error.contains(&expected), "{error}");
+    }
+}
+
+#[test]
 fn the_configuration_of_dev() {
     insta::assert_debug_snapshot!(agent(&["-dev"], &[]).unwrap().config);
 }
