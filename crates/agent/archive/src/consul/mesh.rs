@@ -333,18 +333,28 @@ pub(super) fn write_authority(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()>
         put_with_times(out, &json!(record))?;
         if root.active {
             out.push(CA_CONFIG);
-            put(out, &json!(config_record(&ca, root, cluster)))?;
+            put(
+                out,
+                &json!(config_record(stored_settings(&ca)?, root, cluster)),
+            )?;
         }
     }
     Ok(())
 }
 
-fn config_record(ca: &MeshCa, root: &CaRoot, cluster_id: String) -> ConfigRecord {
-    let stored = ca
-        .config
-        .as_ref()
-        .and_then(|json| serde_json::from_str(json.expose()).ok());
-    let configured: RawConfig = stored.unwrap_or_default();
+/// Returns the settings that an operator has given to the CA.
+fn stored_settings(ca: &MeshCa) -> io::Result<RawConfig> {
+    let Some(json) = &ca.config else {
+        return Ok(RawConfig::new());
+    };
+    // The decoder's message is dropped, because it could quote the CA's private key.
+    let settings: Option<RawConfig> = serde_json::from_str(json.expose())
+        .map_err(|_| invalid("the settings of the CA cannot be decoded"))?;
+    // The API stores `null` for a request without a `Config`.
+    Ok(settings.unwrap_or_default())
+}
+
+fn config_record(configured: RawConfig, root: &CaRoot, cluster_id: String) -> ConfigRecord {
     let has_root_cert = is_set(&configured, "RootCert");
     let added_by_tribune = ROOT_SETTINGS
         .into_iter()
@@ -386,4 +396,25 @@ fn cluster_id(pem: &str) -> Option<String> {
     let (_, uri) = text.split_once("spiffe://")?;
     let (id, _) = uri.split_once(".consul")?;
     Some(id.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damaged_ca_settings_are_not_replaced_by_the_defaults() {
+        let settings = |json: &str| {
+            stored_settings(&MeshCa {
+                config: Some(Secret::new(json.to_owned())),
+                ..MeshCa::default()
+            })
+        };
+        assert_eq!(settings(r#"{"LeafCertTTL":"1h"}"#).unwrap().len(), 1);
+        assert!(settings("null").unwrap().is_empty());
+        assert_eq!(
+            settings(r#"{"LeafCertTTL":"#).unwrap_err().to_string(),
+            "the settings of the CA cannot be decoded"
+        );
+    }
 }
