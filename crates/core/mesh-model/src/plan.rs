@@ -81,6 +81,8 @@ pub enum LogSink {
 /// The settings of a plan that only Envoy uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EnvoySettings {
+    /// The entries of [`Plan::warnings`] that concern only the built-in proxy.
+    pub irrelevant_warnings: Vec<String>,
     /// The idle timeout towards the local application. 0 disables Envoy's default timeout.
     pub local_idle_timeout_ms: Option<u64>,
     /// The text format of the access log. If both formats are empty, the log has the
@@ -264,6 +266,13 @@ pub enum SourceKind {
 }
 
 impl Plan {
+    /// Returns the warnings that apply if an xDS client, such as Envoy, runs this plan.
+    pub fn warnings_for_envoy(&self) -> impl Iterator<Item = &String> {
+        self.warnings
+            .iter()
+            .filter(|warning| !self.envoy.irrelevant_warnings.contains(warning))
+    }
+
     /// Removes the parts of the plan that a proxy would refuse if it supports only `format`.
     pub fn adapt_to(&mut self, format: u32) {
         if format < 3 {
@@ -345,6 +354,7 @@ impl Plan {
         self.listeners
             .retain(|listener| listener.role == Role::Inbound);
         self.warnings.clear();
+        self.envoy.irrelevant_warnings.clear();
     }
 
     /// Denies all callers. The agent does this when it has no memory to load the intentions,

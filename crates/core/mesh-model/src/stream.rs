@@ -26,6 +26,7 @@ pub const NOTE_HANGS: &str = "it seems to hang";
 pub const NOTE_CANNOT_LISTEN: &str = "cannot listen on";
 
 /// Returns true if this note from a proxy's check says that calls fail although the check passes.
+/// The note is matched as text, because agents of any version write it into the check's output.
 pub fn fails_calls(note: &str) -> bool {
     note.contains(NOTE_HANGS) || note.contains(NOTE_CANNOT_LISTEN)
 }
@@ -71,7 +72,12 @@ impl Update {
     }
 
     pub fn to_line(&self) -> String {
-        serde_json::to_string(self).unwrap_or_default() + "\n"
+        #[expect(
+            clippy::expect_used,
+            reason = "an update has only strings as the keys of maps"
+        )]
+        let json = serde_json::to_string(self).expect("an update can be encoded as JSON");
+        json + "\n"
     }
 
     /// Parses one line of the stream from the agent.

@@ -27,6 +27,22 @@ pub const ONLY_ENVOY: &str = "Envoy obeys these settings, but Tribune's own prox
 /// The start of the warning for settings that only the built-in proxy applies.
 pub const ONLY_OWN_PROXY: &str = "Tribune's own proxy obeys these settings, but Envoy does not";
 
+/// A warning about settings, classified by the proxies that it concerns.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Warning {
+    General(String),
+    /// Envoy applies the settings, so the warning concerns only the built-in proxy.
+    UnlessEnvoy(String),
+}
+
+impl Warning {
+    pub fn into_text(self) -> String {
+        match self {
+            Warning::General(text) | Warning::UnlessEnvoy(text) => text,
+        }
+    }
+}
+
 /// Returns all warnings for the user who writes an entry: the unsupported parts that [`of_entry`]
 /// finds, and the pitfalls that the entry would also have in Consul.
 pub fn for_writer(entry: &Entry) -> Vec<String> {
@@ -41,10 +57,24 @@ pub fn for_writer(entry: &Entry) -> Vec<String> {
 
 /// Returns warnings about the parts of an entry that Tribune does not support.
 pub fn of_entry(entry: &Entry) -> Vec<String> {
+    let warnings = unsupported_parts(entry).into_iter();
+    warnings.map(Warning::into_text).collect()
+}
+
+/// Returns the warnings of [`of_entry`] that also apply if every proxy is Envoy.
+pub fn of_entry_for_envoy(entry: &Entry) -> Vec<String> {
+    let warnings = unsupported_parts(entry).into_iter();
+    warnings
+        .filter(|warning| matches!(warning, Warning::General(_)))
+        .map(Warning::into_text)
+        .collect()
+}
+
+fn unsupported_parts(entry: &Entry) -> Vec<Warning> {
     if let Some(feature) = missing_feature(entry) {
-        return vec![format!(
+        return vec![Warning::General(format!(
             "this entry is stored, but has no effect: Tribune has no {feature}"
-        )];
+        ))];
     }
 
     let mut findings = Findings::default();
@@ -61,9 +91,9 @@ pub fn of_entry(entry: &Entry) -> Vec<String> {
         }
     }
 
-    let mut warnings = sentences(&findings);
-    warnings.extend(tiny_durations(entry));
-    warnings.extend(unknown_variables.iter().map(|variable| {
+    let mut general = Vec::new();
+    general.extend(tiny_durations(entry));
+    general.extend(unknown_variables.iter().map(|variable| {
         format!("{variable} is not a known variable, so the header gets this text as it is")
     }));
     if findings
@@ -71,11 +101,14 @@ pub fn of_entry(entry: &Entry) -> Vec<String> {
         .iter()
         .any(|path| path.ends_with("SDS"))
     {
-        warnings.push("a listener that needs a certificate from SDS stays closed".to_owned());
+        general.push("a listener that needs a certificate from SDS stays closed".to_owned());
     }
     if let Entry::ServiceIntentions(entry) = entry {
-        warnings.extend(of_intentions(entry));
+        general.extend(of_intentions(entry));
     }
+
+    let mut warnings = sentences(&findings);
+    warnings.extend(general.into_iter().map(Warning::General));
     warnings
 }
 
@@ -103,7 +136,10 @@ pub fn of_service(service: &ServiceDefinition) -> Vec<String> {
     for upstream in proxy.upstreams.iter().flatten() {
         UpstreamConfig::read(&upstream.config.clone().unwrap_or_default(), &mut findings);
     }
-    let mut warnings = of_registration(proxy, findings);
+    let mut warnings: Vec<String> = of_registration(proxy, findings)
+        .into_iter()
+        .map(Warning::into_text)
+        .collect();
     warnings.extend(only_for_own_proxy(&limit_paths(&raw)));
     warnings
 }
@@ -374,7 +410,7 @@ fn of_intentions(entry: &ServiceIntentions) -> Vec<String> {
 
 /// Returns the warnings about a proxy's registration. `findings` holds the problems that were found
 /// in the `Config` of the proxy and of its upstreams.
-pub(crate) fn of_registration(proxy: &ConnectProxy, mut findings: Findings) -> Vec<String> {
+pub(crate) fn of_registration(proxy: &ConnectProxy, mut findings: Findings) -> Vec<Warning> {
     let gateway_mode = Keyword::parse(&proxy.mesh_gateway.mode);
     add_modes(&Keyword::parse(&proxy.mode), &gateway_mode, &mut findings);
 
@@ -458,20 +494,21 @@ fn applies_to_kind(key: &str, kind: ProxyKind) -> bool {
 }
 
 /// Turns findings into warnings for the user.
-fn sentences(findings: &Findings) -> Vec<String> {
-    let mut warnings = findings.adjusted.clone();
+fn sentences(findings: &Findings) -> Vec<Warning> {
+    let adjusted = findings.adjusted.iter().cloned();
+    let mut warnings: Vec<Warning> = adjusted.map(Warning::General).collect();
     if !findings.without_effect.is_empty() {
         let paths = findings.without_effect.join(", ");
-        warnings.push(format!(
+        warnings.push(Warning::General(format!(
             "these settings have no effect in this release: {paths}"
-        ));
+        )));
     }
     if !findings.only_for_envoy.is_empty() {
         let paths = findings.only_for_envoy.join(", ");
-        warnings.push(format!("{ONLY_ENVOY}: {paths}"));
+        warnings.push(Warning::UnlessEnvoy(format!("{ONLY_ENVOY}: {paths}")));
     }
     for problem in &findings.invalid {
-        warnings.push(format!("a setting is ignored: {problem}"));
+        warnings.push(Warning::General(format!("a setting is ignored: {problem}")));
     }
     warnings
 }

@@ -7,7 +7,6 @@ use tribune_api::health::CheckServiceNode;
 use tribune_balancer_core::{Instance, Selection};
 use tribune_mesh_model::plan::{Plan, Source};
 use tribune_mesh_model::stream::{Certificate, Instances, REVOKED_WARNING, Update};
-use tribune_mesh_rules::warnings::ONLY_ENVOY;
 use tribune_ordering::CollectOrdered as _;
 
 use crate::resources::unsupported;
@@ -63,9 +62,9 @@ impl Inputs {
                         .any(|target| target.source == pool.source)
                 });
                 let known = self.plan.take().unwrap_or_default().warnings;
-                let warnings = self.plan.insert(plan).warnings.iter();
+                let warnings = self.plan.insert(plan).warnings_for_envoy();
                 return warnings
-                    .filter(|warning| !known.contains(warning) && !warning.starts_with(ONLY_ENVOY))
+                    .filter(|warning| !known.contains(warning))
                     .cloned()
                     .collect();
             }
@@ -84,7 +83,13 @@ impl Inputs {
             // A feed sends this update only while it has no plan, and Envoy is sent nothing without
             // a plan.
             Update::Unregistered => {}
-            Update::Instances(instances) => self.add_pool(&instances.source).follow(instances, now),
+            Update::Instances(instances) => {
+                let pool = self.add_pool(&instances.source);
+                if let Err(error) = pool.follow(instances, now) {
+                    let name = &pool.source.name;
+                    return vec![format!("cannot decode the instances of {name:?}: {error}")];
+                }
+            }
             Update::Unavailable(source) => _ = self.add_pool(&source),
             Update::Problem(problem) => return vec![problem],
         }
@@ -99,11 +104,7 @@ impl Inputs {
 
     /// Returns the reasons why calls may fail although the client has its configuration.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
-        let of_plan = self
-            .plan
-            .iter()
-            .flat_map(|plan| &plan.warnings)
-            .filter(|warning| !warning.starts_with(ONLY_ENVOY));
+        let of_plan = self.plan.iter().flat_map(|plan| plan.warnings_for_envoy());
         let empty = self
             .pools
             .iter()
@@ -189,18 +190,15 @@ impl Pool {
         self.doubtful_until.or(self.selection.away_until())
     }
 
-    fn follow(
-        &mut self,
-        Instances {
+    /// Takes over the new instances. If they cannot be decoded, the pool keeps the old ones.
+    fn follow(&mut self, instances: Instances, now: Duration) -> serde_json::Result<()> {
+        let Instances {
             service,
             rows,
             left,
             ..
-        }: Instances,
-        now: Duration,
-    ) {
-        let rows: Vec<CheckServiceNode> =
-            serde_json::from_slice(rows.as_bytes()).unwrap_or_default();
+        } = instances;
+        let rows: Vec<CheckServiceNode> = serde_json::from_slice(rows.as_bytes())?;
         let selection = self
             .selection
             .follow(&rows, &left.into_iter().collect_set(), now);
@@ -213,6 +211,7 @@ impl Pool {
         }
         self.service = service;
         self.selection = selection;
+        Ok(())
     }
 }
 
@@ -259,5 +258,18 @@ mod tests {
             inputs.expire(Duration::from_secs(120));
             assert_eq!(pool(&inputs).selection.targets().count(), 0);
         }
+    }
+
+    #[test]
+    fn instances_that_cannot_be_decoded_do_not_replace_the_known_ones() {
+        let checks = json!([{ "CheckID": "serfHealth", "Status": "passing" }]);
+        let rows =
+            json!([{ "Node": { "Node": "a" }, "Service": { "ID": "db" }, "Checks": checks }]);
+        let mut inputs = Inputs::new(false);
+        inputs.take(update(&rows, &[]), Duration::ZERO);
+
+        let warnings = inputs.take(update(&json!("not a list"), &[]), Duration::ZERO);
+        assert_eq!(warnings.len(), 1);
+        assert_eq!(pool(&inputs).selection.targets().count(), 1);
     }
 }

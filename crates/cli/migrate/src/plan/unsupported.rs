@@ -2,6 +2,8 @@
 //!
 //! Invariant: it reuses the validation of entries and the warnings about proxies, so a new warning
 //! there also blocks a move. The only list of its own is in `withheld_field`.
+//!
+//! A fleet keeps its Envoy proxies in a move, so only the warnings that apply to Envoy count.
 
 use tribune_api::catalog::NodeService;
 use tribune_api::proxy::ConnectProxy;
@@ -11,7 +13,7 @@ use tribune_mesh_model::settings::RawConfig;
 use tribune_mesh_model::{EntryRow, EntryTables, Registration};
 use tribune_mesh_rules::plan::{self, PlanInputs};
 use tribune_mesh_rules::validation::validate;
-use tribune_mesh_rules::warnings::{self, ONLY_ENVOY};
+use tribune_mesh_rules::warnings;
 use tribune_sorted::{SortedMap, SortedSet};
 
 /// Maps each reason why something is unsupported to the entries, services and queries it affects.
@@ -35,7 +37,7 @@ impl MeshUsage {
             Err(error) => return self.note(&name, [format!("Tribune cannot read this: {error}")]),
         };
         match validate(&entry, row) {
-            Ok(()) => self.note(&name, warnings::of_entry(&entry)),
+            Ok(()) => self.note(&name, warnings::of_entry_for_envoy(&entry)),
             Err(error) => self.note(&name, [format!("Tribune refuses such an entry: {error}")]),
         }
         if let Some(field) = withheld_field(&entry) {
@@ -70,11 +72,6 @@ impl MeshUsage {
 
     fn note(&mut self, name: &str, reasons: impl IntoIterator<Item = String>) {
         for reason in reasons {
-            // A fleet keeps its Envoy proxies in a move, so a setting that only Envoy supports is
-            // not an obstacle.
-            if reason.starts_with(ONLY_ENVOY) {
-                continue;
-            }
             self.unsupported
                 .entry(reason)
                 .or_default()
@@ -119,7 +116,8 @@ fn warnings_of(registration: &Registration) -> Vec<String> {
         forbidden: &[],
         agent_memory_bytes: 0,
     };
-    plan::build(registration, inputs).warnings
+    let plan = plan::build(registration, inputs);
+    plan.warnings_for_envoy().cloned().collect()
 }
 
 #[cfg(test)]

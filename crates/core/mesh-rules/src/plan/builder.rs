@@ -20,7 +20,7 @@ use super::{PlanInputs, forbidden_warnings, with_defaults};
 use crate::chain::ChainError;
 use crate::intention::CallerRules;
 use crate::or;
-use crate::warnings::{self, Restriction};
+use crate::warnings::{self, Restriction, Warning};
 
 const ALL_INTERFACES: &str = "0.0.0.0";
 
@@ -99,8 +99,12 @@ impl<'a> Builder<'a> {
             ..self.plan
         };
         plan.warnings.extend(forbidden_warnings(self.inputs));
-        plan.warnings
-            .extend(warnings::of_registration(&self.proxy, self.findings));
+        for warning in warnings::of_registration(&self.proxy, self.findings) {
+            if let Warning::UnlessEnvoy(text) = &warning {
+                plan.envoy.irrelevant_warnings.push(text.clone());
+            }
+            plan.warnings.push(warning.into_text());
+        }
         plan
     }
 
@@ -258,6 +262,7 @@ impl<'a> Builder<'a> {
             LogSink::Stdout
         };
         self.plan.envoy = EnvoySettings {
+            irrelevant_warnings: Vec::new(),
             addresses_for_both_families: Vec::new(),
             local_idle_timeout_ms: self.config.local_idle_timeout_ms,
             log_text_format: logs.text_format.clone(),
