@@ -173,8 +173,10 @@ impl Job {
         let Some(issued) = &mut record.certificate else {
             return Ok(());
         };
+        let Some(id) = issued.renewal_id.clone() else {
+            return Ok(());
+        };
         issued.schedule_renewal_info(None, wall_ms());
-        let id = issued.renewal_id.clone();
         shared
             .cluster
             .commit(&[txn::cas(&key, to_json(&record), index)])
@@ -182,8 +184,7 @@ impl Job {
 
         let transport = Transport::new(shared.config.trusted.clone());
         let directory = &shared.config.directory;
-        let wanted_id = id.as_deref().unwrap_or_default();
-        let Some(window_ms) = renewal_window(&transport, directory, wanted_id).await? else {
+        let Some(window_ms) = renewal_window(&transport, directory, &id).await? else {
             return Ok(());
         };
         let pair = shared.cluster.read(&key, Consistency::Newest).await?;
@@ -194,7 +195,7 @@ impl Job {
         let Some(issued) = &mut record.certificate else {
             return Ok(());
         };
-        if issued.renewal_id != id {
+        if issued.renewal_id != Some(id) {
             // The certificate was replaced while the CA was being asked.
             return Ok(());
         }

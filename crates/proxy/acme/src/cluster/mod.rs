@@ -129,7 +129,7 @@ impl Cluster {
                     .ok()
                     .and_then(|outcome| outcome.errors?.pop());
                 Err(match refusal {
-                    Some(error) if error.what.contains("Permission denied") => {
+                    Some(error) if is_permission_denied(&error.what) => {
                         denied(error.op_index.try_into().unwrap_or_default())
                     }
                     Some(error) => AcmeError::Conflict(error.what),
@@ -185,8 +185,12 @@ pub(crate) fn lock(key: &str, value: Vec<u8>, session: &str) -> TxnOp {
     op
 }
 
+#[expect(
+    clippy::expect_used,
+    reason = "the stored types have only strings as the keys of maps"
+)]
 pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).unwrap_or_default()
+    serde_json::to_vec(value).expect("a stored value can be encoded as JSON")
 }
 
 fn pairs(answer: &Fetched, key: &str) -> Result<Vec<KvPair>, AcmeError> {
@@ -202,6 +206,11 @@ fn pairs(answer: &Fetched, key: &str) -> Result<Vec<KvPair>, AcmeError> {
 fn decode<T: DeserializeOwned>(answer: &Fetched) -> Result<T, AcmeError> {
     serde_json::from_slice(&answer.body)
         .map_err(|_| AcmeError::Cluster("its response cannot be decoded".to_owned()))
+}
+
+/// Whether an operation of a transaction lacked a permission. The API says so only in the text.
+fn is_permission_denied(refusal: &str) -> bool {
+    refusal.contains("Permission denied")
 }
 
 fn is_token_unknown(answer: &Fetched) -> bool {
