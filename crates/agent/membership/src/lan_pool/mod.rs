@@ -375,8 +375,7 @@ impl LanPool {
     pub fn why_alone(&self) -> Option<String> {
         let (agent, reason) = self.handle()?.join_failure()?;
         let is_alone = self.members.borrow().len() < 2;
-        // The other agent's refusal arrives only as text, which names the tag that differs.
-        let advice = if reason.contains(" dc=") {
+        let advice = if is_datacenter_mismatch(&reason) {
             ". All agents of a pool need the same datacenter: correct it, or retry_join"
         } else {
             ""
@@ -479,4 +478,10 @@ fn timing(config: &JoinConfig) -> Timing {
         reconnect_timeout: config.reconnect_timeout,
         ..Timing::default()
     }
+}
+
+/// Whether a join failed because the other agent is in another datacenter. The other agent's
+/// refusal arrives only as text, which names the tag that differs.
+fn is_datacenter_mismatch(reason: &str) -> bool {
+    reason.contains(" dc=")
 }
