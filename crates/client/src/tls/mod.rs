@@ -245,10 +245,9 @@ fn handshake_failure(error: std::io::Error) -> Cause {
 /// Builds the rustls configuration for a client of the agent's API.
 ///
 /// # Errors
-/// Fails like [`Credentials::load`]. Also fails if only one of the client certificate and its key
-/// is configured, or if roots are needed but neither `ca_path` nor the system supplies any.
+/// Fails like [`Credentials::load`]. Also fails if roots are needed, but neither `ca_path` nor the
+/// system supplies any.
 pub(crate) fn config_of_api(files: &TlsFiles, verify: bool) -> Result<ClientConfig, TlsError> {
-    check_identity_is_complete(files)?;
     let credentials = Credentials::load(files)?;
     let trusts_nobody = credentials
         .roots
@@ -268,20 +267,6 @@ pub(crate) fn config_of_api(files: &TlsFiles, verify: bool) -> Result<ClientConf
     match roots_error {
         Some(error) => Err(error),
         None => Ok(config),
-    }
-}
-
-fn check_identity_is_complete(files: &TlsFiles) -> Result<(), TlsError> {
-    match (&files.cert_file, &files.key_file) {
-        (Some(cert_file), None) => Err(TlsError::new(
-            cert_file,
-            "a client certificate needs its key: set -client-key or CONSUL_CLIENT_KEY",
-        )),
-        (None, Some(key_file)) => Err(TlsError::new(
-            key_file,
-            "a client key needs its certificate: set -client-cert or CONSUL_CLIENT_CERT",
-        )),
-        (Some(_), Some(_)) | (None, None) => Ok(()),
     }
 }
 
@@ -484,22 +469,5 @@ mod tests {
         let error = config_of_api(&files, true).unwrap_err();
         assert_eq!(error.path, directory.path());
         config_of_api(&files, false).unwrap();
-    }
-
-    #[test]
-    fn a_client_certificate_and_its_key_need_each_other() {
-        let path = Some(PathBuf::from("client.pem"));
-        for (cert_file, key_file, expected) in [
-            (path.clone(), None, "needs its key"),
-            (None, path.clone(), "needs its certificate"),
-        ] {
-            let files = TlsFiles {
-                cert_file,
-                key_file,
-                ..TlsFiles::default()
-            };
-            let error = config_of_api(&files, false).unwrap_err();
-            assert!(error.why.contains(expected), "{error}");
-        }
     }
 }
