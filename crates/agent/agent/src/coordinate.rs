@@ -29,8 +29,13 @@ pub async fn report(api: Arc<Api>) {
         let agents = pool.watch().borrow().len() as u64;
         tokio::time::sleep(period.max(Duration::from_secs(agents / CHECKS_PER_S))).await;
         let coordinate = match pool.handle() {
-            Some(pool) => pool.coordinate().await.unwrap_or_default(),
-            None => Default::default(),
+            Some(pool) => pool.coordinate().await,
+            // An agent without gossip measures nothing, so it stays at the origin.
+            None => Some(Default::default()),
+        };
+        let Some(coordinate) = coordinate else {
+            // Gossip has stopped, so the last stored coordinate remains the best estimate.
+            continue;
         };
         let query = query::coordinates(CoordinateQuery::Node(node.clone(), None));
         let stored = cluster

@@ -27,7 +27,7 @@ pub struct Method {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MethodKind {
-    /// The method only reads, so an agent may retry it after any error.
+    /// The method is safe to repeat, so an agent may retry it after any error.
     Read,
     /// A read that lists or searches all rows of a kind. It runs on the threads for long-running
     /// work.

@@ -36,7 +36,7 @@ pub fn promoted_root(
 }
 
 /// Returns the trust domain, `<cluster id>.consul`, of the services under a root certificate.
-/// Without a root, the id is the nil UUID.
+/// The id is the nil UUID if there is no root yet, or if the root's URI does not contain a UUID.
 pub fn trust_domain(root: &str) -> String {
     let id = built_in::trust_domain_id(root).unwrap_or_default();
     format!("{id}.consul")

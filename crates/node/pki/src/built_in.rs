@@ -117,8 +117,8 @@ pub fn cluster_of(root: &str) -> Option<Uuid> {
 /// Returns the id in the trust domain, `<id>.consul`, of the certificates under a root and under
 /// its successors. Returns `None` if the root has no SPIFFE URI.
 ///
-/// The id is the root's cluster id. If an imported root has an id that is not a UUID, all versions
-/// of Tribune use the nil UUID in its place.
+/// The id is the root's cluster id. If an imported root has an id that is not a UUID, the nil UUID
+/// takes its place. That cannot change, because all versions must compute the same trust domain.
 pub fn trust_domain_id(root: &str) -> Option<Uuid> {
     let has_spiffe_uri = CertificateInfo::parse_pem(root.as_bytes())
         .iter()

@@ -38,8 +38,9 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// Loads the context from the first of these sources that exists: the file at `path`, the files
-    /// in `KUBECONFIG`, `~/.kube/config`, and the pod's service account.
+    /// Loads the context from the file at `path`, if one is given. Otherwise reads the files in
+    /// `KUBECONFIG`, or `~/.kube/config` if that variable is not set, and falls back to the pod's
+    /// service account.
     pub fn load(path: Option<&str>) -> Result<Context, ConfigError> {
         if let Some(path) = path {
             return Context::of_files(&[expand_home(path)]);

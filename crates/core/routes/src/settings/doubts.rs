@@ -105,5 +105,6 @@ fn covers(wide: &Condition, narrow: &Condition) -> bool {
     }
 }
 
-/// Each route is compared with at most this many earlier routes, to bound the time of a reload.
+/// Only this many routes at the start of the list are checked for hiding a later route, which
+/// limits the time that a reload takes.
 const COMPARED_ROUTES_MAX: usize = 256;

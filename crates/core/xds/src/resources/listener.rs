@@ -448,8 +448,8 @@ pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
     let labels = plan.listeners.iter().map(label).chain([INBOUND.to_owned()]);
     let mut prefixes: Vec<_> = labels.map(|label| label + ":").collect();
     if plan.is_draining {
-        // Only a sidecar has listeners that stay open while it drains, and only a sidecar has an
-        // identity in a partial plan. For any other proxy, the empty prefix matches all listeners.
+        // Only a sidecar has listeners that stay open while it drains, and its partial plan has
+        // an identity. Without an identity, the empty prefix closes all listeners.
         prefixes.push(if plan.identities.is_empty() {
             String::new()
         } else {

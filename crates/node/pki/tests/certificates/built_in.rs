@@ -210,8 +210,13 @@ fn an_imported_root_whose_id_is_not_a_uuid_signs_agent_certificates() {
     let mut spec = root_spec(CLUSTER.parse().unwrap(), DAY);
     spec.uri = Some("spiffe://example.consul".to_owned());
     let root = root_row(spec.create(None).unwrap()).unwrap();
-    let result = sign(&root, &request(), HOUR);
-    assert!(result.is_ok(), "{result:?}");
+    let pem = sign(&root, &request(), HOUR).unwrap();
+    let info = CertificateInfo::parse(&der_of(&pem)).unwrap();
+    let id = format!(
+        "spiffe://{}.consul/agent/client/dc/dc1/id/node1",
+        Uuid::nil()
+    );
+    assert_eq!(info.uris, [id]);
 }
 
 #[test]
