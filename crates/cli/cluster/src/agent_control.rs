@@ -4,7 +4,6 @@ use tribune_cli_base::console::runtime;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, help};
 use tribune_client::api::visible;
 
-/// `force-leave`: marks a failed member as one that left.
 pub const FORCE_LEAVE: Command = Command {
     name: "force-leave",
     synopsis: "Marks a failed member as having left",
@@ -31,16 +30,13 @@ fn force_leave(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         ));
     };
     let client = console.client(flags)?;
-    let leave = client.agent().force_leave(node, flags.bool("prune"));
-    let leave = if flags.bool("wan") {
-        leave.option("wan", 1)
-    } else {
-        leave
-    };
+    let mut leave = client.agent().force_leave(node, flags.bool("prune"));
+    if flags.bool("wan") {
+        leave = leave.option("wan", 1);
+    }
     console.wait(leave, "Error force leaving")
 }
 
-/// `info`: the agent's figures, by subsystem.
 pub const INFO: Command = Command {
     name: "info",
     synopsis: "Shows statistics of the agent",
@@ -55,10 +51,10 @@ Shows statistics of the agent and its subsystems.
 /// Source: transcripts/cli/general.txt.
 fn info(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
-    let itself = console.wait(client.agent().itself(), "Error querying agent")?;
-    for (group, numbers) in &itself.stats {
-        console.line(&format!("{group}:"));
-        for (name, value) in numbers {
+    let agent = console.wait(client.agent().itself(), "Error querying agent")?;
+    for (subsystem, stats) in &agent.stats {
+        console.line(&format!("{subsystem}:"));
+        for (name, value) in stats {
             console.print(&format!(
                 "\t{} = {}\n",
                 visible::line(name),
@@ -69,7 +65,6 @@ fn info(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `join`: makes the agent join the pool of others.
 pub const JOIN: Command = Command {
     name: "join",
     synopsis: "Makes the agent join others",
@@ -99,12 +94,10 @@ fn join(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let mut joined = 0_usize;
     for address in &flags.words {
-        let join = client.agent().join(address);
-        let join = if flags.bool("wan") {
-            join.option("wan", 1)
-        } else {
-            join
-        };
+        let mut join = client.agent().join(address);
+        if flags.bool("wan") {
+            join = join.option("wan", 1);
+        }
         match console.wait(join, &format!("Error joining address '{address}'")) {
             Ok(()) => joined += 1,
             Err(failure) => console.error_lines(&failure.text.unwrap_or_default()),
@@ -119,7 +112,6 @@ fn join(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `leave`: the agent leaves the cluster and stops.
 pub const LEAVE: Command = Command {
     name: "leave",
     synopsis: "Makes the agent leave the cluster and stop",
@@ -147,7 +139,6 @@ fn leave(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `reload`: the agent reads its configuration again.
 pub const RELOAD: Command = Command {
     name: "reload",
     synopsis: "Makes the agent read its configuration again",
@@ -161,8 +152,8 @@ Makes the agent read its configuration files again, as SIGHUP does.
 
 fn reload(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
-    // `Console::wait` would escape the line breaks between the mistakes in the configuration. The
-    // agent has already escaped the text that they quote.
+    // `Console::wait` is not used here, because it would escape the line breaks between the errors
+    // in the configuration. The agent has already escaped the text that those errors quote.
     let reloaded = runtime()?.block_on(client.agent().reload().into_future());
     reloaded.map_err(|error| Failure::multiline(format!("Error reloading: {error}")))?;
     console.line("Configuration reload triggered");

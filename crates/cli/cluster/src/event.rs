@@ -19,10 +19,13 @@ store them.
             "node",
             "Only nodes whose name matches this regular expression.",
         ),
-        Flag::text("service", "Only nodes with a service that matches this."),
+        Flag::text(
+            "service",
+            "Only nodes with a service that matches this expression.",
+        ),
         Flag::text(
             "tag",
-            "Only services with a tag that matches this; needs -service.",
+            "Only services with a tag that matches this expression; needs -service.",
         ),
     ],
     word_rule: WordRule::CountedByCommand,
@@ -38,7 +41,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     let filters = ["node", "service", "tag"].map(|name| (name, flags.text_or(name, "")));
     for (name, expression) in filters {
-        if let Some(why) = refused(expression) {
+        if let Some(why) = unclosed_group_error(expression) {
             return Err(Failure::text(format!(
                 "Failed to compile {name} filter regexp: {why}"
             )));
@@ -56,16 +59,19 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     let client = console.client(flags)?;
     let mut fire = client.event().fire(name, payload.to_string());
-    for (name, expression) in filters.into_iter().filter(|(_, text)| !text.is_empty()) {
-        fire = fire.option(name, expression);
+    for (name, expression) in filters {
+        if !expression.is_empty() {
+            fire = fire.option(name, expression);
+        }
     }
     let event = console.wait(fire, "Error firing event")?;
     console.line(&format!("Event ID: {}", event.id));
     Ok(())
 }
 
-/// The error of a group without its end. The server reports all other mistakes.
-pub(super) fn refused(expression: &str) -> Option<String> {
+/// Returns Consul's error message if a regular expression has a `(` that is never closed. No other
+/// syntax error is detected here.
+pub(super) fn unclosed_group_error(expression: &str) -> Option<String> {
     let mut depth = 0_u32;
     let mut symbols = expression.chars();
     let mut in_class = false;

@@ -8,7 +8,7 @@ use tribune_client::api::agent::Member;
 use tribune_client::api::messages;
 use tribune_ordering::Order as _;
 
-use super::event::refused;
+use super::event::unclosed_group_error;
 
 pub const COMMAND: Command = Command {
     name: "members",
@@ -41,56 +41,55 @@ member matches.
     ..Command::FOR_AGENT
 };
 
-/// No member matched. Source: transcripts/cli/acl.txt.
-const EXIT_NONE: u8 = 2;
-/// Every segment. Source: transcripts/cli/leave.txt.
+/// The exit code if no member matches. Source: transcripts/cli/acl.txt.
+const EXIT_NO_MATCH: u8 = 2;
+/// The segment name that selects all segments. Source: transcripts/cli/leave.txt.
 const SEGMENT_ALL: &str = "_all";
+/// The names of a member's statuses, indexed by their numbers in the HTTP API.
 const STATUS_NAMES: [&str; 5] = ["none", "alive", "leaving", "left", "failed"];
 const STATUS_LEFT: i64 = 3;
-/// The end of the build of Tribune's agents.
-const OWN_BUILD: &str = ":tribune";
-/// The tags of the partition and the segment, which this command shows in words.
-const PARTITION: &str = "ap";
-const SEGMENT: &str = "segment";
+/// Tribune's agents append this to their `build` tag.
+const TRIBUNE_BUILD_SUFFIX: &str = ":tribune";
+const PARTITION_TAG: &str = "ap";
+const SEGMENT_TAG: &str = "segment";
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let pattern = flags.text_or("status", "");
     let refuse = |why: String| Failure::text(format!("Failed to compile status regexp: {why}"));
-    if let Some(why) = refused(pattern) {
+    if let Some(why) = unclosed_group_error(pattern) {
         return Err(refuse(why));
     }
     let pattern = Regex::new(pattern).map_err(|error| refuse(error.to_string()))?;
     let client = console.client(flags)?;
-    let read = client.agent().members();
-    let read = if flags.bool("wan") {
-        read.option("wan", 1)
-    } else {
-        read
-    };
-    let read = match flags.text("segment") {
-        // The servers refuse a segment of the WAN pool.
-        None if flags.bool("wan") => read,
-        segment => read.option("segment", segment.unwrap_or(SEGMENT_ALL)),
-    };
-    let read = match flags.text_or("filter", "") {
-        "" => read,
-        expression => read.filter(expression),
-    };
+    let mut read = client.agent().members();
+    if flags.bool("wan") {
+        read = read.option("wan", 1);
+    }
+    if let Some(segment) = flags.text("segment") {
+        read = read.option("segment", segment);
+    } else if !flags.bool("wan") {
+        // The default applies only to the LAN pool, because servers refuse a segment for the WAN.
+        read = read.option("segment", SEGMENT_ALL);
+    }
+    if let Some(expression) = flags.given("filter") {
+        read = read.filter(expression);
+    }
     let mut members = console.wait(read, "Error retrieving members")?;
     members.retain(|member| pattern.is_match(status(member)));
     if members.is_empty() {
-        return Err(Failure::code(EXIT_NONE));
+        return Err(Failure::code(EXIT_NO_MATCH));
     }
-    members.iter_mut().for_each(name_segment);
-    // Servers first, then by name.
-    members.order_by(|a, b| (kind(b), &a.name).cmp(&(kind(a), &b.name)));
+    members.iter_mut().for_each(fill_in_segment_and_partition);
+    // Servers are listed before client agents, and each group is sorted by name.
+    members.order_by(|a, b| (agent_type(b), &a.name).cmp(&(agent_type(a), &b.name)));
     let rows = if flags.bool("detailed") {
-        detailed(&members)
+        detailed_rows(&members)
     } else {
-        plain(&members, !console.is_consul())
+        summary_rows(&members, !console.is_consul())
     };
     console.print(&table(&rows));
-    // Scripts get what Consul prints.
+    // The warning about a missing leader appears only on a terminal, so that scripts get Consul's
+    // output.
     if console.is_terminal()
         && let Ok(itself) = console.wait(client.agent().itself(), "")
         && let Some(cause) = itself
@@ -103,31 +102,33 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Names the partition and the segment of a member without one.
-fn name_segment(member: &mut Member) {
-    let segment = match (kind(member), tag(member, SEGMENT)) {
+/// Sets the segment and partition tags to the values that Consul's command shows for them.
+fn fill_in_segment_and_partition(member: &mut Member) {
+    let segment = match (agent_type(member), tag(member, SEGMENT_TAG)) {
         ("server", _) => "<all>".to_string(),
         (_, "") => "<default>".to_string(),
         (_, segment) => segment.to_string(),
     };
-    member.tags.insert(SEGMENT.to_string(), segment);
+    member.tags.insert(SEGMENT_TAG.to_string(), segment);
     member
         .tags
-        .entry(PARTITION.to_string())
+        .entry(PARTITION_TAG.to_string())
         .or_insert_with(|| "default".to_string());
 }
 
 fn status(member: &Member) -> &'static str {
-    let number = usize::try_from(member.status).unwrap_or_default();
-    STATUS_NAMES.get(number).copied().unwrap_or(STATUS_NAMES[0])
+    let index = usize::try_from(member.status).ok();
+    index
+        .and_then(|index| STATUS_NAMES.get(index).copied())
+        .unwrap_or("none")
 }
 
 fn tag<'a>(member: &'a Member, name: &str) -> &'a str {
     member.tags.get(name).map_or("", String::as_str)
 }
 
-/// The gossip pool calls a server `consul`.
-fn kind(member: &Member) -> &'static str {
+/// Returns `server` or `client`. In gossip tags, these roles are called `consul` and `node`.
+fn agent_type(member: &Member) -> &'static str {
     match tag(member, "role") {
         "consul" => "server",
         "node" => "client",
@@ -135,20 +136,27 @@ fn kind(member: &Member) -> &'static str {
     }
 }
 
-/// The release of Consul whose API a member has. Tribune's agents add their commit, if they know
-/// it, and their own release.
+/// Returns the Consul version whose API a member offers. For a Tribune agent, the result also
+/// includes what the agent has appended: its commit, if known, and its own version.
 pub(super) fn build(member: &Member) -> &str {
     let build = tag(member, "build");
-    let without_commit = || build.split(':').next().unwrap_or_default();
-    build.strip_suffix(OWN_BUILD).unwrap_or_else(without_commit)
+    build
+        .strip_suffix(TRIBUNE_BUILD_SUFFIX)
+        .unwrap_or_else(|| without_commit(build))
+}
+
+/// Returns the version from a build of the form `VERSION:COMMIT`.
+fn without_commit(build: &str) -> &str {
+    build.split_once(':').map_or(build, |(version, _)| version)
 }
 
 fn address(member: &Member) -> String {
     host_and_port(&member.addr, member.port)
 }
 
-/// `shows_commit`: the builds of one release differ in their commits.
-fn plain(members: &[Member], shows_commit: bool) -> Vec<Vec<String>> {
+/// Returns the default table. With `shows_commit`, it distinguishes different builds of one
+/// release.
+fn summary_rows(members: &[Member], shows_commit: bool) -> Vec<Vec<String>> {
     let head = [
         "Node",
         "Address",
@@ -161,43 +169,45 @@ fn plain(members: &[Member], shows_commit: bool) -> Vec<Vec<String>> {
         "Segment",
     ];
     let mut rows = vec![head.map(str::to_string).to_vec()];
-    rows.extend(members.iter().map(|member| {
-        let known = |name: &str, default: &str| match tag(member, name) {
-            "" => default.to_string(),
-            value => value.to_string(),
-        };
-        // The release is followed by a colon and the commit.
-        let build = build(member);
-        let build = if shows_commit {
-            build
-        } else {
-            build.split(':').next().unwrap_or_default()
-        };
-        vec![
-            member.name.clone(),
-            address(member),
-            status(member).to_string(),
-            kind(member).to_string(),
-            if build.is_empty() {
-                "unknown".to_string()
-            } else {
-                build.to_string()
-            },
-            // A member that left has no tag for its protocol.
-            if member.status == STATUS_LEFT {
-                member.protocol_cur.to_string()
-            } else {
-                known("vsn", &member.protocol_cur.to_string())
-            },
-            known("dc", ""),
-            known(PARTITION, ""),
-            known(SEGMENT, ""),
-        ]
-    }));
+    rows.extend(
+        members
+            .iter()
+            .map(|member| summary_row(member, shows_commit)),
+    );
     rows
 }
 
-fn detailed(members: &[Member]) -> Vec<Vec<String>> {
+fn summary_row(member: &Member, shows_commit: bool) -> Vec<String> {
+    let mut build = build(member);
+    if !shows_commit {
+        build = without_commit(build);
+    }
+    if build.is_empty() {
+        build = "unknown";
+    }
+
+    // A member that has left no longer announces its protocol version in a tag.
+    let protocol_tag = tag(member, "vsn");
+    let protocol = if member.status == STATUS_LEFT || protocol_tag.is_empty() {
+        member.protocol_cur.to_string()
+    } else {
+        protocol_tag.to_owned()
+    };
+
+    vec![
+        member.name.clone(),
+        address(member),
+        status(member).to_owned(),
+        agent_type(member).to_owned(),
+        build.to_owned(),
+        protocol,
+        tag(member, "dc").to_owned(),
+        tag(member, PARTITION_TAG).to_owned(),
+        tag(member, SEGMENT_TAG).to_owned(),
+    ]
+}
+
+fn detailed_rows(members: &[Member]) -> Vec<Vec<String>> {
     let mut rows = vec![
         ["Node", "Address", "Status", "Tags"]
             .map(str::to_string)

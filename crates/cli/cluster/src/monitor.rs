@@ -1,4 +1,4 @@
-//! `monitor`: shows the agent's log while it is written.
+//! `monitor`: streams the agent's log.
 
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
@@ -42,18 +42,16 @@ async fn follow(
     let opened = client.agent().monitor(level, as_json).await;
     let mut log =
         opened.map_err(|error| Failure::text(format!("Error starting monitor: {error}")))?;
-    // The text after the last line end: a character may end in the next part.
-    let mut begun = Vec::new();
+    // An incomplete line is held back, because a UTF-8 character may be split between two chunks.
+    let mut pending = Vec::new();
     loop {
         match log.next().await {
-            Ok(Some(part)) => {
-                begun.extend_from_slice(&part);
-                let lines = begun
-                    .iter()
-                    .rposition(|byte| *byte == b'\n')
-                    .map_or(0, |at| at + 1);
-                let rest = begun.split_off(lines);
-                console.print(&visible::bytes(&std::mem::replace(&mut begun, rest)));
+            Ok(Some(chunk)) => {
+                pending.extend_from_slice(&chunk);
+                if let Some(last_newline) = pending.iter().rposition(|byte| *byte == b'\n') {
+                    let lines: Vec<u8> = pending.drain(..=last_newline).collect();
+                    console.print(&visible::bytes(&lines));
+                }
             }
             // An agent that was killed closes its connections without a message.
             Ok(None) | Err(_) => {

@@ -1,5 +1,5 @@
-//! `recover`: shows the data of a server after most servers of its cluster were lost, and makes it
-//! lead alone. It works on the data directory of a stopped server.
+//! `recover`: continues a cluster that has lost most of its servers. It works on the data directory
+//! of a stopped server: it shows that server's data, and can make it the only voter.
 
 use std::path::Path;
 
@@ -43,12 +43,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let server = SurvivingServer::open(Path::new(path)).map_err(|error| failed(&error))?;
     console.print(&description(&server));
     server.data.check().map_err(|error| failed(&error))?;
-    let lost = names_of_others(&server);
+    let others = names_of_others(&server);
     if !flags.bool("lead") {
         console.print(&format!(
             "
 If this server leads alone:
-- Writes that {lost} acknowledged and that are not in its log are lost. It cannot know how many.
+- Writes that {others} acknowledged and that are not in its log are lost. It cannot know how many.
 - Writes in its log that were perhaps never acknowledged are kept.
 
 Nothing has changed. If other servers have data, run this command there too. Choose the one whose
@@ -64,7 +64,7 @@ last entry has the highest term and, if those are equal, the highest index. Then
     console.print(&format!(
         "
 This server is now the only one of its cluster. Next:
-1. Delete the data directories of {lost}. With old data they are refused.
+1. Delete the data directories of {others}. With old data they are refused.
 2. Start this server. It becomes the leader immediately.
 3. Start the others with empty data directories, and with this server in -retry-join.
 "
@@ -72,12 +72,12 @@ This server is now the only one of its cluster. Next:
     Ok(())
 }
 
-/// The server, the end of its log, and the cluster that it belonged to.
+/// Describes the server, the end of its log, and the other servers of its cluster.
 fn description(server: &SurvivingServer) -> String {
     let data = &server.data;
     let own_row = data.view().server(server.identity.raft_id());
     let committed = data.committed_index();
-    let unsure = if data.last_index > committed {
+    let maybe_uncommitted = if data.last_index > committed {
         format!("entries after index {committed}")
     } else {
         "none".to_owned()
@@ -92,7 +92,7 @@ fn description(server: &SurvivingServer) -> String {
             "Last entry",
             format!("term {}, index {}", data.last_term, data.last_index),
         ),
-        ("Perhaps not committed", unsure),
+        ("Perhaps not committed", maybe_uncommitted),
         ("Snapshot", format!("up to index {}", data.snapshot_index)),
     ]);
     let mut rows = vec![

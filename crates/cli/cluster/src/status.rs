@@ -1,4 +1,4 @@
-//! `status`: what is wrong in the datacenter, for people and for monitors.
+//! `status`: reports what is wrong in the datacenter. Its exit codes suit monitoring systems.
 
 use std::time::Duration;
 
@@ -40,7 +40,8 @@ const EXIT_UNKNOWN: u8 = 3;
 
 const ROUTE: &str = "/v1/status/problems";
 const NOT_FOUND: u16 = 404;
-/// Longer than an agent waits for its servers. A monitor must not hang with the agent.
+/// Limits the request, so that a monitoring system does not hang if the agent does. The limit is
+/// longer than the time that an agent waits for its servers.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -78,27 +79,34 @@ fn show(console: &mut Console, flags: &Parsed) -> Result<Verdict, Failure> {
     } else {
         console.print(&text(&diagnosis));
     }
+    if diagnosis.status != Verdict::Unknown {
+        return Ok(diagnosis.status);
+    }
     let mut unchecked = diagnosis.unchecked.iter().flat_map(|gap| &gap.areas);
-    Ok(match diagnosis.status {
-        Verdict::Unknown if unchecked.all(|area| allowed.contains(area)) => Verdict::Well,
-        status => status,
-    })
+    if unchecked.all(|area| allowed.contains(area)) {
+        Ok(Verdict::Well)
+    } else {
+        Ok(Verdict::Unknown)
+    }
 }
 
+/// Returns the areas that `-allow-unchecked` names.
 fn allowed_areas(flags: &Parsed) -> Result<Vec<Area>, Failure> {
-    let area = |name: &String| {
-        Area::ALL
-            .into_iter()
-            .find(|area| area.name() == *name)
-            .ok_or_else(|| {
-                let names = Area::ALL.map(Area::name).join(", ");
-                Failure::text(format!("Unknown area {name:?}. The areas are: {names}"))
-            })
-    };
-    flags.list("allow-unchecked").iter().map(area).collect()
+    let mut areas = Vec::new();
+    for name in flags.list("allow-unchecked") {
+        let Some(area) = Area::ALL.into_iter().find(|area| area.name() == *name) else {
+            let names = Area::ALL.map(Area::name).join(", ");
+            return Err(Failure::text(format!(
+                "Unknown area {name:?}. The areas are: {names}"
+            )));
+        };
+        areas.push(area);
+    }
+    Ok(areas)
 }
 
-/// The first line is the whole verdict, since a monitor may show only that.
+/// Formats the diagnosis. The first line contains the whole verdict, because a monitoring system
+/// may show only that line.
 fn text(diagnosis: &Diagnosis) -> String {
     let Diagnosis {
         datacenter, total, ..
@@ -119,19 +127,19 @@ fn text(diagnosis: &Diagnosis) -> String {
         lines.extend(problem_lines(problem));
     }
     if !diagnosis.omitted.is_empty() {
-        let omitted = |Omitted {
-                           kind,
-                           severity,
-                           count,
-                       }: &Omitted| {
-            format!(
+        lines.extend([String::new(), "Not listed:".to_owned()]);
+        for Omitted {
+            kind,
+            severity,
+            count,
+        } in &diagnosis.omitted
+        {
+            lines.push(format!(
                 "  {count} more of the kind {} ({})",
                 kind.name(),
                 severity.name()
-            )
-        };
-        lines.extend([String::new(), "Not listed:".to_owned()]);
-        lines.extend(diagnosis.omitted.iter().map(omitted));
+            ));
+        }
     }
     if !diagnosis.unchecked.is_empty() {
         lines.extend([String::new(), "Not checked, or only in part:".to_owned()]);
@@ -155,7 +163,8 @@ fn problem_lines(problem: &Problem) -> Vec<String> {
         ""
     };
     let since = problem.since.0.map(|time| format!("{time}{flapping}"));
-    // The summary of a service's problem says that it is down.
+    // The line "Down" is omitted for a problem of a service, because the summary already says that
+    // the service is down.
     let unavailable = problem
         .subject
         .service

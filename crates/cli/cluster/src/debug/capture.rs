@@ -1,5 +1,5 @@
-//! Writes the answers of an agent to files. The agent may be in trouble, so what fails is noted,
-//! and the rest goes on.
+//! Writes an agent's responses to files. The agent may be in trouble, so a target that fails is
+//! recorded as a problem, and the other targets continue.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -14,66 +14,67 @@ use tribune_client::Client;
 
 use super::{FILE_BYTES_MAX, redact};
 
-/// How long answers may take beyond the duration.
-const LATE_MAX: Duration = Duration::from_secs(20);
+/// How much longer than the requested capture time a response may take.
+const GRACE_PERIOD: Duration = Duration::from_secs(20);
 
 pub(super) struct Capture<'a> {
     client: Client,
     folder: &'a Path,
     targets: &'a [&'a str],
-    duration: Duration,
-    interval: Duration,
-    /// By target.
+    timing: Timing,
+    /// The bytes written so far for each target.
     written_bytes: RefCell<HashMap<&'static str, usize>>,
+    /// One message for each target that could not be captured completely.
     pub problems: RefCell<Vec<String>>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Timing {
+    /// How long the whole capture runs.
+    pub duration: Duration,
+    /// The time between two sets of profiles.
+    pub interval: Duration,
 }
 
 type CaptureResult = Result<(), Box<dyn Error>>;
 
 impl<'a> Capture<'a> {
-    pub fn new(
-        client: Client,
-        folder: &'a Path,
-        targets: &'a [&'a str],
-        (duration, interval): (Duration, Duration),
-    ) -> Self {
-        let (written_bytes, problems) = Default::default();
+    pub fn new(client: Client, folder: &'a Path, targets: &'a [&'a str], timing: Timing) -> Self {
         Capture {
             client,
             folder,
             targets,
-            duration,
-            interval,
-            written_bytes,
-            problems,
+            timing,
+            written_bytes: RefCell::default(),
+            problems: RefCell::default(),
         }
     }
 
     pub async fn all(&self) {
         tokio::join!(
-            self.target("agent", self.agent()),
-            self.target(
+            self.run_if_selected("agent", self.agent()),
+            self.run_if_selected(
                 "host",
                 self.fetch("host", "host.json", "/v1/agent/host?pretty")
             ),
-            self.target(
+            self.run_if_selected(
                 "members",
                 self.fetch("members", "members.json", "/v1/agent/members")
             ),
-            self.target("metrics", self.metrics()),
-            self.target(
+            self.run_if_selected("metrics", self.metrics()),
+            self.run_if_selected(
                 "logs",
                 self.follow("logs", "consul.log", "/v1/agent/monitor?loglevel=debug")
             ),
-            self.target("pprof", self.profiles()),
+            self.run_if_selected("pprof", self.profiles()),
         );
     }
 
-    async fn target(&self, name: &str, work: impl Future<Output = CaptureResult>) {
+    async fn run_if_selected(&self, name: &str, work: impl Future<Output = CaptureResult>) {
         if !self.targets.contains(&name) {
             return;
         }
-        let done = timeout(self.duration + LATE_MAX, work).await;
+        let done = timeout(self.timing.duration + GRACE_PERIOD, work).await;
         if let Err(why) = done.unwrap_or_else(|_| Err("no answer in time".into())) {
             self.problems.borrow_mut().push(format!("{name}: {why}"));
         }
@@ -88,7 +89,7 @@ impl<'a> Capture<'a> {
             .await
         {
             Ok(tables) => self.append("agent", "routes.json", redact::routes(&tables).as_bytes()),
-            // Consul and earlier versions have no tables of routes.
+            // Consul and earlier versions of Tribune do not have this endpoint.
             Err(why) if why.status() == Some(404) => Ok(()),
             Err(why) => Err(format!("the routes of its load balancers: {why}").into()),
         }
@@ -102,74 +103,70 @@ impl<'a> Capture<'a> {
             .await
     }
 
-    /// One folder for each interval, so that an early end keeps the earlier ones.
+    /// Writes the profiles of each interval to their own directory, so that an interrupted capture
+    /// keeps the earlier ones.
     async fn profiles(&self) -> CaptureResult {
-        if self
-            .client
-            .get("/debug/pprof/")
-            .await
-            .is_err_and(|why| why.status() == Some(404))
-        {
+        let index = self.client.get("/debug/pprof/").await;
+        if index.is_err_and(|error| error.status() == Some(404)) {
             return Err("set enable_debug = true and reload the agent to get profiles".into());
         }
         let mut next = Instant::now();
-        let seconds = self.interval.as_secs();
-        let end = next + self.duration;
-        while next + self.interval <= end && Instant::now() < end {
+        let seconds = self.timing.interval.as_secs();
+        let end = next + self.timing.duration;
+        while next + self.timing.interval <= end && Instant::now() < end {
             sleep_until(next).await;
-            next += self.interval;
+            next += self.timing.interval;
             let time = jiff::Timestamp::now()
                 .strftime("%Y-%m-%dT%H-%M-%SZ")
                 .to_string();
             fs::create_dir_all(self.folder.join(&time))?;
-            let fetch = async |file: &str, name: String| {
-                self.fetch(
-                    "pprof",
-                    &format!("{time}/{file}"),
-                    &format!("/debug/pprof/{name}"),
-                )
-                .await
-            };
             tokio::try_join!(
-                fetch("heap.prof", "heap".to_owned()),
-                fetch("goroutine.prof", "goroutine".to_owned()),
-                fetch("profile.prof", format!("profile?seconds={seconds}")),
-                fetch("trace.json", format!("trace?seconds={seconds}")),
+                self.fetch_profile(&time, "heap.prof", "heap".to_owned()),
+                self.fetch_profile(&time, "goroutine.prof", "goroutine".to_owned()),
+                self.fetch_profile(&time, "profile.prof", format!("profile?seconds={seconds}")),
+                self.fetch_profile(&time, "trace.json", format!("trace?seconds={seconds}")),
             )?;
         }
         Ok(())
     }
 
-    async fn fetch(&self, target: &'static str, file: &str, path: &str) -> CaptureResult {
-        self.append(
-            target,
-            file,
-            &self
-                .client
-                .get(path)
-                .timeout(self.interval + LATE_MAX)
-                .await?,
-        )
+    async fn fetch_profile(&self, directory: &str, file: &str, endpoint: String) -> CaptureResult {
+        let file = format!("{directory}/{file}");
+        self.fetch("pprof", &file, &format!("/debug/pprof/{endpoint}"))
+            .await
     }
 
-    /// Writes the lines of an answer without an end, for the duration.
+    async fn fetch(&self, target: &'static str, file: &str, path: &str) -> CaptureResult {
+        let time_max = self.timing.interval + GRACE_PERIOD;
+        let body = self.client.get(path).timeout(time_max).await?;
+        self.append(target, file, &body)
+    }
+
+    /// Appends the lines of a streaming response to `file` until the capture ends.
     async fn follow(&self, target: &'static str, file: &str, path: &str) -> CaptureResult {
+        // Create the file even if the agent sends nothing.
         self.append(target, file, &[])?;
         let follow = async {
             let mut stream = self.client.download(path).await?;
-            let mut rest = Vec::new();
-            while let Some(part) = stream.next().await?.filter(|_| rest.len() < FILE_BYTES_MAX) {
-                rest.extend_from_slice(&part);
-                let end = rest
-                    .iter()
-                    .rposition(|byte| *byte == b'\n')
-                    .map_or(0, |at| at + 1);
-                let lines = redact::log(&String::from_utf8_lossy(rest.drain(..end).as_slice()));
+            let mut pending = Vec::new();
+            while let Some(chunk) = stream.next().await? {
+                if pending.len() >= FILE_BYTES_MAX {
+                    break;
+                }
+                pending.extend_from_slice(&chunk);
+                // Only complete lines can be redacted.
+                let Some(last_newline) = pending.iter().rposition(|byte| *byte == b'\n') else {
+                    continue;
+                };
+                let lines: Vec<u8> = pending.drain(..=last_newline).collect();
+                let lines = redact::log(&String::from_utf8_lossy(&lines));
                 self.append(target, file, lines.as_bytes())?;
             }
             Err("the agent has closed the stream".into())
         };
-        timeout(self.duration, follow).await.unwrap_or(Ok(()))
+        timeout(self.timing.duration, follow)
+            .await
+            .unwrap_or(Ok(()))
     }
 
     fn append(&self, target: &'static str, file: &str, bytes: &[u8]) -> CaptureResult {

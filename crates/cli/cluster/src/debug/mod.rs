@@ -1,5 +1,7 @@
-//! `debug`: collects what is needed to understand a problem of an agent, in one archive.
-//! Invariant: it has no stored values and no secrets, and at most [`FILE_BYTES_MAX`] of each kind.
+//! `debug`: collects the information needed to diagnose a problem of an agent in one archive.
+//!
+//! Invariant: the archive contains no stored values and no secrets, and at most [`FILE_BYTES_MAX`]
+//! for each target.
 
 mod capture;
 pub mod redact;
@@ -16,7 +18,7 @@ use tribune_cli_base::signals::Signals;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
 use tribune_client::io_text;
 
-use self::capture::Capture;
+use self::capture::{Capture, Timing};
 
 pub const COMMAND: Command = Command {
     name: "debug",
@@ -53,33 +55,24 @@ stops early and keeps what was captured.
     ..Command::FOR_AGENT
 };
 
-/// The limit of the log, of the metrics, and of all profiles together.
+/// The size limit of each target, such as the log, the metrics, or all profiles together.
 const FILE_BYTES_MAX: usize = 64 << 20;
 const TARGETS: [&str; 6] = ["agent", "host", "members", "metrics", "logs", "pprof"];
+const DURATION_DEFAULT: Duration = Duration::from_secs(300);
 const DURATION_MIN: Duration = Duration::from_secs(10);
 const DURATION_MAX: Duration = Duration::from_secs(3600);
+const INTERVAL_DEFAULT: Duration = Duration::from_secs(30);
 const INTERVAL_MIN: Duration = Duration::from_secs(5);
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let invalid = |why: &str| Failure::text(format!("Capture validation failed: {why}"));
-    let duration = flags
-        .duration("duration")?
-        .unwrap_or(Duration::from_secs(300));
-    let interval = flags
-        .duration("interval")?
-        .unwrap_or(duration.min(Duration::from_secs(30)));
-    if !(DURATION_MIN..=DURATION_MAX).contains(&duration) {
-        return Err(invalid("the duration must be between 10s and 1h"));
-    }
-    if !(INTERVAL_MIN..=duration).contains(&interval) {
-        return Err(invalid("the interval must be between 5s and the duration"));
-    }
+    let timing = timing(flags)?;
+    let Timing { duration, interval } = timing;
     if !flags.words.is_empty() {
         return Err(Failure::text(
             "==> debug: Too many arguments provided, expected 0",
         ));
     }
-    let targets = targets(flags).map_err(|word| invalid(&format!("target not found: {word}")))?;
+    let targets = targets(flags)?;
     let now = jiff::Timestamp::now().strftime("%Y-%m-%dT%H-%M-%SZ");
     let name = format!("{}-debug-{now}", console.program());
     let name = flags
@@ -116,7 +109,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         "Capturing {} for up to {duration:?}",
         targets.join(", ")
     ));
-    let capture = Capture::new(client, folder.path(), &targets, (duration, interval));
+    let capture = Capture::new(client, folder.path(), &targets, timing);
     runtime()?.block_on(async {
         let mut signals = Signals::listen()?;
         tokio::select! {
@@ -125,10 +118,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         }
         Ok(())
     })?;
-    let problems = capture.problems.into_inner();
-    problems
-        .iter()
-        .for_each(|problem| console.error(&format!("Incomplete: {problem}")));
+    for problem in capture.problems.into_inner() {
+        console.error(&format!("Incomplete: {problem}"));
+    }
     let duration = format!("{duration:?}");
     let interval = format!("{interval:?}");
     let index = json!({ "Duration": duration, "Interval": interval, "Targets": targets });
@@ -143,23 +135,46 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The error is a word that is not a target.
-fn targets(flags: &Parsed) -> Result<Vec<&str>, &str> {
-    let words = flags
-        .list("capture")
-        .iter()
-        .flat_map(|list| list.split(','));
-    // Older versions of Consul have this name.
-    let words: Vec<_> = words
-        .map(|word| if word == "cluster" { "members" } else { word })
-        .collect();
-    match words.iter().find(|word| !TARGETS.contains(word)) {
-        Some(unknown) => Err(unknown),
-        None if words.is_empty() => Ok(TARGETS.into()),
-        None => Ok(words),
+fn timing(flags: &Parsed) -> Result<Timing, Failure> {
+    let duration = flags.duration("duration")?.unwrap_or(DURATION_DEFAULT);
+    let interval = flags
+        .duration("interval")?
+        .unwrap_or(duration.min(INTERVAL_DEFAULT));
+    if !(DURATION_MIN..=DURATION_MAX).contains(&duration) {
+        return Err(invalid("the duration must be between 10s and 1h"));
     }
+    if !(INTERVAL_MIN..=duration).contains(&interval) {
+        return Err(invalid("the interval must be between 5s and the duration"));
+    }
+    Ok(Timing { duration, interval })
 }
 
+/// Returns the targets that `-capture` names, or all targets without that flag.
+fn targets(flags: &Parsed) -> Result<Vec<&str>, Failure> {
+    let mut targets = Vec::new();
+    for name in flags
+        .list("capture")
+        .iter()
+        .flat_map(|list| list.split(','))
+    {
+        // Older versions of Consul use the name `cluster` for the target `members`.
+        let target = if name == "cluster" { "members" } else { name };
+        if !TARGETS.contains(&target) {
+            return Err(invalid(&format!("target not found: {target}")));
+        }
+        targets.push(target);
+    }
+    if targets.is_empty() {
+        return Ok(TARGETS.into());
+    }
+    Ok(targets)
+}
+
+fn invalid(why: &str) -> Failure {
+    Failure::text(format!("Capture validation failed: {why}"))
+}
+
+/// Writes `folder` to the archive `to`, as a directory named after the last component of `name`.
 fn pack(folder: &Path, name: &Path, to: &Path) -> io::Result<()> {
     let mut archive = tar::Builder::new(GzEncoder::new(private_file(to)?, Default::default()));
     archive.append_dir_all(name.file_name().unwrap_or_default(), folder)?;

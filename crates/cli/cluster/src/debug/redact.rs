@@ -1,13 +1,14 @@
-//! Removes what may be secret from an archive that people pass on. The agent has hidden its keys
-//! and tokens already, but not what users write into URLs, arguments and the output of programs.
+//! Removes possible secrets from a debug archive, which people share with others. The agent has
+//! already hidden its own keys and tokens, but not the secrets that users put into URLs, arguments
+//! and the output of programs.
 
 use std::sync::LazyLock;
 
 use regex_lite::Regex;
 use serde_json::Value;
 
-/// The only texts that stay in the definitions of services, checks and watches.
-const SHOWN: [&str; 9] = [
+/// The fields of service, check and watch definitions whose strings are not hidden.
+const VISIBLE_FIELDS: [&str; 9] = [
     "ID",
     "Name",
     "ServiceID",
@@ -19,21 +20,21 @@ const SHOWN: [&str; 9] = [
     "type",
 ];
 
-/// The answer of `agent/self`.
+/// Redacts the response of `/v1/agent/self`.
 pub(super) fn agent(answer: &[u8]) -> serde_json::Result<String> {
     let mut agent: Value = serde_json::from_slice(answer)?;
     for name in ["Services", "Checks", "Watches"] {
-        agent
-            .pointer_mut(&format!("/DebugConfig/{name}"))
-            .into_iter()
-            .for_each(hide_texts);
+        if let Some(definitions) = agent.pointer_mut(&format!("/DebugConfig/{name}")) {
+            hide_strings(definitions);
+        }
     }
     Ok(with_hosts_only(&serde_json::to_string_pretty(&agent)?))
 }
 
-/// The answer of `agent/load-balancers/routes`, which has no passwords. Its conditions show the
-/// values of headers and parameters whose names do not look secret. The end of a pattern cannot be
-/// recognized, so the rest of its condition is cut too.
+/// Redacts the response of `/v1/agent/load-balancers/routes`. That response contains no passwords,
+/// but a route's condition shows the value of a header or parameter whose name does not look
+/// secret. Such values are hidden here. The end of a pattern cannot be recognized, so the rest of
+/// its condition is removed with it.
 pub fn routes(answer: &[u8]) -> String {
     static VALUE: LazyLock<Result<Regex, regex_lite::Error>> = LazyLock::new(|| {
         // The value is escaped twice: in the condition, and in JSON.
@@ -47,9 +48,11 @@ pub fn routes(answer: &[u8]) -> String {
     let hidden = VALUE
         .as_ref()
         .map(|value| value.replace_all(&text, "$1 has a hidden value"));
+    // If the expression does not compile, return nothing rather than unredacted text.
     with_hosts_only(&hidden.unwrap_or_default())
 }
 
+/// Redacts log lines. The field `output`, which quotes a program, is hidden to the end of its line.
 pub(super) fn log(lines: &str) -> String {
     let hide = |line: &str| match line.split_once(" output=") {
         Some((start, _)) => format!("{start} output=hidden\n"),
@@ -58,24 +61,26 @@ pub(super) fn log(lines: &str) -> String {
     with_hosts_only(&lines.lines().map(hide).collect::<String>())
 }
 
-fn hide_texts(value: &mut Value) {
+fn hide_strings(value: &mut Value) {
     match value {
         Value::String(text) if !text.is_empty() => *value = "hidden".into(),
-        Value::Array(items) => items.iter_mut().for_each(hide_texts),
+        Value::Array(items) => items.iter_mut().for_each(hide_strings),
         Value::Object(fields) => {
-            let others = fields
-                .iter_mut()
-                .filter(|(name, _)| !SHOWN.contains(&name.as_str()));
-            others.for_each(|(_, value)| hide_texts(value));
+            for (name, field) in fields {
+                if !VISIBLE_FIELDS.contains(&name.as_str()) {
+                    hide_strings(field);
+                }
+            }
         }
         _ => {}
     }
 }
 
-/// Cuts user, path and query from each URL.
+/// Removes the credentials, the path and the query from each URL in `text`.
 fn with_hosts_only(text: &str) -> String {
     static URL: LazyLock<Result<Regex, regex_lite::Error>> =
         LazyLock::new(|| Regex::new(r#"(?i)(https?://)(?:[^\s"/]*@)?([^\s"\\/?#]*)[^\s"\\]*"#));
+    // If the expression does not compile, return nothing rather than unredacted text.
     URL.as_ref()
         .map(|url| url.replace_all(text, "$1$2").into_owned())
         .unwrap_or_default()

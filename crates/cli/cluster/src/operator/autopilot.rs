@@ -1,4 +1,5 @@
-//! `operator autopilot`: when servers get a vote and are removed, and their health.
+//! `operator autopilot`: shows the health of the servers, and manages the settings that decide when
+//! a server gets a vote or is removed.
 
 use tribune_cli_base::output::{FORMAT_FLAG, show, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
@@ -136,10 +137,10 @@ fn set_config(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let read = client.operator().autopilot();
     let mut settings = console.wait(read, "Error querying Autopilot configuration")?;
-    change(&mut settings, flags)?;
+    apply_flags(&mut settings, flags)?;
     let write = client.operator().set_autopilot(&settings);
-    let is_done = console.wait(write, "Error setting Autopilot configuration")?;
-    let outcome = if is_done {
+    let is_applied = console.wait(write, "Error setting Autopilot configuration")?;
+    let outcome = if is_applied {
         "Configuration updated!"
     } else {
         "Configuration could not be atomically updated, please try again"
@@ -148,52 +149,53 @@ fn set_config(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Replaces the settings that have a flag.
-fn change(settings: &mut AutopilotConfiguration, flags: &Parsed) -> Result<(), Failure> {
-    let duration = |name: &str, setting: &mut GoDuration| {
-        let Some(text) = flags.text(name) else {
-            return Ok(());
-        };
-        let why = |error| format!("invalid value {text:?} for flag -{name}: {error}");
-        *setting = text
-            .parse()
-            .map_err(|error| Failure::with_usage(why(error)))?;
-        Ok(())
-    };
-    duration(
-        "last-contact-threshold",
-        &mut settings.last_contact_threshold,
-    )?;
-    duration(
-        "server-stabilization-time",
-        &mut settings.server_stabilization_time,
-    )?;
-    let flag = |name: &str, setting: &mut bool| {
-        *setting = if flags.text(name).is_some() {
-            flags.bool(name)
-        } else {
-            *setting
-        };
-    };
-    flag("cleanup-dead-servers", &mut settings.cleanup_dead_servers);
-    flag(
-        "disable-upgrade-migration",
-        &mut settings.disable_upgrade_migration,
-    );
-    let count = |name: &str, setting: &mut u64| {
-        *setting = flags
-            .text(name)
-            .and_then(|text| text.parse().ok())
-            .unwrap_or(*setting);
-    };
-    count("max-trailing-logs", &mut settings.max_trailing_logs);
-    count("min-quorum", &mut settings.min_quorum);
-    let text = |name: &str, setting: &mut String| {
-        *setting = flags.text_or(name, setting).to_owned();
-    };
-    text("redundancy-zone-tag", &mut settings.redundancy_zone_tag);
-    text("upgrade-version-tag", &mut settings.upgrade_version_tag);
+/// Changes the settings whose flags are given, and leaves the others as they are.
+fn apply_flags(settings: &mut AutopilotConfiguration, flags: &Parsed) -> Result<(), Failure> {
+    if let Some(threshold) = duration_flag(flags, "last-contact-threshold")? {
+        settings.last_contact_threshold = threshold;
+    }
+    if let Some(time) = duration_flag(flags, "server-stabilization-time")? {
+        settings.server_stabilization_time = time;
+    }
+    if let Some(is_enabled) = bool_flag(flags, "cleanup-dead-servers") {
+        settings.cleanup_dead_servers = is_enabled;
+    }
+    if let Some(is_disabled) = bool_flag(flags, "disable-upgrade-migration") {
+        settings.disable_upgrade_migration = is_disabled;
+    }
+    if let Some(count) = count_flag(flags, "max-trailing-logs") {
+        settings.max_trailing_logs = count;
+    }
+    if let Some(count) = count_flag(flags, "min-quorum") {
+        settings.min_quorum = count;
+    }
+    if let Some(tag) = flags.text("redundancy-zone-tag") {
+        tag.clone_into(&mut settings.redundancy_zone_tag);
+    }
+    if let Some(tag) = flags.text("upgrade-version-tag") {
+        tag.clone_into(&mut settings.upgrade_version_tag);
+    }
     Ok(())
+}
+
+fn duration_flag(flags: &Parsed, name: &str) -> Result<Option<GoDuration>, Failure> {
+    let Some(text) = flags.text(name) else {
+        return Ok(None);
+    };
+    match text.parse() {
+        Ok(duration) => Ok(Some(duration)),
+        Err(error) => Err(Failure::with_usage(format!(
+            "invalid value {text:?} for flag -{name}: {error}"
+        ))),
+    }
+}
+
+fn bool_flag(flags: &Parsed, name: &str) -> Option<bool> {
+    flags.text(name).is_some().then(|| flags.bool(name))
+}
+
+fn count_flag(flags: &Parsed, name: &str) -> Option<u64> {
+    flags.text(name)?.parse().ok()
 }
 
 /// Source: transcripts/cli/operator.txt.
@@ -202,7 +204,7 @@ fn state(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let found = client.operator().autopilot_state();
     let found = console.wait(found, "Error checking autopilot state")?;
-    // Without them, the rest is still of use.
+    // The members only add the build of each server, so an error in listing them is ignored.
     let members = if console.is_consul() || as_json {
         Vec::new()
     } else {
@@ -220,7 +222,7 @@ fn state(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `members` have the builds of the servers.
+/// Formats the state. `members` provides the build of each server, and may be empty.
 fn text(state: &AutopilotState, members: &[Member]) -> String {
     let mut lines = vec![
         format!("Healthy:                      {}", state.healthy),

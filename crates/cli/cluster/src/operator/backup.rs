@@ -1,4 +1,4 @@
-//! `operator backup`: how scheduled backups go.
+//! `operator backup`: shows the status of scheduled backups.
 
 use tribune_api::operator::backup::BackupStatus;
 use tribune_cli_base::output::{FORMAT_FLAG, block, show, wants_json};
@@ -16,7 +16,7 @@ now, use `{program} snapshot save`.
     $ {program} operator backup
 ",
     flags: &[FORMAT_FLAG],
-    // With any other word, as in `operator backup now`, the user expects a new backup.
+    // Any other word is refused. Someone who types `operator backup now` expects a new backup.
     word_rule: WordRule::Tolerated(HarmlessWords::Only(&[
         "all", "get", "info", "list", "show", "status",
     ])),
@@ -30,28 +30,32 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let client = console.client(flags)?;
     let status = console.wait(client.snapshot().schedule(), "Error querying backups")?;
-    show(console, as_json, &status, |status| match status {
-        None => "No scheduled backups yet: all servers need this version and a block `backup`.\n"
-            .to_owned(),
-        Some(status) => {
-            let mut rows = vec![
-                ("Last Backup", summary(status)),
-                ("File", status.name.clone()),
-                ("Interval", status.interval.clone()),
-                ("Last Error", status.error.clone()),
-            ];
-            rows.retain(|(_, text)| !text.is_empty());
-            block(&rows)
-        }
-    });
-    let is_good = status.is_some_and(|status| !status.is_late && status.last_success.0.is_some());
-    if is_good {
+    show(console, as_json, &status, |status| text(status.as_ref()));
+    let has_recent_backup =
+        status.is_some_and(|status| !status.is_late && status.last_success.0.is_some());
+    if has_recent_backup {
         Ok(())
     } else {
         Err(Failure::code(EXIT_NO_BACKUP))
     }
 }
 
+fn text(status: Option<&BackupStatus>) -> String {
+    let Some(status) = status else {
+        return "No scheduled backups yet: all servers need this version and a `backup` block.\n"
+            .to_owned();
+    };
+    let mut rows = vec![
+        ("Last Backup", summary(status)),
+        ("File", status.name.clone()),
+        ("Interval", status.interval.clone()),
+        ("Last Error", status.error.clone()),
+    ];
+    rows.retain(|(_, text)| !text.is_empty());
+    block(&rows)
+}
+
+/// Says when and on which node the last backup succeeded, and whether the next one is late.
 pub(super) fn summary(status: &BackupStatus) -> String {
     let late = if status.is_late { " (late)" } else { "" };
     match status.last_success.0 {

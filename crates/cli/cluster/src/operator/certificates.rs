@@ -1,4 +1,4 @@
-//! `operator certificates`: when certificates end.
+//! `operator certificates`: shows when certificates expire.
 
 use serde_json::Value;
 use tribune_api::operator::keys::{Certificate, CertificateListing, Certificates};
@@ -56,33 +56,17 @@ fn text(listing: &CertificateListing) -> String {
         certificates,
         expiring_nodes,
     } = &listing.list;
-    let row = |cells: [&str; 6]| cells.map(str::to_owned).to_vec();
-    let line = |found: &Certificate| {
-        let kind = if found.is_ca { "CA" } else { "own" };
-        let end = found.not_after.to_string();
-        let file = if !found.file.is_empty() {
-            found.file.as_str()
-        } else if listing.signing_root.as_ref() == Some(&found.serial_number) {
-            "(renewed by itself) (signs now)"
-        } else {
-            "(renewed by itself)"
-        };
-        row([
-            &found.usage,
-            kind,
-            &found.subject,
-            &end,
-            &found.status,
-            file,
-        ])
-    };
-    let mut rows = vec![row([
-        "Usage", "Kind", "Subject", "Expires", "Status", "File",
-    ])];
-    rows.extend(certificates.iter().map(line));
-    let mut text = match certificates.len() {
-        0 => "This agent uses no certificates.\n".to_owned(),
-        _ => table(&rows),
+    let mut text = if certificates.is_empty() {
+        "This agent uses no certificates.\n".to_owned()
+    } else {
+        let head = ["Usage", "Kind", "Subject", "Expires", "Status", "File"];
+        let mut rows = vec![head.map(str::to_owned).to_vec()];
+        rows.extend(
+            certificates
+                .iter()
+                .map(|certificate| row(certificate, listing)),
+        );
+        table(&rows)
     };
     if !expiring_nodes.is_empty() {
         let nodes = expiring_nodes
@@ -92,4 +76,25 @@ fn text(listing: &CertificateListing) -> String {
         text += &table(&nodes.collect::<Vec<_>>());
     }
     text
+}
+
+fn row(certificate: &Certificate, listing: &CertificateListing) -> Vec<String> {
+    let kind = if certificate.is_ca { "CA" } else { "own" };
+    let expiry = certificate.not_after.to_string();
+    let file = if !certificate.file.is_empty() {
+        certificate.file.as_str()
+    } else if listing.signing_root.as_ref() == Some(&certificate.serial_number) {
+        "(renewed by itself) (signs now)"
+    } else {
+        "(renewed by itself)"
+    };
+    let cells: [&str; 6] = [
+        &certificate.usage,
+        kind,
+        &certificate.subject,
+        &expiry,
+        &certificate.status,
+        file,
+    ];
+    cells.map(str::to_owned).to_vec()
 }

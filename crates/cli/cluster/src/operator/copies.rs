@@ -1,4 +1,5 @@
-//! `operator copies` and `operator promote`.
+//! `operator copies` shows and settles the rows in which a datacenter differs from the one that it
+//! replicates. `operator promote` makes another datacenter the primary.
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -53,7 +54,7 @@ datacenter that lags behind another, or has only some of the tokens.
     flags: &[
         Flag::bool(
             "dry-run",
-            "Only show what stands in the way, and what would be missing.",
+            "Only show what prevents the promotion, and what would be missing.",
         ),
         Flag::bool("force", "Promote it even if the checks fail."),
         FORMAT_FLAG,
@@ -62,7 +63,8 @@ datacenter that lags behind another, or has only some of the tokens.
     ..Command::FOR_SERVERS
 };
 
-/// A copy that lags less may be storing a change.
+/// Replication counts as stopped only from this lag on. With a smaller lag, it may just be storing
+/// a change.
 const STOPPED_LAG_MS: u64 = 1000;
 const COPIES_ROUTE: &str = "/v1/operator/copies";
 
@@ -87,26 +89,28 @@ fn copies(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let settled = console.wait(raw::send(&client, "PUT", COPIES_ROUTE, "", &body), failure)?;
     let settled: Differences = decode(settled, failure)?;
     if settled.count == 0 {
-        let hint = ". Use -datacenter to name the datacenter of the copy";
         let hint = if flags.given("datacenter").is_some() {
             ""
         } else {
-            hint
+            ". Use -datacenter to name the datacenter of the copy"
         };
         return Err(Failure::text(format!(
             "Nothing differs in {}{hint}",
             settled.datacenter
         )));
     }
-    let kept = if keep == Side::Copy {
+    let outcome = if keep == Side::Copy {
         "The source has taken"
     } else {
         "The copy has dropped"
     };
     show(console, as_json, &settled, |settled| {
         let name = &settled.datacenter;
-        let count = rows(settled.count);
-        format!("{}{kept} what {name} had of {count}\n", describe(settled))
+        let count = count_of_rows(settled.count);
+        format!(
+            "{}{outcome} what {name} had of {count}\n",
+            describe(settled)
+        )
     });
     Ok(())
 }
@@ -123,7 +127,7 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             let statuses = console.wait(raw::get(&client, DATACENTERS_ROUTE, "", &[]), failure)?;
             let statuses: Vec<DatacenterStatus> = decode(statuses, failure)?;
             errors.extend(statuses.iter().flat_map(stopped_copies));
-            statuses.into_iter().map(|it| it.name).collect()
+            statuses.into_iter().map(|status| status.name).collect()
         }
     };
     for name in names {
@@ -155,7 +159,7 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     })
 }
 
-/// What the operator should do about the listed rows of one datacenter.
+/// Returns advice on what to do about the differences in one datacenter.
 fn advice(differences: &Differences) -> Vec<String> {
     let datacenter = &differences.datacenter;
     let pending: Vec<&Difference> = differences
@@ -174,13 +178,14 @@ fn advice(differences: &Differences) -> Vec<String> {
     if count > 0 {
         lines.push(format!(
             "Settle {} with -datacenter={datacenter} and -keep=copy or -keep=source",
-            rows(count)
+            count_of_rows(count)
         ));
     }
     lines
 }
 
-/// The listed differences of these copies may be out of date.
+/// Returns a warning for each replication of a datacenter that has stopped, because the differences
+/// that it reports may be out of date.
 fn stopped_copies(status: &DatacenterStatus) -> impl Iterator<Item = String> {
     let copies = status.report.iter().flat_map(|report| &report.replication);
     copies
@@ -194,11 +199,11 @@ fn stopped_copies(status: &DatacenterStatus) -> impl Iterator<Item = String> {
         })
 }
 
-fn rows(count: usize) -> String {
+fn count_of_rows(count: usize) -> String {
     format!("{count} {}", if count == 1 { "row" } else { "rows" })
 }
 
-/// Each row with both versions.
+/// Formats each differing row with its contents in the copy and in the source.
 fn describe(all: &Differences) -> String {
     let mut lines = Vec::new();
     for Difference {
@@ -217,10 +222,11 @@ fn describe(all: &Differences) -> String {
             lines.push(format!("  {:width$} {content}", format!("{datacenter}:")));
         }
     }
-    if let hidden @ 1.. = all.count.saturating_sub(all.rows.len()) {
+    let hidden = all.count.saturating_sub(all.rows.len());
+    if hidden > 0 {
         lines.push(format!(
             "{} not shown: the list is cut, or your token cannot read them",
-            rows(hidden)
+            count_of_rows(hidden)
         ));
     }
     lines
@@ -280,19 +286,23 @@ fn promotion_text(report: &Promotion) -> String {
              them when it returns"
         ));
     }
-    lines.push(match (report.is_done, previous == datacenter) {
-        (_, true) => format!("{datacenter} is already the primary datacenter"),
-        (true, false) => {
-            format!("{datacenter} is now the primary datacenter, instead of {previous}")
-        }
-        (false, false) if previous.is_empty() => format!("{datacenter} cannot become the primary"),
-        (false, false) => format!("{datacenter} would become the primary, instead of {previous}"),
-    });
+    let outcome = if previous == datacenter {
+        format!("{datacenter} is already the primary datacenter")
+    } else if report.is_done {
+        format!("{datacenter} is now the primary datacenter, instead of {previous}")
+    } else if previous.is_empty() {
+        format!("{datacenter} cannot become the primary")
+    } else {
+        format!("{datacenter} would become the primary, instead of {previous}")
+    };
+    lines.push(outcome);
     for (names, state) in [
         (&report.following, "Following"),
         (&report.pending, "Not following yet"),
     ] {
-        lines.extend((!names.is_empty()).then(|| format!("{state}: {}", names.join(", "))));
+        if !names.is_empty() {
+            lines.push(format!("{state}: {}", names.join(", ")));
+        }
     }
     let lines: String = lines
         .iter()

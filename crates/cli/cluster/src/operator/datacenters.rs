@@ -54,15 +54,17 @@ and replication. It names each broken link, and then exits with 2.
 };
 
 const ROUTE: &str = "/v1/operator/datacenter/";
-/// `-format=json` has all causes.
+/// How many causes are shown for each link. `-format=json` shows all of them.
 const CAUSES_SHOWN_MAX: usize = 3;
-/// The count of servers and the round-trip time come from gossip, which notices a failure later.
+/// The state of a datacenter that has just failed. Its server count and round-trip time still look
+/// healthy, because they come from gossip, which notices a failure later.
 const NO_ANSWER_BUT_ALIVE: &str = "no server answers, although gossip still counts some as alive";
 
 fn read<T: DeserializeOwned>(
     console: &mut Console,
     flags: &Parsed,
-    (route, name): (&str, &str),
+    route: &str,
+    name: &str,
     failure: &str,
 ) -> Result<T, Failure> {
     let client = console.client(flags)?;
@@ -82,75 +84,83 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let all: Vec<DatacenterStatus> = read(
         console,
         flags,
-        (DATACENTERS_ROUTE, ""),
+        DATACENTERS_ROUTE,
+        "",
         "Error listing datacenters",
     )?;
     show(console, as_json, all.as_slice(), tables);
     Ok(())
 }
 
-fn tables(all: &[DatacenterStatus]) -> String {
-    let head = |names: &[&str]| vec![Vec::from_iter(names.iter().map(ToString::to_string))];
-    let mut rows = head(&["Datacenter", "Servers", "RTT", "Primary", "State"]);
-    let mut copies = head(&["Datacenter", "Copies", "From", "Lag", "Error"]);
-    let primaries = all
-        .iter()
-        .filter_map(|it| Some(&it.report.as_ref()?.primary));
-    let is_disputed = SortedSet::from_iter(primaries.filter(|name| !name.is_empty())).len() > 1;
-    for DatacenterStatus {
-        name,
-        servers,
-        alive_servers,
-        round_trip_ms,
-        error,
-        report,
-    } in all
-    {
-        let state = match report {
-            Some(report) if !report.has_leader => "no leader",
-            Some(report) if is_disputed && !report.primary.is_empty() => "the primary is disputed",
-            Some(report) if report.replication.iter().all(|copy| copy.error.is_empty()) => "ok",
-            Some(_) => "see its copies",
-            None if error == NO_SERVER_ANSWERS && *alive_servers > 0 => NO_ANSWER_BUT_ALIVE,
-            None => error,
-        };
-        let primary = report
-            .as_ref()
-            .map(|it| it.primary.clone())
-            .filter(|it| !it.is_empty());
-        rows.push(vec![
-            name.clone(),
-            if *servers == 0 {
-                "-".to_owned()
-            } else {
-                format!("{alive_servers}/{servers}")
-            },
-            round_trip_ms.map_or("-".to_owned(), |time| format!("{time:.1} ms")),
-            primary.unwrap_or("-".to_owned()),
-            state.to_owned(),
-        ]);
-        for copy in report.iter().flat_map(|report| &report.replication) {
-            let Replication {
-                source,
-                lag_ms,
-                error,
-                ..
-            } = copy.clone();
-            let lag = format!("{}.{} s", lag_ms / 1000, lag_ms % 1000 / 100);
-            copies.push(vec![
-                name.clone(),
-                copy.subject().to_owned(),
-                source,
-                lag,
-                error,
-            ]);
+/// Formats a table of the datacenters, followed by a table of their replications if there are any.
+fn tables(statuses: &[DatacenterStatus]) -> String {
+    let primaries: SortedSet<_> = statuses.iter().filter_map(primary_of).collect();
+    let is_primary_disputed = primaries.len() > 1;
+
+    let head = |names: [&str; 5]| vec![names.map(str::to_owned).to_vec()];
+    let mut datacenters = head(["Datacenter", "Servers", "RTT", "Primary", "State"]);
+    let mut copies = head(["Datacenter", "Copies", "From", "Lag", "Error"]);
+    for status in statuses {
+        datacenters.push(datacenter_row(status, is_primary_disputed));
+        for copy in status.report.iter().flat_map(|report| &report.replication) {
+            copies.push(copy_row(&status.name, copy));
         }
     }
     if copies.len() > 1 {
-        table(&rows) + "\n" + &table(&copies)
+        table(&datacenters) + "\n" + &table(&copies)
     } else {
-        table(&rows)
+        table(&datacenters)
     }
+}
+
+/// Returns the datacenter that the one in `status` regards as the primary, if it has named one.
+fn primary_of(status: &DatacenterStatus) -> Option<&str> {
+    let primary = status.report.as_ref()?.primary.as_str();
+    (!primary.is_empty()).then_some(primary)
+}
+
+fn datacenter_row(status: &DatacenterStatus, is_primary_disputed: bool) -> Vec<String> {
+    let servers = if status.servers == 0 {
+        "-".to_owned()
+    } else {
+        format!("{}/{}", status.alive_servers, status.servers)
+    };
+    let round_trip = status
+        .round_trip_ms
+        .map_or("-".to_owned(), |time| format!("{time:.1} ms"));
+    let state = match &status.report {
+        Some(report) if !report.has_leader => "no leader",
+        Some(report) if is_primary_disputed && !report.primary.is_empty() => {
+            "the primary is disputed"
+        }
+        Some(report) if report.replication.iter().all(|copy| copy.error.is_empty()) => "ok",
+        Some(_) => "see its copies",
+        None if is_silent_but_alive(status) => NO_ANSWER_BUT_ALIVE,
+        None => &status.error,
+    };
+    vec![
+        status.name.clone(),
+        servers,
+        round_trip,
+        primary_of(status).unwrap_or("-").to_owned(),
+        state.to_owned(),
+    ]
+}
+
+/// Returns true if no server of the datacenter answers, although gossip counts some as alive.
+fn is_silent_but_alive(status: &DatacenterStatus) -> bool {
+    status.error == NO_SERVER_ANSWERS && status.alive_servers > 0
+}
+
+fn copy_row(datacenter: &str, copy: &Replication) -> Vec<String> {
+    let lag = format!("{}.{} s", copy.lag_ms / 1000, copy.lag_ms % 1000 / 100);
+    vec![
+        datacenter.to_owned(),
+        copy.subject().to_owned(),
+        copy.source.clone(),
+        lag,
+        copy.error.clone(),
+    ]
 }
 
 fn remove(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -165,7 +175,7 @@ fn remove(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let name = name(flags)?;
     let as_json = wants_json(flags)?;
-    let tests: Vec<LinkTest> = read(console, flags, (ROUTE, name), "Error testing the links")?;
+    let tests: Vec<LinkTest> = read(console, flags, ROUTE, name, "Error testing the links")?;
     show(console, as_json, tests.as_slice(), results);
     let (state, title) = match tests.iter().map(|test| test.state).max() {
         Some(state @ LinkState::Broken) => (state, "Broken"),
@@ -173,23 +183,27 @@ fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         _ => return Ok(()),
     };
     let worst = tests.iter().filter(|test| test.state == state);
-    let worst = SortedSet::from_iter(worst.map(|test| (test.link, &test.from, &test.to)));
-    let names = worst
+    let worst: SortedSet<_> = worst
+        .map(|test| (test.link, &test.from, &test.to))
+        .collect();
+    let names: Vec<_> = worst
         .iter()
-        .map(|(link, from, to)| format!("{} from {from} to {to}", link.name()));
+        .map(|(link, from, to)| format!("{} from {from} to {to}", link.name()))
+        .collect();
     Err(Failure {
         code: 2,
-        ..Failure::text(format!("{title}: {}", Vec::from_iter(names).join(", ")))
+        ..Failure::text(format!("{title}: {}", names.join(", ")))
     })
 }
 
-/// One line for each link and direction, with the worst result of all servers.
+/// Formats one line for each link and direction, which shows the worst result among all servers.
 fn results(tests: &[LinkTest]) -> String {
     let mut directions = SortedMap::<_, SortedMap<_, Vec<&LinkTest>>>::new();
     for test in tests {
-        let is_back = tests.first().is_some_and(|first| first.from != test.from);
+        // `is_return` is part of the key so that the direction of the first test is listed first.
+        let is_return = tests.first().is_some_and(|first| first.from != test.from);
         let links = directions
-            .entry((is_back, &test.from, &test.to))
+            .entry((is_return, &test.from, &test.to))
             .or_default();
         links.entry(test.link).or_default().push(test);
     }
@@ -205,7 +219,9 @@ fn results(tests: &[LinkTest]) -> String {
             let state = match worst {
                 LinkState::Unused => "not used",
                 LinkState::Ok => "ok",
-                LinkState::Untested if tests.iter().any(|it| it.state < worst) => "partly tested",
+                LinkState::Untested if tests.iter().any(|test| test.state < worst) => {
+                    "partly tested"
+                }
                 LinkState::Untested => "not tested",
                 LinkState::Broken => "broken",
             };
@@ -214,7 +230,7 @@ fn results(tests: &[LinkTest]) -> String {
                 .iter()
                 .filter(|test| test.state == worst && worst > LinkState::Ok);
             let causes = causes.map(|test| format!("    {}", test.detail));
-            // The same cause keeps several links from being tested.
+            // One cause can prevent the tests of several links, and is shown only once.
             let is_new = |line: &String| !line.trim().is_empty() && !lines.contains(line);
             let causes: Vec<_> = causes.filter(is_new).take(CAUSES_SHOWN_MAX).collect();
             lines.extend(causes);

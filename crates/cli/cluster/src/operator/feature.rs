@@ -112,7 +112,7 @@ fn set(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         }
     };
     let cas = match flags.text_or("cas", "") {
-        // A script that found no index writes the last one.
+        // A script passes `null` if the JSON from which it took the index had none.
         "" | "null" => 0,
         text => text.parse().map_err(|_| {
             Failure::with_usage(format!("invalid value {text:?} for flag -cas: parse error"))
@@ -143,25 +143,25 @@ fn text(gates: &[FeatureGate]) -> String {
         "Policy Index",
         "Status Index",
     ];
-    let row = |gate: &FeatureGate| {
-        vec![
-            gate.name.clone(),
-            gate.stage.clone(),
-            gate.desired_enabled.to_string(),
-            gate.effective_enabled.to_string(),
-            gate.eligible.to_string(),
-            gate.source.clone(),
-            gate.reason.clone(),
-            gate.min_version.clone(),
-            gate.policy_index.to_string(),
-            gate.status_index.to_string(),
-        ]
-    };
-    let head = (!gates.is_empty()).then(|| head.map(str::to_owned).to_vec());
-    table(
-        &head
-            .into_iter()
-            .chain(gates.iter().map(row))
-            .collect::<Vec<_>>(),
-    )
+    let mut rows = Vec::new();
+    if !gates.is_empty() {
+        rows.push(head.map(str::to_owned).to_vec());
+    }
+    rows.extend(gates.iter().map(row));
+    table(&rows)
+}
+
+fn row(gate: &FeatureGate) -> Vec<String> {
+    vec![
+        gate.name.clone(),
+        gate.stage.clone(),
+        gate.desired_enabled.to_string(),
+        gate.effective_enabled.to_string(),
+        gate.eligible.to_string(),
+        gate.source.clone(),
+        gate.reason.clone(),
+        gate.min_version.clone(),
+        gate.policy_index.to_string(),
+        gate.status_index.to_string(),
+    ]
 }

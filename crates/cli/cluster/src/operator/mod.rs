@@ -1,4 +1,4 @@
-//! `operator`: the servers of the cluster, for its operators.
+//! `operator`: the commands that show and manage the servers of the cluster.
 
 pub mod autopilot;
 pub mod backup;

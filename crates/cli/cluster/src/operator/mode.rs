@@ -1,10 +1,10 @@
-//! `operator mode`: whether the cluster serves or is in standby.
+//! `operator mode`: shows or changes whether the cluster serves or is in standby.
 
 use serde_json::json;
 use tribune_api::operator::mode::{Mode, ModeChange, ModeReport, PATH};
 use tribune_cli_base::output::{FORMAT_FLAG, block, show, table, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
-use tribune_client::raw;
+use tribune_client::{Client, raw};
 
 pub const COMMAND: Command = Command {
     name: "operator mode",
@@ -38,7 +38,7 @@ may have newer data.
     ..Command::FOR_SERVERS
 };
 
-const NAMES: [(&str, Mode); 3] = [
+const MODE_NAMES: [(&str, Mode); 3] = [
     ("serving", Mode::Serving),
     ("standby", Mode::Standby),
     ("withdrawn", Mode::Withdrawn),
@@ -46,24 +46,27 @@ const NAMES: [(&str, Mode); 3] = [
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
-    let change = change(flags)?;
+    let change = requested_change(flags)?;
     let client = console.client(flags)?;
-    let read =
-        || decode(console.wait(raw::get(&client, PATH, "", &[]), "Error querying the mode")?);
+    let is_forced = flags.bool("force");
     let report = match change {
         Some(change) => {
-            if change.mode == Mode::Serving && !flags.bool("force") {
-                refuse_old_data(&read()?)?;
+            if change.mode == Mode::Serving && !is_forced {
+                refuse_old_data(&read_report(console, &client)?)?;
             }
-            let params = Vec::from_iter(flags.bool("force").then_some(("force", "true")));
+            let params: &[_] = if is_forced { &[("force", "true")] } else { &[] };
             let body = json!(change);
-            let put = raw::send_with(&client, "PUT", (PATH, ""), &params, &body);
+            let put = raw::send_with(&client, "PUT", (PATH, ""), params, &body);
             decode(console.wait(put, "Error changing the mode")?)?
         }
-        None => read()?,
+        None => read_report(console, &client)?,
     };
     show(console, as_json, &report, text);
     Ok(())
+}
+
+fn read_report(console: &Console, client: &Client) -> Result<ModeReport, Failure> {
+    decode(console.wait(raw::get(client, PATH, "", &[]), "Error querying the mode")?)
 }
 
 fn decode(answer: serde_json::Value) -> Result<ModeReport, Failure> {
@@ -73,9 +76,11 @@ fn decode(answer: serde_json::Value) -> Result<ModeReport, Failure> {
 
 /// Fails if serving could lose writes that Consul has accepted.
 ///
-/// Gossip forgets Consul's servers at a restart, so the indexes matter too. They continue across a
-/// move and a way back: a backup from before the withdrawal has a lower index than the withdrawal.
-/// A rebuilt cluster withdraws with one of its first entries, so its backup has a higher one.
+/// The absence of Consul's servers from the gossip pool proves nothing, because a restart makes
+/// gossip forget them. So the Raft indexes are compared too. They keep growing across a migration
+/// in either direction, so a backup from before the withdrawal has a lower index than the
+/// withdrawal itself. A cluster that was rebuilt from scratch withdraws with one of its first log
+/// entries, so the backup that it restores has a higher index.
 fn refuse_old_data(report: &ModeReport) -> Result<(), Failure> {
     if !report.has_leader {
         return Err(Failure::text(
@@ -110,38 +115,35 @@ fn refuse_old_data(report: &ModeReport) -> Result<(), Failure> {
     )))
 }
 
-fn change(flags: &Parsed) -> Result<Option<ModeChange>, Failure> {
+/// Returns the change that `-set` asks for, or `None` if the mode is only to be shown.
+fn requested_change(flags: &Parsed) -> Result<Option<ModeChange>, Failure> {
     let stopped = flags.list("stopped").to_vec();
     let Some(wanted) = flags.text("set") else {
-        return if stopped.is_empty() {
-            Ok(None)
-        } else {
-            Err(Failure::with_usage("-stopped needs -set"))
-        };
+        if !stopped.is_empty() {
+            return Err(Failure::with_usage("-stopped needs -set"));
+        }
+        return Ok(None);
     };
-    let (_, mode) = NAMES
-        .into_iter()
-        .find(|(name, _)| *name == wanted)
-        .ok_or_else(|| {
-            Failure::with_usage(format!(
-                "-set must be serving, standby or withdrawn, not {wanted:?}"
-            ))
-        })?;
+    let Some((_, mode)) = MODE_NAMES.into_iter().find(|(name, _)| *name == wanted) else {
+        return Err(Failure::with_usage(format!(
+            "-set must be serving, standby or withdrawn, not {wanted:?}"
+        )));
+    };
     Ok(Some(ModeChange { mode, stopped }))
 }
 
 fn text(report: &ModeReport) -> String {
-    let name = NAMES
+    let name = MODE_NAMES
         .into_iter()
         .find(|(_, mode)| *mode == report.mode)
         .map_or("", |(name, _)| name);
-    let doubt = if report.has_leader {
+    let caveat = if report.has_leader {
         ""
     } else {
         " (there is no leader to confirm it)"
     };
     let head = block(&[
-        ("Mode", format!("{name}{doubt}")),
+        ("Mode", format!("{name}{caveat}")),
         ("Accepts Writes", report.accepts_writes.to_string()),
         ("Consul Clients", report.consul_clients.to_string()),
     ]);

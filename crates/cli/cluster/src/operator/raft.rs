@@ -33,7 +33,7 @@ example before work on the leader's machine.
 ",
     flags: &[Flag::text(
         "id",
-        "The id of the next leader's node; by default the best one.",
+        "The node id of the next leader; by default the most suitable server.",
     )],
     run: Run::Flags(transfer_leader),
     ..Command::FOR_SERVERS
@@ -75,7 +75,6 @@ fn transfer_leader(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
     Ok(())
 }
 
-/// `operator raft list-peers`: the servers, their votes and their logs.
 pub const LIST_PEERS: Command = Command {
     name: "operator raft list-peers",
     synopsis: "Lists the servers of the cluster",
@@ -114,29 +113,27 @@ fn rows(servers: &[RaftServer]) -> Vec<Vec<String>> {
         "Trails Leader By",
     ];
     let leader = servers.iter().find(|server| server.leader);
-    let row = |server: &RaftServer| {
-        let trails = match leader {
-            Some(leader) if !server.leader => {
-                format!(
-                    "{} commits",
-                    leader.last_index.saturating_sub(server.last_index)
-                )
-            }
-            _ => "-".to_owned(),
-        };
-        vec![
-            server.node.clone(),
-            server.id.clone(),
-            server.address.clone(),
-            if server.leader { "leader" } else { "follower" }.to_owned(),
-            server.voter.to_string(),
-            server.protocol_version.clone(),
-            server.last_index.to_string(),
-            trails,
-        ]
+    let mut rows = vec![head.map(str::to_owned).to_vec()];
+    rows.extend(servers.iter().map(|server| row(server, leader)));
+    rows
+}
+
+fn row(server: &RaftServer, leader: Option<&RaftServer>) -> Vec<String> {
+    let lag = match leader {
+        Some(leader) if !server.leader => format!(
+            "{} commits",
+            leader.last_index.saturating_sub(server.last_index)
+        ),
+        _ => "-".to_owned(),
     };
-    let head = head.map(str::to_owned).to_vec();
-    std::iter::once(head)
-        .chain(servers.iter().map(row))
-        .collect()
+    vec![
+        server.node.clone(),
+        server.id.clone(),
+        server.address.clone(),
+        if server.leader { "leader" } else { "follower" }.to_owned(),
+        server.voter.to_string(),
+        server.protocol_version.clone(),
+        server.last_index.to_string(),
+        lag,
+    ]
 }

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
-use tribune_client::raw;
+use tribune_client::{Client, raw};
 use tribune_server::node_accessor;
 
 pub const COMMAND: Command = Command {
@@ -21,62 +21,33 @@ services, checks and sessions. The next agent with that name gets a new token.
 };
 
 const FAILURE: &str = "Error readmitting the node";
-/// The status of a living member.
-const ALIVE: u8 = 1;
+/// The value of `Status` for a member that is alive.
+const STATUS_ALIVE: u8 = 1;
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let [node] = flags.words.as_slice() else {
         return Err(Failure::with_usage("Specify the name of one node"));
     };
     let client = console.client(flags)?;
-    let list = |console: &mut Console, route| {
-        console
-            .wait(raw::get(&client, route, "", &[]), FAILURE)
-            .map(|all| all.as_array().cloned().unwrap_or_default())
-    };
-    let tokens = list(console, "/v1/acl/tokens")?;
-    let members = list(console, "/v1/agent/members")?;
-    let datacenter = members.first().and_then(|it| it["Tags"]["dc"].as_str());
-    // A secondary datacenter also has the token of the primary's node with this name.
-    let is_here = |token: &Value| {
-        let place = token["NodeIdentities"][0]["Datacenter"].as_str();
-        place
-            .zip(datacenter)
-            .is_none_or(|(place, here)| place.eq_ignore_ascii_case(here))
-    };
-    let accessors = [node_accessor(node, datacenter), node_accessor(node, None)];
-    let exists = |id: &&String| {
-        tokens
-            .iter()
-            .any(|it| it["AccessorID"] == **id && is_here(it))
-    };
-    let accessor = accessors.iter().find(exists);
-    let is_node = |name: &Value| {
-        name.as_str()
-            .is_some_and(|it| it.eq_ignore_ascii_case(node))
-    };
+    let tokens = list(console, &client, "/v1/acl/tokens")?;
+    let members = list(console, &client, "/v1/agent/members")?;
+    let catalog = list(console, &client, "/v1/catalog/nodes")?;
+
+    let datacenter = members
+        .first()
+        .and_then(|member| member["Tags"]["dc"].as_str());
+    let accessor = find_node_token(&tokens, node, datacenter);
     let member = members
         .iter()
-        .find(|it| is_node(&it["Name"]) && it["Status"] == ALIVE);
-    // Only an agent with a valid token writes metadata.
-    let works = |row: &Value| {
-        member.is_some_and(|it| it["Tags"]["id"] == row["ID"])
-            && row["Meta"]["consul-version"].is_string()
-    };
-    let rows = list(console, "/v1/catalog/nodes")?;
-    let is_old_member = rows.iter().any(works);
-    // After an earlier run, only a bare row with the old id may be in the way.
-    let is_bare = |row: &Value| is_node(&row["Node"]) && row["Meta"].is_null();
-    let is_blocked = |it: &Value| {
-        rows.iter()
-            .any(|row| is_bare(row) && row["ID"] != it["Tags"]["id"])
-    };
-    if accessor.is_none() && !member.is_some_and(is_blocked) {
+        .find(|member| is_same_name(&member["Name"], node) && member["Status"] == STATUS_ALIVE);
+    let is_working = member.is_some_and(|member| has_registered_itself(member, &catalog));
+    let is_blocked = member.is_some_and(|member| is_blocked_by_old_id(member, node, &catalog));
+    if accessor.is_none() && !is_blocked {
         return Err(Failure::text(format!(
             "{FAILURE}: no client agent from setup has a token for {node:?}"
         )));
     }
-    if is_old_member && !flags.bool("force") {
+    if is_working && !flags.bool("force") {
         return Err(Failure::text(format!(
             "{FAILURE}: {node} seems to work. To continue, pass -force"
         )));
@@ -87,23 +58,100 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             FAILURE,
         )
     };
-    // The token goes last, so that a run that fails can be repeated.
-    let need = json!([{ "Resource": "acl", "Access": "write" }]);
-    if send("POST", "/v1/internal/acl/authorize", "", need)?[0]["Allow"] != true {
+    // The node's token is deleted last, so that a failed run can be repeated. The permission for
+    // that is checked first, before anything is changed.
+    let permission = json!([{ "Resource": "acl", "Access": "write" }]);
+    let verdicts = send("POST", "/v1/internal/acl/authorize", "", permission)?;
+    if verdicts[0]["Allow"] != true {
         return Err(Failure::text(format!(
             "{FAILURE}: the token lacks permission 'acl:write'"
         )));
     }
     send("PUT", "/v1/catalog/deregister", "", json!({ "Node": node }))?;
-    // The leader would need up to a minute to register a member again.
-    if let Some(member) = member.filter(|_| !is_old_member) {
+    // If the new agent already runs, register its node now. The leader would take up to a minute to
+    // do so.
+    if let Some(member) = member
+        && !is_working
+    {
         let id = &member["Tags"]["id"];
         let row = json!({ "Node": member["Name"], "ID": id, "Address": member["Addr"] });
         send("PUT", "/v1/catalog/register", "", row)?;
     }
-    if let Some(accessor) = accessor {
+    if let Some(accessor) = &accessor {
         send("DELETE", "/v1/acl/token/", accessor, Value::Null)?;
     }
     console.line(&format!("The next agent named {node} gets a new token"));
     Ok(())
+}
+
+fn list(console: &Console, client: &Client, route: &str) -> Result<Vec<Value>, Failure> {
+    let response = console.wait(raw::get(client, route, "", &[]), FAILURE)?;
+    items_of(response)
+        .ok_or_else(|| Failure::text(format!("{FAILURE}: the response of {route} is not a list")))
+}
+
+/// Returns the items of a JSON list. An agent may send `null` for an empty list.
+fn items_of(response: Value) -> Option<Vec<Value>> {
+    match response {
+        Value::Array(items) => Some(items),
+        Value::Null => Some(Vec::new()),
+        _ => None,
+    }
+}
+
+/// Returns the accessor id of the token that was issued to `node` in `datacenter`.
+fn find_node_token(tokens: &[Value], node: &str, datacenter: Option<&str>) -> Option<String> {
+    let accessors = [node_accessor(node, datacenter), node_accessor(node, None)];
+    accessors.into_iter().find(|accessor| {
+        tokens
+            .iter()
+            .any(|token| token["AccessorID"] == *accessor && is_for_datacenter(token, datacenter))
+    })
+}
+
+/// Returns false if `token` belongs to a node in another datacenter. A secondary datacenter also
+/// stores the tokens of the primary's nodes, and one of those nodes may have the same name.
+fn is_for_datacenter(token: &Value, datacenter: Option<&str>) -> bool {
+    match (
+        token["NodeIdentities"][0]["Datacenter"].as_str(),
+        datacenter,
+    ) {
+        (Some(of_token), Some(datacenter)) => of_token.eq_ignore_ascii_case(datacenter),
+        _ => true,
+    }
+}
+
+/// Returns true if the catalog has metadata for the member's node. Only the agent itself writes
+/// that metadata, so it proves that the agent has a valid token.
+fn has_registered_itself(member: &Value, catalog: &[Value]) -> bool {
+    catalog
+        .iter()
+        .any(|row| row["ID"] == member["Tags"]["id"] && row["Meta"]["consul-version"].is_string())
+}
+
+/// Returns true if the catalog has the member's name under another node id, without metadata. Such
+/// a row can remain after an earlier run of this command has deleted the token.
+fn is_blocked_by_old_id(member: &Value, node: &str, catalog: &[Value]) -> bool {
+    catalog.iter().any(|row| {
+        is_same_name(&row["Node"], node)
+            && row["Meta"].is_null()
+            && row["ID"] != member["Tags"]["id"]
+    })
+}
+
+fn is_same_name(name: &Value, node: &str) -> bool {
+    name.as_str()
+        .is_some_and(|name| name.eq_ignore_ascii_case(node))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_response_that_is_not_a_list_does_not_count_as_an_empty_one() {
+        assert_eq!(items_of(json!([1])), Some(vec![json!(1)]));
+        assert_eq!(items_of(Value::Null), Some(Vec::new()));
+        assert_eq!(items_of(json!({ "error": "from a proxy" })), None);
+    }
 }

@@ -1,4 +1,4 @@
-//! `operator usage`: how much is in the catalog.
+//! `operator usage`: counts the nodes and services in the catalog.
 //!
 //! Source: transcripts/cli/operator.txt.
 
@@ -51,7 +51,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         client.operator().usage(),
         "Error fetching usage information",
     )?;
-    let (datacenter, usage) = found.usage.into_iter().next().unwrap_or_default();
+    let (datacenter, usage) = first_datacenter(found.usage)?;
     let head = |first: &str, second: &str| vec![first.to_owned(), second.to_owned()];
     let row = |name: &str, count: usize| head(name, &count.to_string());
     let mut parts = Vec::new();
@@ -69,13 +69,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             "\nBillable Services\n{}",
             columns(&rows, COLUMN_GAP)
         ));
-        let own = row(&datacenter, usage.nodes);
+        let local = row(&datacenter, usage.nodes);
         let total = row("Total", usage.nodes);
-        let rows = [head("Datacenter", "Count"), own, Vec::new(), total];
+        let rows = [head("Datacenter", "Count"), local, Vec::new(), total];
         parts.push(format!("Nodes\n{}", columns(&rows, COLUMN_GAP)));
     }
     if !flags.bool("billable") {
-        // Scripts for Consul before 2.1 do not expect this kind.
+        // Inference gateways are listed only if there are any, because scripts written for Consul
+        // before 2.1 do not expect that row.
         let kinds = usage.connect_service_instances.iter();
         let kinds = kinds.filter(|(kind, count)| **count > 0 || *kind != "inference-gateway");
         let mut rows = vec![head("Type", "Service instances")];
@@ -84,4 +85,28 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     console.print(&parts.join("\n\n"));
     Ok(())
+}
+
+/// Returns the datacenter in a usage report. A report without one is an error, because counts of
+/// zero would look like a valid answer.
+fn first_datacenter<T>(
+    report: impl IntoIterator<Item = (String, T)>,
+) -> Result<(String, T), Failure> {
+    report.into_iter().next().ok_or_else(|| {
+        Failure::text("Error fetching usage information: the response contains no datacenter")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_without_a_datacenter_is_an_error() {
+        assert!(first_datacenter::<u8>([]).is_err());
+        assert_eq!(
+            first_datacenter([("dc1".to_owned(), 3)]),
+            Ok(("dc1".to_owned(), 3))
+        );
+    }
 }

@@ -1,4 +1,4 @@
-//! `keygen`: a new key for gossip.
+//! `keygen`: prints a new gossip encryption key.
 
 use tribune_cli_base::gossip_key::new_key;
 use tribune_cli_base::{Command, Console, Failure, Parsed, Run, WordRule};

@@ -1,4 +1,4 @@
-//! `keyring`: lists and changes the keys of gossip on all agents.
+//! `keyring`: lists and changes the gossip keys on all agents.
 //!
 //! Source: recording cli/event, and recordings of Consul 1.8.7.
 
@@ -43,28 +43,65 @@ change nothing unless every datacenter can follow.
 
 const ROUTE: &str = "/v1/operator/keyring";
 
-/// The flag, the method, and what the command says.
-const ACTIONS: [(&str, &str, &str); 5] = [
-    ("list", "GET", "Gathering installed encryption keys"),
-    (
-        "list-primary",
-        "GET",
-        "Gathering installed primary encryption keys",
-    ),
-    ("install", "POST", "Installing new gossip encryption key"),
-    ("use", "PUT", "Changing primary gossip encryption key"),
-    ("remove", "DELETE", "Removing gossip encryption key"),
+/// One of the things that the command can do.
+struct Action {
+    /// The flag that selects the action.
+    flag: &'static str,
+    /// The HTTP method of the request.
+    method: &'static str,
+    /// What the command prints before it sends the request.
+    announcement: &'static str,
+}
+
+impl Action {
+    fn is_listing(&self) -> bool {
+        self.method == "GET"
+    }
+
+    /// A listing is selected by a boolean flag, and a change by a flag whose value is a key.
+    fn is_selected(&self, flags: &Parsed) -> bool {
+        if self.is_listing() {
+            flags.bool(self.flag)
+        } else {
+            flags.given(self.flag).is_some()
+        }
+    }
+}
+
+const ACTIONS: [Action; 5] = [
+    Action {
+        flag: "list",
+        method: "GET",
+        announcement: "Gathering installed encryption keys",
+    },
+    Action {
+        flag: "list-primary",
+        method: "GET",
+        announcement: "Gathering installed primary encryption keys",
+    },
+    Action {
+        flag: "install",
+        method: "POST",
+        announcement: "Installing new gossip encryption key",
+    },
+    Action {
+        flag: "use",
+        method: "PUT",
+        announcement: "Changing primary gossip encryption key",
+    },
+    Action {
+        flag: "remove",
+        method: "DELETE",
+        announcement: "Removing gossip encryption key",
+    },
 ];
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let mut given = ACTIONS
+    let mut selected = ACTIONS
         .into_iter()
-        .filter(|(flag, method, _)| match *method {
-            "GET" => flags.bool(flag),
-            _ => !flags.text_or(flag, "").is_empty(),
-        });
-    let (flag, method, text) = given.next().ok_or_else(Failure::usage)?;
-    if given.next().is_some() {
+        .filter(|action| action.is_selected(flags));
+    let action = selected.next().ok_or_else(Failure::usage)?;
+    if selected.next().is_some() {
         return Err(Failure::text("Only a single action is allowed"));
     }
     let relay_factor = flags.uint("relay-factor").unwrap_or_default();
@@ -73,7 +110,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             "Error parsing relay factor: Relay factor must be in range: [0, 5]",
         ));
     }
-    if flags.bool("local-only") && method != "GET" {
+    if flags.bool("local-only") && !action.is_listing() {
         return Err(Failure::text(
             "Error validating local-only: local-only can only be set for list requests",
         ));
@@ -85,30 +122,28 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         ("local-only", &local_only),
     ];
     let client = console.client(flags)?;
-    console.line(&format!("==> {text}..."));
-    if method != "GET" {
-        let body = json!({ "Key": flags.text(flag) });
-        return console
-            .wait(
-                raw::send_with(&client, method, (ROUTE, ""), &params, &body),
-                "error",
-            )
-            .map(drop);
+    console.line(&format!("==> {}...", action.announcement));
+    if !action.is_listing() {
+        let body = json!({ "Key": flags.text(action.flag) });
+        let request = raw::send_with(&client, action.method, (ROUTE, ""), &params, &body);
+        console.wait(request, "error")?;
+        return Ok(());
     }
     let pools = console.wait(raw::get(&client, ROUTE, "", &params), "error")?;
     let pools = decode::keyrings(&pools).map_err(|why| Failure::text(format!("error: {why}")))?;
     for pool in pools {
         console.line("");
-        console.line(&if pool.wan {
-            "WAN:".to_owned()
+        if pool.wan {
+            console.line("WAN:");
         } else {
-            format!("{} (LAN):", pool.datacenter)
-        });
-        for (key, count) in if flag == "list" {
+            console.line(&format!("{} (LAN):", pool.datacenter));
+        }
+        let keys = if action.flag == "list" {
             pool.keys
         } else {
             pool.primary_keys
-        } {
+        };
+        for (key, count) in keys {
             console.line(&format!("  {key} [{count}/{}]", pool.num_nodes));
         }
     }

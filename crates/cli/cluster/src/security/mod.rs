@@ -1,4 +1,4 @@
-//! The commands that make and change keys and certificates.
+//! The commands that create and change keys and certificates.
 
 pub mod keygen;
 pub mod keyring;

@@ -1,8 +1,11 @@
-//! `setup`: the folders of a cluster with access control, TLS and encrypted gossip.
+//! `setup`: writes the configuration directories for a cluster with access control, TLS and
+//! encrypted gossip.
 //!
-//! Invariants: the key of the CA is in no folder of an agent. A later run changes only the gossip
-//! key, `retry_join` and `bootstrap_expect` in a configuration. The plan is written last, so a run
-//! that fails can be repeated.
+//! Invariants:
+//! - The CA's key is never written to an agent's directory.
+//! - In an existing configuration, a later run changes only the gossip key, `retry_join` and
+//!   `bootstrap_expect`.
+//! - The plan (`ca/setup.json`) is written last, so a failed run can be repeated.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -24,7 +27,8 @@ use tribune_pki::{Authority, CertificateInfo, PemPair, RootSpec, server_name};
 use uuid::Uuid;
 
 use super::setup_files::{
-    CA, CERTIFICATE, CONFIG, ClusterPlan, FIRST_TOKENS, KEY, server_folder, with_lower_expectation,
+    CA, CERTIFICATE, CONFIG, ClusterPlan, FIRST_TOKENS, KEY, server_folder,
+    with_lower_bootstrap_expect,
 };
 use super::setup_primary::{self, Primary};
 use super::tls::{CA_NAME, agent_spec, failed, is_dns_name, new_ca_name, plain_name, valid_for};
@@ -83,102 +87,225 @@ pub(super) const CA_CERTIFICATE: &str = "ca/ca.pem";
 pub(super) const CA_KEY: &str = "ca/ca-key.pem";
 const CLIENTS: &str = "clients";
 const CA_VALID: Duration = Duration::from_hours(24 * 3650);
-/// Twice the time of an agent's first warning.
+/// A certificate is renewed if it expires within this time. That is twice as early as an agent's
+/// first warning about it.
 const RENEWAL_TIME: Duration = Duration::from_hours(24 * 60);
 
+/// What a run has done to an agent's directory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Change {
+    /// The directory has a new configuration.
+    New,
+    /// The directory has a new server certificate or CA certificate.
+    Renewed,
+    /// The list of servers in `retry_join` has changed.
+    Updated,
+}
+
+impl Change {
+    fn name(self) -> &'static str {
+        match self {
+            Change::New => "new",
+            Change::Renewed => "renewed",
+            Change::Updated => "updated",
+        }
+    }
+}
+
+/// One line in the summary of a run.
+struct ChangedFolder {
+    path: PathBuf,
+    change: Change,
+    /// The machines to which the operator must copy the directory.
+    destination: String,
+}
+
+/// Writes the agents' directories, and collects what has changed in them.
+struct FolderWriter<'a> {
+    out: &'a Folder,
+    plan: &'a ClusterPlan,
+    ca: &'a PemPair,
+    signer: &'a Authority,
+    /// How long a new server certificate is valid.
+    valid_for: Duration,
+    is_first_run: bool,
+    /// The servers that this run removes from the cluster.
+    removed: &'a [String],
+    /// The contents of `acl.initial_file`. Only the first run for a primary datacenter writes that
+    /// file.
+    first_tokens: Option<String>,
+    changes: Vec<ChangedFolder>,
+}
+
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let out = flags
-        .text("out")
-        .filter(|out| !out.is_empty() && flags.words.is_empty());
-    let out = Folder(
-        out.ok_or_else(|| Failure::with_usage("setup needs -out, and takes no arguments"))?
-            .into(),
-    );
+    let out = match flags.given("out") {
+        Some(path) if flags.words.is_empty() => Folder(path.into()),
+        _ => {
+            return Err(Failure::with_usage(
+                "setup needs -out, and takes no arguments",
+            ));
+        }
+    };
     let named = servers(flags, "servers")?;
     let valid_for = valid_for(flags, 365)?;
+
     let earlier = earlier_plan(&out, flags)?;
-    let is_first = earlier.is_none();
-    let mut plan = earlier.map_or_else(|| new_plan(&out, flags, &named), Ok)?;
-    let management = (is_first && plan.primary.is_none()).then(Uuid::new_v4);
-    let change = setup_primary::update(&out, flags, &mut plan, is_first)?;
-    let known = plan.servers.clone();
+    let is_first_run = earlier.is_none();
+    let mut plan = match earlier {
+        Some(plan) => plan,
+        None => new_plan(&out, flags, &named)?,
+    };
+    let management_token = (is_first_run && plan.primary.is_none()).then(Uuid::new_v4);
+    let primary_change = setup_primary::update(&out, flags, &mut plan, is_first_run)?;
+    let earlier_servers = plan.servers.clone();
     let removed = change_servers(&mut plan, named, flags)?;
-    let has_new_key = change_gossip_key(&out, &mut plan, flags)? && !is_first;
-    let ca = authority(&out, is_first)?;
-    let first_tokens = management.map(|it| plan.first_tokens(it));
+    let is_key_changed = change_gossip_key(&out, &mut plan, flags)?;
+    let has_new_key = is_key_changed && !is_first_run;
+
+    let ca = authority(&out, is_first_run)?;
     let signer = Authority::load(ca.certificate.as_bytes(), ca.key.as_bytes()).map_err(failed)?;
-    let expects_fewer = !removed.is_empty() && lower_expectations(&out, &plan)?;
-    let mut changes = Vec::new();
-    let mut note = |folder: &Folder, change: Option<&str>, to: &str| {
-        changes.extend(change.map(|change| {
-            vec![
-                format!("  {}", folder.0.display()),
-                change.to_owned(),
-                format!("copy to {to}"),
-            ]
-        }));
+    let mut lowered_to = None;
+    if !removed.is_empty() {
+        let is_lowered = lower_bootstrap_expect(&out, &plan)?;
+        lowered_to = is_lowered.then_some(plan.servers.len());
+    }
+    let mut writer = FolderWriter {
+        out: &out,
+        plan: &plan,
+        ca: &ca,
+        signer: &signer,
+        valid_for,
+        is_first_run,
+        removed: &removed,
+        first_tokens: management_token.map(|token| plan.first_tokens(token)),
+        changes: Vec::new(),
     };
     for server in &plan.servers {
-        let folder = Folder(out.0.join(server_folder(server)));
-        let is_new = is_first || !known.contains(server) || folder.read(CONFIG)?.is_none();
-        let is_renewed = is_new || !folder.has_ca(&ca) || folder.needs_certificate()?;
-        if is_renewed {
-            let mut spec = agent_spec(&server_name(&plan.datacenter, &plan.domain), valid_for);
-            match server.parse() {
-                Ok(ip) => spec.addresses.push(ip),
-                Err(_) => spec.dns_names.push(server.clone()),
-            }
-            let PemPair { certificate, key } = signer.create(&spec).map_err(failed)?;
-            folder.write(KEY, &key)?;
-            folder.write(CERTIFICATE, &certificate)?;
-        }
-        first_tokens
-            .iter()
-            .try_for_each(|tokens| folder.write(FIRST_TOKENS, tokens))?;
-        let config = is_new.then(|| plan.server_config(server, is_first));
-        note(
-            &folder,
-            folder
-                .complete(&ca, config)?
-                .or(is_renewed.then_some(RENEWED)),
-            server,
-        );
-        note(&folder, folder.update_joins(&plan, &removed)?, server);
+        let is_added = !earlier_servers.contains(server);
+        writer.write_server(server, is_added)?;
     }
-    let clients = Folder(out.0.join(CLIENTS));
-    let is_new = is_first || clients.read(CONFIG)?.is_none();
-    note(
-        &clients,
-        clients.complete(&ca, is_new.then(|| plan.client_config()))?,
-        "every other machine",
-    );
-    note(
-        &clients,
-        clients.update_joins(&plan, &removed)?,
-        "every other machine",
-    );
+    writer.write_clients()?;
+    let changes = writer.changes;
     out.write(PLAN, &serde_json::to_string_pretty(&plan).map_err(failed)?)?;
+
     if has_new_key {
         console.line("All directories have the new gossip key.");
     }
-    if !(has_new_key || change.is_some()) || !changes.is_empty() {
-        console.print(&summary(console.program(), &out, &changes, management));
+    // An empty summary says "Nothing to do", which would be wrong after these changes.
+    let has_other_changes = has_new_key || primary_change.is_some();
+    if !changes.is_empty() || !has_other_changes {
+        console.print(&summary(
+            console.program(),
+            &out,
+            &changes,
+            management_token,
+        ));
     }
-    console.print(&setup_primary::advice(console.program(), &plan, change));
-    console.print(&removal_advice(
-        &removed,
-        expects_fewer.then_some(plan.servers.len()),
+    console.print(&setup_primary::advice(
+        console.program(),
+        &plan,
+        primary_change,
     ));
+    console.print(&removal_advice(&removed, lowered_to));
     Ok(())
 }
 
-/// Lowers `bootstrap_expect` in the folders of the servers that remain. True if one has changed.
-fn lower_expectations(out: &Folder, plan: &ClusterPlan) -> Result<bool, Failure> {
+impl FolderWriter<'_> {
+    /// Creates or updates a server's directory. `is_added` is true if the earlier plan did not have
+    /// the server.
+    fn write_server(&mut self, server: &str, is_added: bool) -> Result<(), Failure> {
+        let folder = Folder(self.out.0.join(server_folder(server)));
+        let is_new = self.is_first_run || is_added || folder.read(CONFIG)?.is_none();
+        let needs_certificate = is_new || !folder.has_ca(self.ca) || folder.needs_certificate()?;
+        if needs_certificate {
+            self.write_certificate(&folder, server)?;
+        }
+        if let Some(tokens) = &self.first_tokens {
+            folder.write(FIRST_TOKENS, tokens)?;
+        }
+        folder.update_ca(self.ca)?;
+        if is_new {
+            folder.write(CONFIG, &self.plan.server_config(server, self.is_first_run))?;
+            self.record(&folder, Change::New, server);
+        } else if needs_certificate {
+            self.record(&folder, Change::Renewed, server);
+        }
+        self.update_joins(&folder, server)
+    }
+
+    fn write_certificate(&self, folder: &Folder, server: &str) -> Result<(), Failure> {
+        let name = server_name(&self.plan.datacenter, &self.plan.domain);
+        let mut spec = agent_spec(&name, self.valid_for);
+        match server.parse() {
+            Ok(ip) => spec.addresses.push(ip),
+            Err(_) => spec.dns_names.push(server.to_owned()),
+        }
+        let PemPair { certificate, key } = self.signer.create(&spec).map_err(failed)?;
+        folder.write(KEY, &key)?;
+        folder.write(CERTIFICATE, &certificate)
+    }
+
+    /// Creates or updates the directory that all client agents share.
+    fn write_clients(&mut self) -> Result<(), Failure> {
+        let destination = "every other machine";
+        let folder = Folder(self.out.0.join(CLIENTS));
+        let is_new = self.is_first_run || folder.read(CONFIG)?.is_none();
+        let is_ca_renewed = folder.update_ca(self.ca)?;
+        if is_new {
+            folder.write(CONFIG, &self.plan.client_config())?;
+            self.record(&folder, Change::New, destination);
+        } else if is_ca_renewed {
+            self.record(&folder, Change::Renewed, destination);
+        }
+        self.update_joins(&folder, destination)
+    }
+
+    /// Adds the new servers to `retry_join`, and drops the removed ones. Addresses that the
+    /// operator has added by hand are kept.
+    fn update_joins(&mut self, folder: &Folder, destination: &str) -> Result<(), Failure> {
+        let Some(config) = folder.read(CONFIG)? else {
+            return Ok(());
+        };
+        let Some((source, old)) = find_setting::<Vec<String>>(&config, "retry_join") else {
+            return Ok(());
+        };
+        let kept = old.iter().filter(|address| !self.removed.contains(address));
+        let added = self
+            .plan
+            .servers
+            .iter()
+            .filter(|server| !old.contains(server));
+        let new: Vec<_> = kept.chain(added).cloned().collect();
+        if new == old {
+            return Ok(());
+        }
+        folder.write(
+            CONFIG,
+            &config.replacen(source, &format!("\nretry_join = {new:?}"), 1),
+        )?;
+        self.record(folder, Change::Updated, destination);
+        Ok(())
+    }
+
+    fn record(&mut self, folder: &Folder, change: Change, destination: &str) {
+        self.changes.push(ChangedFolder {
+            path: folder.0.clone(),
+            change,
+            destination: destination.to_owned(),
+        });
+    }
+}
+
+/// Lowers `bootstrap_expect` in the directories of the remaining servers. Returns true if any
+/// configuration has changed.
+fn lower_bootstrap_expect(out: &Folder, plan: &ClusterPlan) -> Result<bool, Failure> {
     let mut has_changed = false;
     for server in &plan.servers {
         let folder = Folder(out.0.join(server_folder(server)));
-        let config = folder.read(CONFIG)?.unwrap_or_default();
-        if let Some(config) = with_lower_expectation(&config, plan.servers.len()) {
+        let Some(config) = folder.read(CONFIG)? else {
+            continue;
+        };
+        if let Some(config) = with_lower_bootstrap_expect(&config, plan.servers.len()) {
             folder.write(CONFIG, &config)?;
             has_changed = true;
         }
@@ -186,7 +313,8 @@ fn lower_expectations(out: &Folder, plan: &ClusterPlan) -> Result<bool, Failure>
     Ok(has_changed)
 }
 
-/// `lowered_to` is the number of servers that remain, if `bootstrap_expect` was higher.
+/// Tells the operator how to finish removing servers. `lowered_to` is the number of remaining
+/// servers if this run has lowered `bootstrap_expect`.
 fn removal_advice(removed: &[String], lowered_to: Option<usize>) -> String {
     let mut text = String::new();
     for server in removed {
@@ -209,7 +337,7 @@ fn removal_advice(removed: &[String], lowered_to: Option<usize>) -> String {
     }
 }
 
-/// Returns the servers that it has removed.
+/// Adds the `named` servers to the plan, and removes those in `-remove`. Returns the removed ones.
 fn change_servers(
     plan: &mut ClusterPlan,
     named: Vec<String>,
@@ -219,7 +347,7 @@ fn change_servers(
     let removed = servers(flags, "remove")?;
     if let Some(other) = removed
         .iter()
-        .find(|it| !known.contains(it) || named.contains(it))
+        .find(|server| !known.contains(server) || named.contains(server))
     {
         return Err(Failure::text(format!(
             "-remove: {other} is not a server, or is in -servers too"
@@ -247,7 +375,8 @@ fn change_servers(
     Ok(removed)
 }
 
-/// Puts the key of `-encrypt` into the plan and the folders that exist. True if it is another one.
+/// Writes the key from `-encrypt` into the plan and into all existing configurations. Returns true
+/// if it differs from the previous key.
 fn change_gossip_key(
     out: &Folder,
     plan: &mut ClusterPlan,
@@ -256,63 +385,63 @@ fn change_gossip_key(
     let Some(key) = flags.text("encrypt").filter(|key| *key != plan.gossip_key) else {
         return Ok(false);
     };
-    if !STANDARD
+    let is_valid = STANDARD
         .decode(key)
-        .is_ok_and(|bytes| [16, 32].contains(&bytes.len()))
-    {
+        .is_ok_and(|bytes| [16, 32].contains(&bytes.len()));
+    if !is_valid {
         return Err(Failure::text(
             "-encrypt needs 16 or 32 bytes in base64, as keygen prints",
         ));
     }
-    for name in plan
-        .servers
-        .iter()
-        .map(|it| server_folder(it))
-        .chain([CLIENTS.to_owned()])
-    {
+    let server_folders = plan.servers.iter().map(|server| server_folder(server));
+    for name in server_folders.chain([CLIENTS.to_owned()]) {
         let folder = Folder(out.0.join(name));
-        if let Some(config) = folder.read(CONFIG)? {
-            let old = setting::<String>(&config, "encrypt")
-                .map(|(_, it)| it)
-                .filter(|it| !it.is_empty());
-            folder.write(
-                CONFIG,
-                &config.replace(old.as_ref().unwrap_or(&plan.gossip_key), key),
-            )?;
-        }
+        let Some(config) = folder.read(CONFIG)? else {
+            continue;
+        };
+        // The key in the file may differ from the one in the plan, if somebody has edited it.
+        let old_key = match find_setting::<String>(&config, "encrypt") {
+            Some((_, old_key)) if !old_key.is_empty() => old_key,
+            _ => plan.gossip_key.clone(),
+        };
+        folder.write(CONFIG, &config.replace(&old_key, key))?;
     }
     key.clone_into(&mut plan.gossip_key);
     Ok(true)
 }
 
-const NEW: &str = "new";
-const RENEWED: &str = "renewed";
-const UPDATED: &str = "updated";
-
 fn summary(
     program: &str,
     out: &Folder,
-    changes: &[Vec<String>],
+    changes: &[ChangedFolder],
     management: Option<Uuid>,
 ) -> String {
     if changes.is_empty() {
         return "Nothing to do: no server is new, and no certificate expires within 60 days.\n"
             .to_owned();
     }
-    let has = |change: &str| changes.iter().any(|row| row[1] == change);
-    let mut text = format!("Wrote these directories:\n{}\n", table(changes));
-    if has(NEW) {
+    let has = |change: Change| changes.iter().any(|folder| folder.change == change);
+    let mut rows = Vec::new();
+    for folder in changes {
+        rows.push(vec![
+            format!("  {}", folder.path.display()),
+            folder.change.name().to_owned(),
+            format!("copy to {}", folder.destination),
+        ]);
+    }
+    let mut text = format!("Wrote these directories:\n{}\n", table(&rows));
+    if has(Change::New) {
         text += &format!(
             "Start an agent with each new directory:\n  {program} agent -config-dir=DIR\n\n"
         );
     }
-    if has(RENEWED) {
+    if has(Change::Renewed) {
         text += &format!(
             "From each renewed directory, copy the .pem files in secrets, and run there:\n  \
              {program} reload\n\n"
         );
     }
-    if has(UPDATED) {
+    if has(Change::Updated) {
         text += "Copy agent.hcl from each updated directory: it names the servers to join.\n\
                  If the cluster has never run, use a new -out instead.\n\n";
     }
@@ -330,7 +459,7 @@ fn summary(
     text
 }
 
-/// The servers of the flag, each once.
+/// Parses the list of servers in `flag`. Fails if it names a server twice.
 fn servers(flags: &Parsed, flag: &str) -> Result<Vec<String>, Failure> {
     let mut servers = Vec::new();
     let words = flags
@@ -338,7 +467,8 @@ fn servers(flags: &Parsed, flag: &str) -> Result<Vec<String>, Failure> {
         .iter()
         .flat_map(|list| list.split([',', ';', ' ', '\n', '\r']));
     for word in words.filter(|word| !word.is_empty()) {
-        let is_name = is_dns_name(word) && word.contains(|sign: char| sign.is_ascii_alphabetic());
+        let is_name =
+            is_dns_name(word) && word.contains(|character: char| character.is_ascii_alphabetic());
         let server = match word.parse::<IpAddr>() {
             Ok(ip) if !ip.is_unspecified() => ip.to_string(),
             Err(_) if is_name => word.to_lowercase(),
@@ -359,19 +489,17 @@ fn servers(flags: &Parsed, flag: &str) -> Result<Vec<String>, Failure> {
     Ok(servers)
 }
 
+/// Returns the plan that an earlier run has left in `out`, or `None` if this is the first run.
 fn earlier_plan(out: &Folder, flags: &Parsed) -> Result<Option<ClusterPlan>, Failure> {
     let Some(plan) = out.plan()? else {
-        // The folders of a running cluster must not get a new CA.
-        let has_clients = out.0.join(CLIENTS).join(CONFIG).exists();
-        let text = format!(
-            "{} contains directories from an earlier run, but not {PLAN}: restore that file",
-            out.0.display()
-        );
-        return if has_clients {
-            Err(Failure::text(text))
-        } else {
-            Ok(None)
-        };
+        // Starting from scratch would give the directories of a running cluster a new CA.
+        if out.0.join(CLIENTS).join(CONFIG).exists() {
+            return Err(Failure::text(format!(
+                "{} contains directories from an earlier run, but not {PLAN}: restore that file",
+                out.0.display()
+            )));
+        }
+        return Ok(None);
     };
     for (flag, value) in [("datacenter", &plan.datacenter), ("domain", &plan.domain)] {
         if !plain_name(flags, flag, value)?.eq_ignore_ascii_case(value) {
@@ -405,12 +533,13 @@ fn new_plan(out: &Folder, flags: &Parsed, servers: &[String]) -> Result<ClusterP
     })
 }
 
-/// The CA. One of our own that expires soon gets a new certificate with the same name and key.
+/// Loads the CA from `out`, or creates it if `is_new` is true and there is no key yet. If a CA that
+/// Tribune created expires soon, it gets a new certificate with the same name and key.
 pub(super) fn authority(out: &Folder, is_new: bool) -> Result<PemPair, Failure> {
     let (common_name, key) = match (out.read(CA_CERTIFICATE)?, out.read(CA_KEY)?) {
         (Some(certificate), Some(key)) => {
             match CertificateInfo::parse_pem(certificate.as_bytes()).pop() {
-                Some(old) if ends_soon(&certificate) && old.subject.starts_with(CA_NAME) => {
+                Some(old) if expires_soon(&certificate) && old.subject.starts_with(CA_NAME) => {
                     (old.subject, Some(key))
                 }
                 _ => return Ok(PemPair { certificate, key }),
@@ -431,33 +560,50 @@ pub(super) fn authority(out: &Folder, is_new: bool) -> Result<PemPair, Failure> 
     };
     let ca = spec.create(key.as_deref()).map_err(failed)?;
     out.write(CA_CERTIFICATE, &ca.certificate)?;
-    out.write(CA_KEY, &ca.key).map(|()| ca)
+    out.write(CA_KEY, &ca.key)?;
+    Ok(ca)
 }
 
-/// A string or a list in a configuration: its text from the line break before it, and its value.
-fn setting<'a, T: DeserializeOwned>(config: &'a str, key: &str) -> Option<(&'a str, T)> {
-    let lines = config.match_indices('\n').map(|(at, _)| &config[at..]);
-    lines
-        .filter(|rest| rest[1..].trim_start_matches([' ', '\t']).starts_with(key))
-        .find_map(|rest| {
-            let mut texts = rest.match_indices([']', '"']).map(|(end, _)| &rest[..=end]);
-            let (text, parsed) = texts.find_map(|text| Some((text, hcl::parse(text).ok()?)))?;
-            let is_only = |it: &serde_json::Value| it.as_object().is_some_and(|all| all.len() == 1);
-            Some((
-                text,
-                T::deserialize(Some(parsed.to_json()).filter(is_only)?.get(key)?).ok()?,
-            ))
-        })
+/// Finds the setting `key` in an HCL configuration. Its value must be a string or a list. Returns
+/// the setting's source text, starting with the line break before it, and its value.
+fn find_setting<'a, T: DeserializeOwned>(config: &'a str, key: &str) -> Option<(&'a str, T)> {
+    config
+        .match_indices('\n')
+        .find_map(|(line_break, _)| leading_setting(&config[line_break..], key))
 }
 
-fn ends_soon(pem: &str) -> bool {
+/// Parses the setting `key` if it directly follows the line break with which `text` starts.
+fn leading_setting<'a, T: DeserializeOwned>(text: &'a str, key: &str) -> Option<(&'a str, T)> {
+    let line = text.strip_prefix('\n')?.trim_start_matches([' ', '\t']);
+    if !line.starts_with(key) {
+        return None;
+    }
+    // The value may span lines. It ends at the first `]` or `"` up to which the text is valid HCL.
+    for (end, _) in text.match_indices([']', '"']) {
+        let source = &text[..=end];
+        let Ok(parsed) = hcl::parse(source) else {
+            continue;
+        };
+        let parsed = parsed.to_json();
+        let settings = parsed.as_object()?;
+        if settings.len() != 1 {
+            return None;
+        }
+        let value = T::deserialize(settings.get(key)?).ok()?;
+        return Some((source, value));
+    }
+    None
+}
+
+/// Returns true if the certificate expires within `RENEWAL_TIME`, or cannot be parsed.
+fn expires_soon(pem: &str) -> bool {
     let soon_s = (jiff::Timestamp::now() + RENEWAL_TIME).as_second();
     CertificateInfo::parse_pem(pem.as_bytes())
         .first()
         .is_none_or(|info| info.not_after_s < soon_s)
 }
 
-/// A folder of which only its owner can read anything.
+/// A directory whose files only their owner can read.
 pub(super) struct Folder(pub PathBuf);
 
 impl Folder {
@@ -469,13 +615,14 @@ impl Folder {
     }
 
     pub fn plan(&self) -> Result<Option<ClusterPlan>, Failure> {
-        // The error of the parser could quote a secret.
+        // The parser's error is not shown, because it could quote a secret.
         let damaged = |_| {
             Failure::text(format!(
                 "{} is damaged: restore it from a copy",
                 self.0.join(PLAN).display()
             ))
         };
+        // Some editors put a byte order mark at the start of a file.
         let parse =
             |text: String| serde_json::from_slice(text.trim_start_matches('\u{feff}').as_bytes());
         self.read(PLAN)?.map(parse).transpose().map_err(damaged)
@@ -484,71 +631,38 @@ impl Folder {
     pub fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
         let file = self.0.join(name);
         let folder = file.parent().unwrap_or(Path::new("."));
-        let unmade = |why: io::Error| Failure::text(format!("cannot make {folder:?}: {why}"));
+        let cannot_create =
+            |why: io::Error| Failure::text(format!("cannot create {folder:?}: {why}"));
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(folder)
-            .map_err(unmade)?;
+            .map_err(cannot_create)?;
         private_file::write(&file, text.as_bytes()).map_err(failed)
     }
 
-    /// True if the certificate of a server ends soon, or it and its key are of no use.
+    /// Returns true if the server's certificate expires soon, or cannot be loaded with its key.
     fn needs_certificate(&self) -> Result<bool, Failure> {
-        let [cert_file, key_file] = [CERTIFICATE, KEY].map(|name| Some(self.0.join(name)));
-        let is_broken = identity(&TlsFiles {
-            cert_file,
-            key_file,
+        let files = TlsFiles {
+            cert_file: Some(self.0.join(CERTIFICATE)),
+            key_file: Some(self.0.join(KEY)),
             ..TlsFiles::default()
-        })
-        .is_err();
-        Ok(is_broken || self.read(CERTIFICATE)?.is_none_or(|pem| ends_soon(&pem)))
-    }
-
-    /// Adds and removes servers in `retry_join`. Addresses that somebody else wrote stay.
-    fn update_joins(
-        &self,
-        plan: &ClusterPlan,
-        removed: &[String],
-    ) -> Result<Option<&'static str>, Failure> {
-        let config = self.read(CONFIG)?.unwrap_or_default();
-        let Some((text, old)) = setting::<Vec<String>>(&config, "retry_join") else {
-            return Ok(None);
         };
-        let added = plan.servers.iter().filter(|it| !old.contains(it));
-        let new: Vec<_> = old
-            .iter()
-            .filter(|it| !removed.contains(it))
-            .chain(added)
-            .cloned()
-            .collect();
-        if new == old {
-            return Ok(None);
-        }
-        self.write(
-            CONFIG,
-            &config.replacen(text, &format!("\nretry_join = {new:?}"), 1),
-        )
-        .map(|()| Some(UPDATED))
+        let is_broken = identity(&files).is_err();
+        Ok(is_broken || self.read(CERTIFICATE)?.is_none_or(|pem| expires_soon(&pem)))
     }
 
     fn has_ca(&self, ca: &PemPair) -> bool {
         fs::read_to_string(self.0.join(CA)).is_ok_and(|pem| pem.contains(&ca.certificate))
     }
 
-    /// Writes the CA if it has changed, and then a new configuration. Returns what has changed.
-    fn complete(
-        &self,
-        ca: &PemPair,
-        config: Option<String>,
-    ) -> Result<Option<&'static str>, Failure> {
-        let has_ca = self.has_ca(ca);
-        if !has_ca {
-            self.write(CA, &ca.certificate)?;
+    /// Writes the CA's certificate unless the directory already has it. Returns true if it was
+    /// written.
+    fn update_ca(&self, ca: &PemPair) -> Result<bool, Failure> {
+        if self.has_ca(ca) {
+            return Ok(false);
         }
-        match config {
-            Some(config) => self.write(CONFIG, &config).map(|()| Some(NEW)),
-            None => Ok((!has_ca).then_some(RENEWED)),
-        }
+        self.write(CA, &ca.certificate)?;
+        Ok(true)
     }
 }

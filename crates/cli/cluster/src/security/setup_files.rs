@@ -1,4 +1,4 @@
-//! The texts of the files that `setup` writes.
+//! The contents of the files that `setup` writes.
 
 use std::net::IpAddr;
 
@@ -8,7 +8,8 @@ use tribune_state::backup::tokens::NEW_NODE_POLICY;
 use uuid::Uuid;
 
 pub(super) const CONFIG: &str = "agent.hcl";
-/// In a folder of their own: an agent warns of other files next to its configuration.
+/// The secrets are in a subdirectory, because an agent warns about unknown files next to its
+/// configuration.
 pub(super) const CA: &str = "secrets/ca.pem";
 pub(super) const CERTIFICATE: &str = "secrets/server.pem";
 pub(super) const KEY: &str = "secrets/server-key.pem";
@@ -16,65 +17,64 @@ pub(super) const FIRST_TOKENS: &str = "secrets/first-tokens.json";
 
 const MANAGEMENT_POLICY: &str = "00000000-0000-0000-0000-000000000001";
 
-/// What later runs need to know of the first one. The management token is not part of it.
+/// The choices of the first run that later runs need. The management token is deliberately not
+/// stored.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ClusterPlan {
     pub datacenter: String,
     pub domain: String,
-    /// Addresses or host names.
+    /// The IP addresses or host names of the servers.
     pub servers: Vec<String>,
     pub gossip_key: String,
     pub dns_token: Uuid,
     pub new_node_token: Uuid,
-    /// For the servers. A plan of an earlier version gets one now.
+    /// The servers' `agent_recovery` token. Plans from earlier versions lack it, and get a new one
+    /// when they are read.
     #[serde(default = "Uuid::new_v4")]
     pub recovery_token: Uuid,
-    /// None for the primary datacenter itself.
+    /// The primary datacenter, or `None` if this datacenter is the primary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub primary: Option<PrimaryPlan>,
 }
 
-/// What a secondary datacenter needs of the primary one.
+/// What a secondary datacenter needs to know about the primary.
 #[derive(PartialEq, Serialize, Deserialize)]
 pub(super) struct PrimaryPlan {
     pub datacenter: String,
     pub servers: Vec<String>,
-    /// The operator creates it in the primary datacenter.
+    /// The secret of the token with which the secondary replicates. The operator must create that
+    /// token in the primary datacenter.
     pub replication_token: Uuid,
 }
 
 impl ClusterPlan {
-    /// Only the first servers start a cluster.
-    pub fn server_config(&self, server: &str, is_first: bool) -> String {
+    /// Returns a server's configuration. Only the servers of the first run get `bootstrap_expect`,
+    /// so that a server added later never starts a cluster of its own.
+    pub fn server_config(&self, server: &str, is_first_run: bool) -> String {
         let mut text = self.shared_config();
         text += &format!("server = true\nnode_name = {:?}\n", server_folder(server));
-        if is_first {
+        if is_first_run {
             text += &format!("bootstrap_expect = {}\n", self.servers.len());
         }
         if let Ok(ip) = server.parse::<IpAddr>() {
             text += &format!("bind_addr = \"{ip}\"\n");
-            // Several servers on one machine, for a trial.
+            // With loopback addresses, several servers share one machine for a trial, so each needs
+            // its own address for HTTP and DNS too.
             if ip.is_loopback() {
                 text += &format!("client_addr = \"{ip}\"\n");
             }
         }
-        let (source, replication) = match &self.primary {
-            Some(PrimaryPlan {
-                datacenter,
-                servers,
-                replication_token,
-            }) => {
-                text +=
-                    &format!("primary_datacenter = {datacenter:?}\nretry_join_wan = {servers:?}\n");
-                let token = format!("\n    replication = \"{replication_token}\"");
-                ("\n  enable_token_replication = true".to_owned(), token)
-            }
-            None if is_first => (
-                format!("\n  initial_file = {FIRST_TOKENS:?}"),
-                String::new(),
-            ),
-            None => Default::default(),
-        };
+        // A secondary datacenter replicates its tokens, and a new primary reads them from a file.
+        let mut token_source = String::new();
+        let mut replication = String::new();
+        if let Some(primary) = &self.primary {
+            text += &format!("primary_datacenter = {:?}\n", primary.datacenter);
+            text += &format!("retry_join_wan = {:?}\n", primary.servers);
+            token_source = "\n  enable_token_replication = true".to_owned();
+            replication = format!("\n    replication = \"{}\"", primary.replication_token);
+        } else if is_first_run {
+            token_source = format!("\n  initial_file = {FIRST_TOKENS:?}");
+        }
         let ClusterPlan {
             dns_token,
             recovery_token,
@@ -102,7 +102,7 @@ auto_encrypt {{
 acl {{
   enabled = true
   default_policy = "deny"
-  enable_token_persistence = true{source}
+  enable_token_persistence = true{token_source}
   tokens {{
     dns = "{dns_token}"
     agent_recovery = "{recovery_token}"{replication}
@@ -114,12 +114,13 @@ acl {{
 
     pub fn client_config(&self) -> String {
         let token = self.new_node_token;
-        // The token of a node in a secondary datacenter is a local one.
-        let dns = self
-            .primary
-            .as_ref()
-            .map(|_| format!("\n  tokens {{ dns = \"{}\" }}", self.dns_token));
-        let dns = dns.unwrap_or_default();
+        // In a secondary datacenter, a node's token is local. DNS needs a global token to reach the
+        // other datacenters.
+        let dns = if self.primary.is_some() {
+            format!("\n  tokens {{ dns = \"{}\" }}", self.dns_token)
+        } else {
+            String::new()
+        };
         self.shared_config()
             + &format!(
                 r#"
@@ -160,7 +161,8 @@ acl {{
         )
     }
 
-    /// The content of `acl.initial_file`.
+    /// Returns the contents of `acl.initial_file`: the policy and the tokens that a new cluster
+    /// starts with.
     pub fn first_tokens(&self, management: Uuid) -> String {
         let policy = Uuid::new_v4();
         let rows = json!({
@@ -190,19 +192,14 @@ acl {{
     }
 }
 
-/// The configuration with `bootstrap_expect` lowered to the number of servers; none if it is not
-/// higher. A last server loses the setting: with 1, it would start a cluster alone after losing its
-/// data, even while the removed servers or later ones have the real one.
-pub(super) fn with_lower_expectation(config: &str, servers: usize) -> Option<String> {
+/// Returns `config` with `bootstrap_expect` lowered to the number of servers, or `None` if it is
+/// not higher than that. If only one server remains, the setting is removed. With a value of 1,
+/// that server would start a new cluster after losing its data, even while other servers still run
+/// the real one.
+pub(super) fn with_lower_bootstrap_expect(config: &str, servers: usize) -> Option<String> {
     let mut lines: Vec<_> = config.split_inclusive('\n').map(str::to_owned).collect();
     let (line, expected) = lines.iter_mut().find_map(|line| {
-        let value = line
-            .trim_start()
-            .strip_prefix("bootstrap_expect")?
-            .trim_start();
-        let value = value.strip_prefix('=')?.trim_start();
-        let digits = value.split(|sign: char| !sign.is_ascii_digit()).next()?;
-        let expected = digits.parse::<usize>().ok()?;
+        let expected = bootstrap_expect_in(line)?;
         Some((line, expected))
     })?;
     if expected <= servers {
@@ -215,7 +212,17 @@ pub(super) fn with_lower_expectation(config: &str, servers: usize) -> Option<Str
     Some(lines.concat())
 }
 
-/// The name of a server's folder, and of its node.
+/// Returns the number in a line of the form `bootstrap_expect = 3`.
+fn bootstrap_expect_in(line: &str) -> Option<usize> {
+    let rest = line.trim_start().strip_prefix("bootstrap_expect")?;
+    let value = rest.trim_start().strip_prefix('=')?.trim_start();
+    let digits = value
+        .split(|character: char| !character.is_ascii_digit())
+        .next()?;
+    digits.parse().ok()
+}
+
+/// Returns the name of a server's directory, which is also its node name.
 pub(super) fn server_folder(server: &str) -> String {
     format!("server-{}", server.replace(['.', ':'], "-"))
 }

@@ -13,10 +13,12 @@ pub(super) struct Primary {
     plan: ClusterPlan,
 }
 
-/// What a run has changed about the primary datacenter.
+/// How a run has changed which datacenter is the primary. It decides what `advice` says.
 #[derive(Clone, Copy)]
 pub(super) struct PrimaryChange {
+    /// True if the replication token is new, so that the operator must create it.
     has_new_token: bool,
+    /// True if servers from an earlier run exist, whose configurations the operator must edit.
     has_old_servers: bool,
 }
 
@@ -37,8 +39,8 @@ impl Primary {
         }))
     }
 
-    /// Copies the CA, and returns the plan of a new datacenter. It shares the gossip key and the
-    /// global tokens.
+    /// Copies the primary's CA to `out`, and returns the plan for a new secondary datacenter. That
+    /// datacenter shares the primary's gossip key and global tokens.
     pub fn add(
         self,
         out: &Folder,
@@ -103,17 +105,18 @@ impl Primary {
     }
 }
 
-/// On a later run, puts the datacenter of `-primary` and its current servers into the plan.
+/// Records the datacenter of `-primary` and its current servers in the plan. Returns `None` if
+/// nothing has changed. On the first run, `Primary::add` has already filled in the plan.
 pub(super) fn update(
     out: &Folder,
     flags: &Parsed,
     plan: &mut ClusterPlan,
-    is_first: bool,
+    is_first_run: bool,
 ) -> Result<Option<PrimaryChange>, Failure> {
     let Some(primary) = Primary::of(flags)? else {
         return Ok(None);
     };
-    if is_first {
+    if is_first_run {
         return Ok(Some(PrimaryChange {
             has_new_token: true,
             has_old_servers: false,
@@ -123,32 +126,37 @@ pub(super) fn update(
         return Err(primary.refusal("belongs to another cluster: its CA differs"));
     }
     let token = plan.primary.as_ref().map(|old| old.replication_token);
-    let is_other = primary.plan.datacenter != plan.datacenter;
-    let new = is_other
-        .then(|| primary.for_secondary(token.unwrap_or_else(Uuid::new_v4)))
-        .transpose()?;
-    let is_changed = std::mem::replace(&mut plan.primary, new) != plan.primary;
+    // If `-primary` names this datacenter's own directory, this one has become the primary.
+    let new = if primary.plan.datacenter == plan.datacenter {
+        None
+    } else {
+        Some(primary.for_secondary(token.unwrap_or_else(Uuid::new_v4))?)
+    };
+    let is_changed = new != plan.primary;
+    plan.primary = new;
     Ok(is_changed.then_some(PrimaryChange {
         has_new_token: token.is_none(),
         has_old_servers: true,
     }))
 }
 
-/// What the operator must do after a change.
+/// Tells the operator what to do after the primary datacenter has been set or changed.
 pub(super) fn advice(program: &str, plan: &ClusterPlan, change: Option<PrimaryChange>) -> String {
     let mut text = String::new();
     let Some(change) = change else { return text };
     let name = plan
         .primary
         .as_ref()
-        .map_or(&plan.datacenter, |it| &it.datacenter);
+        .map_or(&plan.datacenter, |primary| &primary.datacenter);
     if change.has_old_servers {
         text += &format!(
             "Servers that you add use the primary datacenter {name}. In the directories of the \
              existing servers, change primary_datacenter and retry_join_wan yourself.\n"
         );
     }
-    if let Some(primary) = plan.primary.as_ref().filter(|_| change.has_new_token) {
+    if let Some(primary) = &plan.primary
+        && change.has_new_token
+    {
         if change.has_old_servers {
             text += &format!(
                 "Also add this to them:\n  acl {{ enable_token_replication = true tokens {{ \

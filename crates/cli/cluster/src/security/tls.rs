@@ -1,4 +1,4 @@
-//! `tls ca create` and `tls cert create`: a CA and certificates, in the working directory.
+//! `tls ca create` and `tls cert create`: write a CA or a certificate to the working directory.
 //!
 //! Invariant: no file is replaced, and only the owner can read a key.
 //! Source: recording cli/tls.
@@ -152,11 +152,9 @@ fn create_ca(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     let mut domains = Vec::new();
     if flags.bool("name-constraint") {
-        domains = [
-            &[domain.to_owned(), "localhost".to_owned()],
-            flags.list("additional-name-constraint"),
-        ]
-        .concat();
+        domains.push(domain.to_owned());
+        domains.push("localhost".to_owned());
+        domains.extend_from_slice(flags.list("additional-name-constraint"));
     }
     let spec = RootSpec {
         common_name: flags
@@ -188,35 +186,25 @@ fn create_certificate(console: &mut Console, flags: &Parsed) -> Result<(), Failu
         valid_for(flags, 365)?,
     );
     match (kind, plain_name(flags, "node", "")?) {
-        ("cli", "") => (spec.used_by, spec.addresses) = (LeafUse::Command, Vec::new()),
+        ("cli", "") => {
+            spec.used_by = LeafUse::Command;
+            spec.addresses.clear();
+        }
         (_, "") => {}
         ("server", node) => spec
             .dns_names
             .push(format!("{node}.{}", server_name(datacenter, domain))),
         _ => return Err(Failure::text("-node requires -server")),
     }
-    let names = flags
-        .list("additional-dnsname")
-        .iter()
-        .map(|name| name.trim().to_owned());
-    spec.dns_names.extend(names.filter(|name| !name.is_empty()));
-    for text in flags
-        .list("additional-ipaddress")
-        .iter()
-        .filter(|text| !text.is_empty())
-    {
-        let invalid = |_| {
-            Failure::text(format!(
-                "-additional-ipaddress: {text:?} is not an IP address"
-            ))
-        };
-        spec.addresses.push(text.trim().parse().map_err(invalid)?);
-    }
-    let [ca, key] = [("ca", ""), ("key", "-key")].map(|(flag, end)| {
-        flags
-            .text_or(flag, &format!("#DOMAIN#-agent-ca{end}.pem"))
-            .replace("#DOMAIN#", domain)
-    });
+    add_alternative_names(&mut spec, flags)?;
+
+    // `#DOMAIN#` in these flags stands for the domain.
+    let ca = flags
+        .text_or("ca", "#DOMAIN#-agent-ca.pem")
+        .replace("#DOMAIN#", domain);
+    let key = flags
+        .text_or("key", "#DOMAIN#-agent-ca-key.pem")
+        .replace("#DOMAIN#", domain);
     let authority = Authority::load(&read(&ca, "CA")?, &read(&key, "CA key")?);
     let pair = authority
         .and_then(|authority| authority.create(&spec))
@@ -225,17 +213,50 @@ fn create_certificate(console: &mut Console, flags: &Parsed) -> Result<(), Failu
         console.print(SERVER_WARNING);
     }
     console.line(&format!("==> Using {ca} and {key}"));
-    let mut stems = (0u64..).map(|number| format!("{datacenter}-{kind}-{domain}-{number}"));
-    let is_free = |stem: &String| !file_names(stem).iter().any(|file| exists(file));
-    save(console, &stems.find(is_free).unwrap_or_default(), &pair)
+    let stem = first_free_stem(&format!("{datacenter}-{kind}-{domain}"));
+    save(console, &stem, &pair)
 }
 
-/// A name that no other CA has.
+/// Adds the values of `-additional-dnsname` and `-additional-ipaddress` to `spec`.
+fn add_alternative_names(spec: &mut LeafSpec, flags: &Parsed) -> Result<(), Failure> {
+    for name in flags.list("additional-dnsname") {
+        let name = name.trim();
+        if !name.is_empty() {
+            spec.dns_names.push(name.to_owned());
+        }
+    }
+    for text in flags.list("additional-ipaddress") {
+        if text.is_empty() {
+            continue;
+        }
+        let Ok(address) = text.trim().parse() else {
+            return Err(Failure::text(format!(
+                "-additional-ipaddress: {text:?} is not an IP address"
+            )));
+        };
+        spec.addresses.push(address);
+    }
+    Ok(())
+}
+
+/// Returns `PREFIX-N` with the lowest number for which neither a certificate nor a key exists.
+fn first_free_stem(prefix: &str) -> String {
+    let mut number = 0_u64;
+    loop {
+        let stem = format!("{prefix}-{number}");
+        if !file_names(&stem).iter().any(|file| exists(file)) {
+            return stem;
+        }
+        number += 1;
+    }
+}
+
+/// Returns a name for a new CA. A random number distinguishes it from other CAs.
 pub(super) fn new_ca_name() -> String {
     format!("{CA_NAME} {}", Uuid::new_v4().as_fields().0)
 }
 
-/// The certificate of an agent with this name, which is also valid on its own machine.
+/// Describes an agent's certificate for `name`. It is also valid for localhost and 127.0.0.1.
 pub(super) fn agent_spec(name: &str, valid_for: Duration) -> LeafSpec {
     LeafSpec {
         common_name: name.to_owned(),
@@ -246,7 +267,7 @@ pub(super) fn agent_spec(name: &str, valid_for: Duration) -> LeafSpec {
     }
 }
 
-/// The time of the flag `-days`.
+/// Returns the validity period from `-days`. `default` is in days too.
 pub(super) fn valid_for(flags: &Parsed, default: u64) -> Result<Duration, Failure> {
     match flags.uint("days").unwrap_or(default) {
         days @ 1..=100_000 => Ok(Duration::from_hours(24 * days)),
@@ -254,7 +275,8 @@ pub(super) fn valid_for(flags: &Parsed, default: u64) -> Result<Duration, Failur
     }
 }
 
-/// The value of a flag that becomes a part of DNS names and file names.
+/// Returns the value of a flag that becomes part of DNS names and file names. Fails unless it is
+/// safe in both.
 pub(super) fn plain_name<'a>(
     flags: &'a Parsed,
     flag: &str,
@@ -270,7 +292,7 @@ pub(super) fn plain_name<'a>(
 }
 
 pub(super) fn is_dns_name(name: &str) -> bool {
-    let is_plain = |sign: char| sign.is_ascii_alphanumeric() || "-_".contains(sign);
+    let is_plain = |character: char| character.is_ascii_alphanumeric() || "-_".contains(character);
     name.len() <= 200
         && name
             .split('.')
@@ -282,17 +304,19 @@ pub(super) fn failed(error: impl ToString) -> Failure {
 }
 
 fn read(file: &str, what: &str) -> Result<Vec<u8>, Failure> {
-    let unopened = |why| {
+    let cannot_open = |why| {
         Failure::text(format!(
             "Error reading {what}: open {file}: {}",
             io_text(&why)
         ))
     };
-    fs::metadata(file).map_err(unopened)?;
+    // This check gives a missing file the same error message as in Consul.
+    fs::metadata(file).map_err(cannot_open)?;
     tribune_client::tls::read(Path::new(file))
         .map_err(|why| Failure::text(format!("Error reading {what}: {why}")))
 }
 
+/// Returns the file names of a certificate and of its key.
 fn file_names(stem: &str) -> [String; 2] {
     [format!("{stem}.pem"), format!("{stem}-key.pem")]
 }
@@ -301,9 +325,11 @@ fn exists(file: &str) -> bool {
     fs::symlink_metadata(file).is_ok()
 }
 
-/// A new P-256 key in the form of RFC 5915, since Consul signs with no key in PKCS #8.
+/// Converts a P-256 key from PKCS #8 to the SEC 1 format of RFC 5915, because Consul cannot sign
+/// with a key in PKCS #8. Returns `None` for a key of any other size.
 fn as_sec1(pkcs8: &str) -> Option<String> {
-    // The DER around the private key, with the name of the curve, and before the public key.
+    // The fixed DER bytes before the private key, and between the private and the public key. The
+    // latter name the curve.
     const BEFORE: &[u8] = b"\x30\x77\x02\x01\x01\x04\x20";
     const BETWEEN: &[u8] = b"\xa0\x0a\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07\xa1\x44\x03\x42\x00";
     let text: String = pkcs8
@@ -311,7 +337,9 @@ fn as_sec1(pkcs8: &str) -> Option<String> {
         .filter(|line| !line.starts_with('-'))
         .collect();
     let der: [u8; 138] = STANDARD.decode(text).ok()?.try_into().ok()?;
-    let der = [BEFORE, &der[36..68], BETWEEN, &der[73..]].concat();
+    let private_key = &der[36..68];
+    let public_key = &der[73..];
+    let der = [BEFORE, private_key, BETWEEN, public_key].concat();
     let lines: String = der
         .chunks(48)
         .map(|line| STANDARD.encode(line) + "\n")
@@ -321,28 +349,34 @@ fn as_sec1(pkcs8: &str) -> Option<String> {
     ))
 }
 
-/// Writes both files, or none.
 fn save(console: &mut Console, stem: &str, pair: &PemPair) -> Result<(), Failure> {
-    let names = file_names(stem);
-    let write = || -> io::Result<()> {
-        let mut certificate = private_file(names[0].as_ref())?;
-        let mut key = private_file(names[1].as_ref())?;
-        certificate
-            .as_file()
-            .set_permissions(Permissions::from_mode(0o644))?;
-        certificate.write_all(pair.certificate.as_bytes())?;
-        key.write_all(as_sec1(&pair.key).as_ref().unwrap_or(&pair.key).as_bytes())?;
-        [certificate, key]
-            .into_iter()
-            .try_for_each(|file| tribune_os::files::sync_all(&file.keep()?.0))
-    };
-    write()
-        .map_err(|why| Failure::text(format!("Error writing {}: {}", names[0], io_text(&why))))?;
-    names
-        .iter()
-        .for_each(|name| console.line(&format!("==> Saved {name}")));
+    let [certificate_file, key_file] = file_names(stem);
+    write_pair(pair, certificate_file.as_ref(), key_file.as_ref()).map_err(|error| {
+        Failure::text(format!(
+            "Error writing {certificate_file}: {}",
+            io_text(&error)
+        ))
+    })?;
+    console.line(&format!("==> Saved {certificate_file}"));
+    console.line(&format!("==> Saved {key_file}"));
     Ok(())
 }
 
-/// The start of the name of each CA that these commands make.
+/// Writes a certificate and its key. If either cannot be written, both files are deleted.
+fn write_pair(pair: &PemPair, certificate_path: &Path, key_path: &Path) -> io::Result<()> {
+    let mut certificate = private_file(certificate_path)?;
+    let mut key = private_file(key_path)?;
+    certificate
+        .as_file()
+        .set_permissions(Permissions::from_mode(0o644))?;
+    certificate.write_all(pair.certificate.as_bytes())?;
+    key.write_all(as_sec1(&pair.key).as_ref().unwrap_or(&pair.key).as_bytes())?;
+    for file in [certificate, key] {
+        let (file, _path) = file.keep()?;
+        tribune_os::files::sync_all(&file)?;
+    }
+    Ok(())
+}
+
+/// The name of every CA that Tribune creates starts with this, unless `-common-name` is given.
 pub(super) const CA_NAME: &str = "Tribune Agent CA";

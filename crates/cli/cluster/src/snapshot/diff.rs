@@ -1,4 +1,4 @@
-//! `snapshot diff`: what a restore would change.
+//! `snapshot diff`: shows what a restore would change.
 
 use std::fs::File;
 
@@ -34,11 +34,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if differences.peek().is_none() {
         console.line("No differences");
     }
-    differences.for_each(|difference| console.line(&difference.to_string()));
+    for difference in differences {
+        console.line(&difference.to_string());
+    }
     Ok(())
 }
 
-/// With `-prefix`, it compares only those keys.
+/// Compares `file` with a new snapshot of the cluster. With `-prefix`, only the keys with that
+/// prefix are compared.
 pub(super) fn compare(
     console: &mut Console,
     flags: &Parsed,

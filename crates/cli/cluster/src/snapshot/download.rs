@@ -1,4 +1,5 @@
-//! The archive of the running cluster, to be read like a file. A terminal shows the progress.
+//! Downloads a snapshot of the running cluster through the `Read` trait, and shows the progress on
+//! a terminal.
 
 use std::io::{self, Cursor, Read};
 use std::time::Duration;
@@ -11,17 +12,19 @@ use tribune_client::Download;
 
 use super::size;
 
-/// The longest time without any bytes from the agent.
+/// The download fails if the agent sends nothing for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 pub(super) struct LiveArchive<'a> {
     console: &'a mut Console,
     download: Download,
-    /// A signal is an error of the read, so that the caller deletes what is incomplete.
+    /// A signal makes the read fail instead of ending the process, so that the caller can delete
+    /// its incomplete file.
     signals: Signals,
     runtime: Runtime,
-    part: Cursor<Vec<u8>>,
-    bytes: u64,
+    /// The chunk of the response that is being read.
+    chunk: Cursor<Vec<u8>>,
+    received_bytes: u64,
 }
 
 impl<'a> LiveArchive<'a> {
@@ -37,15 +40,15 @@ impl<'a> LiveArchive<'a> {
             download,
             signals,
             runtime,
-            part: Cursor::default(),
-            bytes: 0,
+            chunk: Cursor::default(),
+            received_bytes: 0,
         })
     }
 }
 
 impl Read for LiveArchive<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.part.position() == self.part.get_ref().len() as u64 {
+        while self.chunk.position() == self.chunk.get_ref().len() as u64 {
             let next = self.runtime.block_on(async {
                 tokio::select! {
                     next = timeout(SILENCE_MAX, self.download.next()) => {
@@ -54,13 +57,13 @@ impl Read for LiveArchive<'_> {
                     _ = self.signals.next() => Err(io::Error::other("interrupted")),
                 }
             });
-            let Some(part) = next? else { break };
-            self.bytes += part.len() as u64;
-            self.part = Cursor::new(part.into());
+            let Some(chunk) = next? else { break };
+            self.received_bytes += chunk.len() as u64;
+            self.chunk = Cursor::new(chunk.into());
             self.console
-                .progress(&format!("Received {}", size(self.bytes)));
+                .progress(&format!("Received {}", size(self.received_bytes)));
         }
-        self.part.read(buffer)
+        self.chunk.read(buffer)
     }
 }
 

@@ -1,4 +1,5 @@
-//! `snapshot inspect` and `snapshot decode`: what is in a file. Neither needs an agent.
+//! `snapshot inspect` and `snapshot decode`: show the contents of a snapshot file. Neither needs an
+//! agent.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -74,12 +75,12 @@ fn inspect(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let depth = flags
         .uint("kvdepth")
         .map_or(2, |depth| depth.try_into().unwrap_or(usize::MAX));
-    let has_details = flags.bool("kvdetails");
+    let shows_key_details = flags.bool("kvdetails");
     let filter = flags.text("kvfilter");
     let mut keys = BTreeMap::<String, Count>::new();
     let contents = super::read(file, |row| {
         if let Row::Key(key) = &row
-            && has_details
+            && shows_key_details
             && is_selected(&row, filter)
         {
             let key = String::from_utf8_lossy(key.key());
@@ -119,13 +120,13 @@ fn inspect(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         console.line(&format!(" {name:<12} {number}"));
     }
     console.print(&records.table("Type"));
-    if has_details {
+    if shows_key_details {
         console.print(&keys.table("Key Name"));
     }
     Ok(())
 }
 
-/// Groups of records, the largest first.
+/// The number and size of the records in each named group, with the largest group first.
 struct Sizes(Vec<(String, Count)>);
 
 impl Sizes {

@@ -58,18 +58,21 @@ fn read(mut archive: impl Read, mut visit: impl FnMut(Row)) -> Result<Contents, 
     tribune_archive::read(&mut archive, &mut visit).map_err(failed("Error reading snapshot"))
 }
 
-/// Keys have no slash at their start.
+/// Returns the value of `-prefix` without a leading slash, because stored keys have none.
 fn prefix(flags: &Parsed) -> Option<&str> {
     flags
         .text("prefix")
         .map(|text| text.strip_prefix('/').unwrap_or(text))
 }
 
-/// True for a key with the prefix. Without a prefix, for every row.
+/// Returns true if `row` is a key that starts with `prefix`. Without a prefix, every row is
+/// selected.
 fn is_selected(row: &Row, prefix: Option<&str>) -> bool {
-    prefix.is_none_or(|text| matches!(row, Row::Key(row) if row.key().starts_with(text.as_bytes())))
+    let Some(prefix) = prefix else { return true };
+    matches!(row, Row::Key(row) if row.key().starts_with(prefix.as_bytes()))
 }
 
+/// Returns a function that turns an I/O error into a failure with the message `what: error`.
 fn failed(what: &str) -> impl Fn(io::Error) -> Failure {
     move |error| {
         let why = if error.raw_os_error().is_some() {
@@ -81,12 +84,13 @@ fn failed(what: &str) -> impl Fn(io::Error) -> Failure {
     }
 }
 
-/// Bytes as Consul shows them: `512B`, `1.5KB`.
+/// Formats a size as Consul does, such as `512B` or `1.5KB`.
 fn size(bytes: u64) -> String {
     let units = [(30, "GB"), (20, "MB"), (10, "KB")];
     let Some((shift, unit)) = units.into_iter().find(|(shift, _)| bytes >> shift > 0) else {
         return format!("{bytes}B");
     };
+    // Adding half a unit before the shift rounds to the nearest tenth.
     let tenths = (bytes * 10 + (1 << (shift - 1))) >> shift;
     format!("{}.{}{unit}", tenths / 10, tenths % 10).replace(".0", "")
 }

@@ -1,6 +1,7 @@
-//! Warns before the backup of another datacenter that is running replaces the data of this one.
+//! Warns before a restore replaces this datacenter's data with a snapshot of another datacenter
+//! that is still running.
 //!
-//! Invariant: without a terminal, it never stops a restore.
+//! Invariant: without a terminal, this check never stops a restore.
 
 use std::fs::File;
 use std::io::{self, Seek as _};
@@ -12,39 +13,43 @@ use tribune_cli_base::http::DATACENTERS_ROUTE;
 use tribune_cli_base::{Console, Failure, Parsed, decode};
 use tribune_client::{Client, raw};
 
-/// Returns true if it has warned. The file is then at its start again. What keeps this from
-/// finding out, such as a damaged file, is left for the restore to report.
+/// Warns if `file` comes from another running datacenter, and asks for confirmation on a terminal.
+/// Returns true if it has warned. Afterwards `file` is positioned at its start. If the origin
+/// cannot be determined, for example because the file is damaged, the restore reports the cause.
 pub(super) fn check(
     console: &mut Console,
     flags: &Parsed,
     client: &Client,
     file: &mut File,
 ) -> Result<bool, Failure> {
-    let asks = console.input_is_terminal && !flags.bool("yes");
-    // Scripts that call it `consul` get Consul's output.
-    if console.is_consul() && !asks {
+    let must_confirm = console.input_is_terminal && !flags.bool("yes");
+    // Scripts that invoke the program as `consul` expect Consul's output, which has no such
+    // warning.
+    if console.is_consul() && !must_confirm {
         return Ok(false);
     }
     let runtime = runtime()?;
-    let names = runtime
-        .block_on(client.catalog().datacenters().into_future())
-        .unwrap_or_default();
-    let [home, _, ..] = names.as_slice() else {
+    let Ok(datacenters) = runtime.block_on(client.catalog().datacenters().into_future()) else {
         return Ok(false);
     };
-    let target = flags.given("datacenter").unwrap_or(home);
+    // The agent lists its own datacenter first. If there is no second one, no mix-up is possible.
+    let [local, _, ..] = datacenters.as_slice() else {
+        return Ok(false);
+    };
+    let target = flags.given("datacenter").unwrap_or(local);
     let origin = read_origin(file).map_err(super::failed("Error reading snapshot"))?;
     let Some(origin) = origin.other_than(target) else {
         return Ok(false);
     };
-    let all = runtime
-        .block_on(raw::get(client, DATACENTERS_ROUTE, "", &[]))
-        .unwrap_or_default();
-    let all: Vec<DatacenterStatus> = decode::datacenters(all).unwrap_or_default();
-    if !all
-        .iter()
-        .any(|row| row.name == origin && row.alive_servers > 0)
-    {
+    let Ok(statuses) = runtime.block_on(raw::get(client, DATACENTERS_ROUTE, "", &[])) else {
+        return Ok(false);
+    };
+    let Ok(statuses) = decode::datacenters(statuses) else {
+        return Ok(false);
+    };
+    let is_running_origin =
+        |status: &DatacenterStatus| status.name == origin && status.alive_servers > 0;
+    if !statuses.iter().any(is_running_origin) {
         return Ok(false);
     }
     console.error(&format!(
@@ -52,7 +57,7 @@ pub(super) fn check(
          restore replaces data of {target:?}. To restore it in {origin:?}, pass \
          -datacenter={origin}"
     ));
-    if asks && !console.confirm(&format!("Restore it in {target:?}?")) {
+    if must_confirm && !console.confirm(&format!("Restore it in {target:?}?")) {
         return Err(Failure::text(
             "Nothing was changed. Answer yes, or pass -yes.",
         ));
@@ -60,7 +65,8 @@ pub(super) fn check(
     Ok(true)
 }
 
-/// A pipe can be read only once, so a temporary file without a name takes its place.
+/// Finds out which datacenter saved `file`, and rewinds it. A pipe can be read only once, so it is
+/// first replaced by an anonymous temporary file.
 fn read_origin(file: &mut File) -> io::Result<Origin> {
     if file.rewind().is_err() {
         let mut copy = tempfile::tempfile()?;

@@ -1,4 +1,4 @@
-//! The rows that a restore would change, for its dry run.
+//! Lists the rows that a restore would change, for `snapshot restore -dry-run`.
 
 use std::fs::File;
 use std::io::Seek as _;
@@ -9,7 +9,7 @@ use tribune_archive::{Change, Difference};
 use tribune_cli_base::{Console, Failure, Parsed};
 use tribune_sorted::SortedSet;
 
-/// Of each kind. `snapshot diff` lists all.
+/// How many rows of each kind are shown. `snapshot diff` lists all of them.
 const ROWS_SHOWN_MAX: usize = 20;
 
 pub(super) fn show(
@@ -21,14 +21,20 @@ pub(super) fn show(
 ) -> Result<(), Failure> {
     file.rewind()
         .map_err(super::failed("Error reading snapshot"))?;
-    let held = SortedSet::from_iter(&report.held);
+    let locked_keys: SortedSet<_> = report.held.iter().collect();
     let is_shown = |row: &Difference| {
-        if row.kind == "key" && held.contains(&row.name) {
+        if row.kind == "key" && locked_keys.contains(&row.name) {
             return false;
         }
-        // The report lists these, and knows which of them stay.
-        let is_listed = row.kind == "token" && row.change != Change::Changed;
-        row.is_restored && (row.is_acl || !only_acl) && !(is_listed && report.tokens.is_some())
+        // Added and removed tokens are shown from the report, which also knows which of them stay.
+        let is_token_added_or_removed = row.kind == "token" && row.change != Change::Changed;
+        if is_token_added_or_removed && report.tokens.is_some() {
+            return false;
+        }
+        if only_acl && !row.is_acl {
+            return false;
+        }
+        row.is_restored
     };
     let differences = super::diff::compare(console, flags, &file)?.filter(is_shown);
     console.print(&text(differences));
@@ -48,14 +54,20 @@ fn text(differences: impl Iterator<Item = Difference>) -> String {
             lines.push_str(&format!("  {}\n", visible::line(&difference.to_string())));
         }
         let more = of_kind.count();
-        lines.extend((more > 0).then(|| format!("  and {more} more of this kind\n")));
+        if more > 0 {
+            lines.push_str(&format!("  and {more} more of this kind\n"));
+        }
     }
     if lines.is_empty() {
         return lines;
     }
-    let catalog =
-        "Running agents keep their nodes, and register their services and checks again.\n";
-    lines.extend(has_catalog.then_some(catalog));
-    lines.extend(has_policies.then_some("Tokens that stay keep their present permissions.\n"));
+    if has_catalog {
+        lines.push_str(
+            "Running agents keep their nodes, and register their services and checks again.\n",
+        );
+    }
+    if has_policies {
+        lines.push_str("Tokens that stay keep their present permissions.\n");
+    }
     format!("\nChanges since the file was saved, which a restore undoes:\n{lines}")
 }

@@ -1,4 +1,4 @@
-//! `snapshot restore`: everything, or the keys with a prefix.
+//! `snapshot restore`: restores all data, only access control, or only the keys with a prefix.
 
 use std::fs::File;
 use std::io::Seek as _;
@@ -7,9 +7,9 @@ use std::time::Duration;
 use tribune_api::operator::backup::{RestoreReport, STANDBY_WARNING, SavedBackup};
 use tribune_api::visible;
 use tribune_cli_base::console::runtime;
-use tribune_cli_base::output::table;
+use tribune_cli_base::output::{shell_word, table};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
-use tribune_client::raw;
+use tribune_client::{Error, raw};
 
 use super::{is_selected, preview, token_changes};
 
@@ -72,31 +72,21 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     let client = console.client(flags)?;
     let has_warned = super::origin::check(console, flags, &client, &mut file)?;
-    let (route, mut params) = match prefix {
-        Some(prefix) => ("/v1/snapshot/keys", vec![("prefix", prefix)]),
-        None => (
-            if only_acl {
-                "/v1/snapshot/acl"
-            } else {
-                "/v1/snapshot"
-            },
-            Vec::new(),
-        ),
-    };
-    let skips_save = prefix.is_none() && flags.text("save").is_some() && !flags.bool("save");
-    params.extend(skips_save.then_some(("save", "false")));
-    let restore = raw::restore(&client, route, &params, tokio::fs::File::from_std(file));
-    let report = runtime()?.block_on(async {
-        let mut restore = std::pin::pin!(restore);
-        let mut seconds = 0;
-        loop {
-            match tokio::time::timeout(Duration::from_secs(1), &mut restore).await {
-                Ok(report) => break report,
-                Err(_) => seconds += 1,
-            }
-            console.progress(&format!("Restoring, {seconds} s"));
+    let mut params = Vec::new();
+    let route = match prefix {
+        Some(prefix) => {
+            params.push(("prefix", prefix));
+            "/v1/snapshot/keys"
         }
-    });
+        None if only_acl => "/v1/snapshot/acl",
+        None => "/v1/snapshot",
+    };
+    let is_save_disabled = flags.text("save").is_some() && !flags.bool("save");
+    if is_save_disabled && prefix.is_none() {
+        params.push(("save", "false"));
+    }
+    let restore = raw::restore(&client, route, &params, tokio::fs::File::from_std(file));
+    let report = runtime()?.block_on(with_progress(console, restore));
     console.progress("");
     let report = report.map_err(|why| Failure::text(format!("Error restoring snapshot: {why}")))?;
     match prefix {
@@ -104,30 +94,23 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         None if only_acl => console.line("Restored the tokens, policies, roles and auth methods"),
         None => console.line("Restored snapshot"),
     }
-    console.eprint(&held_text(&report));
+    console.eprint(&held_locks_text(&report));
     if report.is_from_consul && prefix.is_none() {
-        console.print(&text(&report));
+        console.print(&contents_text(&report));
     }
-    // Scripts read the standard output, and those that call it `consul` get Consul's.
+    // The remaining notes go to standard error, because scripts read standard output. When the
+    // program is invoked as `consul`, only the notes that require action are printed.
     if console.is_consul() {
-        console.eprint(
-            &report
-                .tokens
-                .as_ref()
-                .map(token_changes::warnings)
-                .unwrap_or_default(),
-        );
+        if let Some(tokens) = &report.tokens {
+            console.eprint(&token_changes::warnings(tokens));
+        }
     } else {
         if !has_warned {
             warn_of_origin(console, &report);
         }
-        console.eprint(
-            &report
-                .tokens
-                .as_ref()
-                .map(token_changes::text)
-                .unwrap_or_default(),
-        );
+        if let Some(tokens) = &report.tokens {
+            console.eprint(&token_changes::text(tokens));
+        }
         if let Some(SavedBackup { node, path }) = &report.previous {
             let only = if only_acl { " -only=acl" } else { "" };
             let path = shell_word(path);
@@ -144,6 +127,22 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Waits for `restore`, and shows the elapsed seconds on a terminal meanwhile.
+async fn with_progress(
+    console: &mut Console,
+    restore: impl Future<Output = Result<RestoreReport, Error>>,
+) -> Result<RestoreReport, Error> {
+    let mut restore = std::pin::pin!(restore);
+    let mut seconds = 0;
+    loop {
+        if let Ok(result) = tokio::time::timeout(Duration::from_secs(1), &mut restore).await {
+            return result;
+        }
+        seconds += 1;
+        console.progress(&format!("Restoring, {seconds} s"));
+    }
+}
+
 fn dry_run(
     console: &mut Console,
     flags: &Parsed,
@@ -152,10 +151,12 @@ fn dry_run(
 ) -> Result<(), Failure> {
     let prefix = super::prefix(flags);
     let mut selected = 0;
-    let mut report = super::read(&file, |row| {
-        selected += u64::from(is_selected(&row, prefix))
-    })?
-    .report;
+    let contents = super::read(&file, |row| {
+        if is_selected(&row, prefix) {
+            selected += 1;
+        }
+    })?;
+    let mut report = contents.report;
     if let Some(prefix) = prefix {
         report.keep_keys(prefix, selected).map_err(Failure::text)?;
     }
@@ -171,18 +172,20 @@ fn dry_run(
         "A valid snapshot of {source}, at index {}",
         report.index
     ));
-    console.print(&text(&report));
-    let mut params: Vec<_> = prefix
-        .map(|prefix| ("prefix", prefix))
-        .into_iter()
-        .collect();
-    params.extend(only_acl.then_some(("only", "acl")));
+    console.print(&contents_text(&report));
+    let mut params = Vec::new();
+    if let Some(prefix) = prefix {
+        params.push(("prefix", prefix));
+    }
+    if only_acl {
+        params.push(("only", "acl"));
+    }
     match file.rewind() {
         Ok(()) => {
             let sent = file
                 .try_clone()
                 .map_err(super::failed("Error reading snapshot"))?;
-            if let Some(report) = ask_cluster(console, flags, &params, sent)?
+            if let Some(report) = dry_run_on_cluster(console, flags, &params, sent)?
                 && let Err(failure) = preview::show(console, flags, file, &report, only_acl)
             {
                 let why = failure.text.unwrap_or_default();
@@ -191,7 +194,7 @@ fn dry_run(
                 ));
             }
         }
-        Err(_) => console.error(&format!("{NOT_ASKED}: a pipe can be read only once")),
+        Err(_) => console.error(&format!("{NOT_CHECKED}: a pipe can be read only once")),
     }
     console.print(match prefix {
         Some(_) => "\nOther keys with the prefix are deleted. Those that a session holds stay.",
@@ -203,10 +206,11 @@ fn dry_run(
     Ok(())
 }
 
-const NOT_ASKED: &str = "Permissions and tokens were not checked";
+const NOT_CHECKED: &str = "Permissions and tokens were not checked";
 
-/// Without an agent, a dry run still checks the file.
-fn ask_cluster(
+/// Asks the cluster what a restore would do, and prints the answer. Returns `None` if the agent is
+/// unreachable or too old, because a dry run is still useful for checking the file.
+fn dry_run_on_cluster(
     console: &mut Console,
     flags: &Parsed,
     params: &[(&'static str, &str)],
@@ -218,17 +222,17 @@ fn ask_cluster(
     let report = match report {
         Ok(report) => report,
         Err(why) if why.status() == Some(404) => {
-            console.error(&format!("{NOT_ASKED}: the agent runs an older version"));
+            console.error(&format!("{NOT_CHECKED}: the agent runs an older version"));
             return Ok(None);
         }
         Err(why) if why.status().is_none() => {
-            console.error(&format!("{NOT_ASKED}: {why}"));
+            console.error(&format!("{NOT_CHECKED}: {why}"));
             return Ok(None);
         }
         Err(why) => return Err(Failure::text(format!("The restore would fail: {why}"))),
     };
     warn_of_origin(console, &report);
-    console.print(&held_text(&report));
+    console.print(&held_locks_text(&report));
     match report.tokens.as_ref().map(token_changes::text).as_deref() {
         Some("") => console.print("\nThe file has the same tokens as the cluster.\n"),
         Some(text) => console.print(&format!("\n{text}")),
@@ -247,17 +251,17 @@ fn warn_of_origin(console: &mut Console, report: &RestoreReport) {
     }
 }
 
-/// An operator may restore to get rid of a token.
+/// Warns that tokens which the restore removes still work in the datacenters that have copied them.
+/// Getting rid of such a token may be the very reason for the restore.
 fn warn_of_copies(
     console: &mut Console,
     flags: &Parsed,
     report: &RestoreReport,
 ) -> Result<(), Failure> {
-    if report
-        .tokens
-        .as_ref()
-        .is_none_or(|changes| changes.removed.is_empty() || changes.copied_from.is_some())
-    {
+    let Some(changes) = &report.tokens else {
+        return Ok(());
+    };
+    if changes.removed.is_empty() || changes.copied_from.is_some() {
         return Ok(());
     }
     let client = console.client(flags)?;
@@ -271,32 +275,19 @@ fn warn_of_copies(
     Ok(())
 }
 
-fn held_text(report: &RestoreReport) -> String {
-    let names = String::from_iter(
-        report
-            .held
-            .iter()
-            .map(|key| format!("  {}\n", visible::line(key))),
-    );
-    if names.is_empty() {
-        names
-    } else {
-        format!("Held locks, which stay as they are:\n{names}")
+fn held_locks_text(report: &RestoreReport) -> String {
+    if report.held.is_empty() {
+        return String::new();
     }
+    let mut text = "Held locks, which stay as they are:\n".to_owned();
+    for key in &report.held {
+        text.push_str(&format!("  {}\n", visible::line(key)));
+    }
+    text
 }
 
-fn shell_word(path: &str) -> String {
-    let is_plain = path
-        .chars()
-        .all(|sign| sign.is_alphanumeric() || "/._-".contains(sign));
-    if is_plain {
-        path.to_owned()
-    } else {
-        format!("'{}'", path.replace('\'', r"'\''"))
-    }
-}
-
-fn text(report: &RestoreReport) -> String {
+/// Lists how many records of each kind a restore imports, and which ones it leaves out.
+fn contents_text(report: &RestoreReport) -> String {
     let taken = report
         .taken
         .iter()

@@ -1,5 +1,6 @@
-//! `snapshot save`.
-//! Invariant: the file has its name only when it is complete, verified and durable.
+//! `snapshot save`: writes a snapshot of the cluster to a file.
+//!
+//! Invariant: the file gets its final name only after it is complete, verified and durable.
 
 use std::fs::File;
 use std::io::{self, Read, Seek as _};
@@ -64,7 +65,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         None => ConsulVersion::NEWEST,
     };
     let path = file_name(console, flags)?;
-    // The new file would take the place of a device such as /dev/stdout.
+    // The finished file is renamed to `path`, which would replace a device such as /dev/stdout.
     let is_stream = path.as_os_str() == "-" || path.parent() == Some("/dev".as_ref());
     if is_stream || path.metadata().is_ok_and(|found| !found.is_file()) {
         return Err(Failure::text(format!(
@@ -80,19 +81,20 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let meta = meta.map_err(failed("Error verifying snapshot file"))?;
     let index = meta.index;
     if is_for_consul {
-        let mut ours = std::mem::replace(&mut file, temporary(&path, "converted")?);
+        let mut original = std::mem::replace(&mut file, temporary(&path, "converted")?);
         let losses =
-            tribune_archive::convert_for_consul(&mut ours, meta, version, file.as_file_mut())
+            tribune_archive::convert_for_consul(&mut original, meta, version, file.as_file_mut())
                 .map_err(failed("Error converting snapshot file"))?;
-        losses
-            .iter()
-            .for_each(|loss| console.error(&format!("Warning: {loss}")));
+        for loss in &losses {
+            console.error(&format!("Warning: {loss}"));
+        }
     }
-    keep(file, &path).map_err(failed("Error writing snapshot file"))?;
+    persist(file, &path).map_err(failed("Error writing snapshot file"))?;
     console.line(&format!("Saved and verified snapshot to index {index}"));
     Ok(())
 }
 
+/// Copies `archive` to `file`, and syncs the file after every `SYNC_BYTES`.
 fn copy(archive: &mut impl Read, file: &mut File) -> io::Result<()> {
     while io::copy(&mut archive.take(tribune_archive::SYNC_BYTES), file)? > 0 {
         sync_data(file)?;
@@ -100,7 +102,8 @@ fn copy(archive: &mut impl Read, file: &mut File) -> io::Result<()> {
     Ok(())
 }
 
-/// A new file next to `path`, which is deleted unless it is kept.
+/// Creates a temporary file next to `path`. It is deleted when dropped, unless it is passed to
+/// `persist`.
 fn temporary(path: &Path, state: &str) -> Result<NamedTempFile, Failure> {
     let name = format!(
         "{}.{state}.tmp{}",
@@ -110,13 +113,15 @@ fn temporary(path: &Path, state: &str) -> Result<NamedTempFile, Failure> {
     private_file(Path::new(&name)).map_err(failed(&format!("{UNWRITABLE}: open {name}")))
 }
 
-fn keep(file: NamedTempFile, path: &Path) -> io::Result<()> {
+/// Renames `file` to `path`, and makes both its contents and its new name durable.
+fn persist(file: NamedTempFile, path: &Path) -> io::Result<()> {
     sync_all(file.as_file())?;
     file.persist(path)?;
     sync_all(&File::open(path.with_file_name("."))?)
 }
 
-/// The file, with the additions of `-append-filename` before its extension.
+/// Returns the path to write to. The parts that `-append-filename` names are inserted before its
+/// extension.
 fn file_name(console: &mut Console, flags: &Parsed) -> Result<PathBuf, Failure> {
     let path = Path::new(super::path(flags)?);
     let Some(wanted) = flags.given("append-filename") else {
@@ -131,23 +136,21 @@ fn file_name(console: &mut Console, flags: &Parsed) -> Result<PathBuf, Failure> 
             .and_then(|value| value.as_str())
             .unwrap_or_default()
     };
+    let status = if text("/Stats/consul/leader") == "true" {
+        "leader"
+    } else {
+        "follower"
+    };
     let additions = [
         ("version", text("/Config/Version")),
         ("dc", text("/Config/Datacenter")),
         ("node", text("/Config/NodeName")),
-        (
-            "status",
-            if text("/Stats/consul/leader") == "true" {
-                "leader"
-            } else {
-                "follower"
-            },
-        ),
+        ("status", status),
     ];
     let wanted: Vec<&str> = wanted.split(',').map(str::trim).collect();
     if let Some(other) = wanted
         .iter()
-        .find(|word| additions.iter().all(|known| known.0 != **word))
+        .find(|word| additions.iter().all(|(known, _)| known != *word))
     {
         return Err(Failure::with_usage(format!(
             "Unknown part of -append-filename: {other}"

@@ -1,12 +1,13 @@
-//! What a restore does to tokens, in words.
+//! Describes how a restore changes the ACL tokens.
 
 use tribune_api::operator::backup::{TokenChanges, UnreportedAgent};
 use tribune_api::visible;
 
-/// Of each list.
+/// How many items of each list are shown.
 const SHOWN_MAX: usize = 20;
 
-/// Empty if the file has the same tokens as the cluster.
+/// Describes all changes, including the warnings. The result is empty if the file has the same
+/// tokens as the cluster.
 pub(super) fn text(changes: &TokenChanges) -> String {
     let mut text = [
         list(
@@ -32,9 +33,13 @@ pub(super) fn text(changes: &TokenChanges) -> String {
     text + &warnings(changes)
 }
 
-/// The part that the operator must act on.
+/// Describes only the changes that the operator must act on.
 pub(super) fn warnings(changes: &TokenChanges) -> String {
-    let agents: Vec<_> = changes.unreported_agents.iter().map(agent).collect();
+    let agents: Vec<_> = changes
+        .unreported_agents
+        .iter()
+        .map(describe_agent)
+        .collect();
     let orphans = &changes.without_method;
     let mut text = [
         list(
@@ -61,26 +66,24 @@ pub(super) fn warnings(changes: &TokenChanges) -> String {
     text
 }
 
+/// Formats `items` below a title. Returns an empty string if there are no items.
 fn list(title: &str, items: &[String]) -> String {
-    let mut text = String::from_iter((!items.is_empty()).then(|| format!("{title}:\n")));
-    text.extend(
-        items
-            .iter()
-            .take(SHOWN_MAX)
-            .map(|item| format!("  {}\n", visible::line(item))),
-    );
-    let more = items.len().saturating_sub(SHOWN_MAX);
-    text.extend((more > 0).then(|| format!("  and {more} more\n")));
+    if items.is_empty() {
+        return String::new();
+    }
+    let mut text = format!("{title}:\n");
+    for item in items.iter().take(SHOWN_MAX) {
+        text.push_str(&format!("  {}\n", visible::line(item)));
+    }
+    if items.len() > SHOWN_MAX {
+        text.push_str(&format!("  and {} more\n", items.len() - SHOWN_MAX));
+    }
     text
 }
 
-fn agent(
-    UnreportedAgent {
-        node,
-        has_earlier_report,
-    }: &UnreportedAgent,
-) -> String {
-    if *has_earlier_report {
+fn describe_agent(agent: &UnreportedAgent) -> String {
+    let node = &agent.node;
+    if agent.has_earlier_report {
         format!("{node}: the tokens of its last report stay")
     } else {
         format!("{node}: the leader has no report of it")
