@@ -7,6 +7,7 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
+use tribune_api::flags::FlagError;
 use tribune_cli_base::words::warning_for_ignored;
 use tribune_cli_base::{Command, Console, Failure, Run, WordRule, flags, help};
 
@@ -144,7 +145,7 @@ pub fn run(console: &mut Console, words: &[String]) -> u8 {
     };
     let code = match run_command(console, command, rest) {
         Ok(()) => 0,
-        Err(failure) => report(console, command, failure),
+        Err(failure) => report(console, command, rest, failure),
     };
     // The hint is printed last, so that it is visible below a long usage text.
     if let Some(hint) = hint(console, command, rest, code) {
@@ -263,7 +264,7 @@ fn warn_unless_consul(console: &mut Console, warnings: &[String]) {
 
 /// Prints a command's failure and returns its exit code. The error comes first, where scripts
 /// expect it. If the usage is shown, the error is repeated below it, where a person will see it.
-fn report(console: &mut Console, command: &Command, failure: Failure) -> u8 {
+fn report(console: &mut Console, command: &Command, arguments: &[String], failure: Failure) -> u8 {
     if let Some(text) = &failure.text {
         console.error_lines(text);
     }
@@ -279,20 +280,36 @@ fn report(console: &mut Console, command: &Command, failure: Failure) -> u8 {
     if failure.shows_usage {
         console.eprint(&help::command(console.program(), command, COMMANDS));
         if let Some(text) = &failure.text {
-            console.error_lines(&format!("\n{text}{}", nearest_flag(command, text)));
+            let suffix = match nearest_flag(command, arguments) {
+                Some(flag) => format!("; did you mean -{flag}?"),
+                None => String::new(),
+            };
+            console.error_lines(&format!("\n{text}{suffix}"));
         }
     }
     failure.code
 }
 
-/// Returns a "did you mean" suffix if `text` is the error about an unknown flag and the command has
-/// a similar flag. Otherwise returns an empty string.
-fn nearest_flag(command: &Command, text: &str) -> String {
-    let Some(name) = text.strip_prefix(tribune_api::flags::UNKNOWN) else {
-        return String::new();
-    };
-    match suggestion::flag(command, name) {
-        Some(flag) => format!("; did you mean -{flag}?"),
-        None => String::new(),
+/// If `arguments` are refused because of an unknown flag, returns a similar flag of the command.
+fn nearest_flag(command: &Command, arguments: &[String]) -> Option<&'static str> {
+    match check_flags(command, arguments) {
+        Err(FlagError::Unknown(name)) => suggestion::flag(command, &name),
+        _ => None,
+    }
+}
+
+/// Parses the flags as the command does, to get the error that a `Failure` carries only as text.
+fn check_flags(command: &Command, arguments: &[String]) -> Result<(), FlagError> {
+    match command.run {
+        Run::Parent => Ok(()),
+        Run::Agent(_) => tribune_cli_agent::agent::check_flags(arguments),
+        Run::Flags(_) => {
+            let known = command.all_flags();
+            let parsed = flags::parse(&known, arguments)?;
+            if command.word_rule == WordRule::FlagsAnywhere {
+                parsed.with_later_flags(&known)?;
+            }
+            Ok(())
+        }
     }
 }

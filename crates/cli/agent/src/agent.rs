@@ -1,7 +1,8 @@
-//! `agent`: runs an agent in the foreground. The config crate has its flags and parses them.
+//! `agent`: runs an agent in the foreground. The config crate defines and parses its flags.
 
 use std::process::ExitCode;
 
+use tribune_api::flags::FlagError;
 use tribune_cli_base::{Command, Console, Failure, Run};
 use tribune_config::parse_agent_args;
 
@@ -21,14 +22,23 @@ that have no effect yet.
     ..Command::LOCAL
 };
 
-/// Checks the flags here first, to show the usage. The agent reports all other mistakes.
+/// Checks the flags before starting the agent, so that a bad flag shows the usage. The agent itself
+/// reports all other errors.
 ///
 /// Source: transcripts/config/validate.txt.
 fn run(_console: &mut Console, words: &[String]) -> Result<(), Failure> {
-    parse_agent_args(words).map_err(|error| Failure::with_usage(error.to_string()))?;
+    check_flags(words).map_err(|error| Failure::with_usage(error.to_string()))?;
     if tribune_agent::run(words) == ExitCode::SUCCESS {
         Ok(())
     } else {
         Err(Failure::code(1))
     }
+}
+
+/// Checks the arguments of a command that takes an agent's flags.
+///
+/// # Errors
+/// A flag is unknown or has a bad value.
+pub fn check_flags(words: &[String]) -> Result<(), FlagError> {
+    parse_agent_args(words).map(drop)
 }

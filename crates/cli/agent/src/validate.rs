@@ -28,7 +28,7 @@ says what is wrong with them. Exits 0 if nothing is.
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let format = flags.text_or("config-format", "");
     if !matches!(format, "" | "hcl" | "json") {
-        // The missing quote is the recorded text.
+        // Consul's message lacks the closing quote too.
         return Err(Failure::text(
             "-config-format must be either 'hcl' or 'json",
         ));
@@ -45,9 +45,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     let loaded = validate(&args, &Machine)
         .map_err(|errors| Failure::multiline(format!("Config validation failed: {errors}")))?;
-    let of_start = tribune_agent::preflight(&loaded.config)
+    let startup_warnings = tribune_agent::preflight(&loaded.config)
         .map_err(|why| Failure::of_error("Config validation failed", &why))?;
-    for warning in loaded.warnings.iter().chain(&of_start) {
+    for warning in loaded.warnings.iter().chain(&startup_warnings) {
         console.error(warning);
     }
     if !flags.bool("quiet") {

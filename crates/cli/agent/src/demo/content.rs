@@ -1,4 +1,4 @@
-//! What the demonstration writes to its agent, so that each page of the web UI has something to
+//! The data that the demo writes to its agent, so that every page of the web UI has something to
 //! show.
 
 use serde_json::json;
@@ -9,9 +9,9 @@ use tribune_mesh_model::codec::encode;
 use super::instance::Fleet;
 use super::mesh;
 
-/// All keys are below this prefix.
+/// The prefix of all keys that the demo writes.
 pub(super) const KEY_PREFIX: &str = "demo/";
-/// The prepared query for the instances of `api` without its canary.
+/// The name of the prepared query that selects the instances of `api` other than its canary.
 pub(super) const QUERY_NAME: &str = "stable-api";
 
 pub(super) async fn write(client: &Client, fleet: &Fleet) -> Result<(), Error> {
@@ -55,7 +55,7 @@ struct Change {
     reason: &'static str,
 }
 
-/// The oldest first.
+/// The writes that make up the history of the keys, oldest first.
 const CHANGES: [Change; 5] = [
     Change {
         key: "web/greeting",

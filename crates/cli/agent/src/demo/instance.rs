@@ -1,4 +1,4 @@
-//! The samples on this machine: their ports, their web servers and their registrations.
+//! The running instances of the sample services: their ports, web servers and registrations.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -22,7 +22,8 @@ pub(super) struct Fleet {
 }
 
 impl Fleet {
-    /// Opens the ports of the samples, and chooses free ones for the agent to open.
+    /// Opens a listener for each sample, and reserves free ports for the sidecars and the load
+    /// balancer, which the agent opens later.
     pub(super) fn open() -> io::Result<Fleet> {
         let mut ports = PortBlock::claim()?;
         let instances = SAMPLES
@@ -37,7 +38,7 @@ impl Fleet {
         })
     }
 
-    /// Serves each instance in a task of the set.
+    /// Spawns a web server for each instance into `tasks`.
     pub(super) fn serve(&self, tasks: &mut JoinSet<()>) -> io::Result<()> {
         let started = Instant::now();
         for instance in &self.instances {
@@ -99,7 +100,7 @@ impl Instance {
         })
     }
 
-    /// The body that registers the instance and its sidecar.
+    /// Returns the request body that registers the instance and its sidecar with the agent.
     pub(super) fn registration(&self) -> Value {
         let Sample {
             id,
@@ -108,9 +109,10 @@ impl Instance {
             zone,
             health,
         } = *self.sample;
-        let upstreams: Vec<_> = self.upstreams.iter().map(|upstream| {
-            json!({ "DestinationName": upstream.destination, "LocalBindPort": upstream.port })
-        }).collect();
+        let mut upstreams = Vec::new();
+        for Upstream { destination, port } in &self.upstreams {
+            upstreams.push(json!({ "DestinationName": destination, "LocalBindPort": port }));
+        }
         let sidecar = json!({ "Port": self.sidecar_port, "Proxy": { "Upstreams": upstreams } });
         let (status, notes) = match health {
             Health::Passing => ("passing", "Asks the sample whether it is well."),
@@ -139,7 +141,7 @@ impl Instance {
     }
 }
 
-/// Each source and destination.
+/// Which service calls which, as pairs of source and destination.
 const CALLS: [(&str, &str); 4] = [
     ("web", "api"),
     ("web", "db"),

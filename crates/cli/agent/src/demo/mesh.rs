@@ -19,7 +19,8 @@ use super::sample::{CANARY, STABLE};
 /// The share of the calls to `api` that its canary gets.
 pub(super) const CANARY_PERCENT: u8 = 10;
 
-/// The configuration entries, each after those that it refers to.
+/// Returns the configuration entries. An entry comes after those that it refers to, so they can be
+/// written in this order.
 pub(super) fn entries() -> Vec<Entry> {
     let config = [("protocol".into(), Opaque("http".into()))];
     let defaults = ProxyDefaults {
@@ -115,11 +116,11 @@ fn intentions() -> [ServiceIntentions; 3] {
         permission(Action::Deny, "/admin"),
         permission(Action::Allow, "/"),
     ];
-    let api = IntentionSource {
+    let api_allowed = IntentionSource {
         action: Action::Allow.into(),
         ..source("api")
     };
-    let denied = IntentionSource {
+    let web_denied = IntentionSource {
         action: Action::Deny.into(),
         description: "web must use api".into(),
         ..source("web")
@@ -132,8 +133,8 @@ fn intentions() -> [ServiceIntentions; 3] {
                 ..source("web")
             }],
         ),
-        ServiceIntentions::new("db", vec![api.clone(), denied]),
-        ServiceIntentions::new("flaky", vec![api]),
+        ServiceIntentions::new("db", vec![api_allowed.clone(), web_denied]),
+        ServiceIntentions::new("flaky", vec![api_allowed]),
     ]
 }
 
@@ -143,9 +144,11 @@ pub(super) async fn call_forever(agent: &Client, fleet: &Fleet) {
         .upstreams()
         .map(|upstream| upstream.port)
         .chain([fleet.balancer_port]);
-    let clients = ports.flat_map(|port| Client::new(Config::new(format!("127.0.0.1:{port}"))));
-    let clients = Vec::from_iter(clients);
-    // Earlier calls would count as errors. If a sidecar does not start, they should.
+    let clients: Vec<_> = ports
+        .filter_map(|port| Client::new(Config::new(format!("127.0.0.1:{port}"))).ok())
+        .collect();
+    // Wait for the sidecars, because calls before they listen would be counted as errors. After the
+    // timeout the calls begin anyway, since those errors are then real.
     let _ = timeout(SIDECAR_START_TIME_MAX, sidecars_started(agent)).await;
     loop {
         sleep(CALL_INTERVAL).await;
@@ -155,18 +158,18 @@ pub(super) async fn call_forever(agent: &Client, fleet: &Fleet) {
     }
 }
 
+/// Waits until no check is critical. The check of a sidecar is critical until it listens.
 async fn sidecars_started(agent: &Client) {
-    while !agent
-        .health()
-        .state("critical")
-        .await
-        .is_ok_and(|checks| checks.is_empty())
-    {
+    loop {
+        let critical = agent.health().state("critical").await;
+        if critical.is_ok_and(|checks| checks.is_empty()) {
+            return;
+        }
         sleep(START_CHECK_INTERVAL).await;
     }
 }
 
 const CALL_INTERVAL: Duration = Duration::from_millis(500);
-/// A busy machine needs seconds.
+/// How long to wait for the sidecars, which can take seconds to start on a busy machine.
 const SIDECAR_START_TIME_MAX: Duration = Duration::from_secs(15);
 const START_CHECK_INTERVAL: Duration = Duration::from_millis(50);

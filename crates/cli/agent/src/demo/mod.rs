@@ -1,7 +1,8 @@
-//! `demo`: an agent in memory with sample services, traffic and keys. Everything ends with the
-//! command. Consul has no such command.
+//! `demo`: runs an in-memory agent with sample services, traffic and keys. Everything stops when
+//! the command exits. Consul has no such command.
 //!
-//! Invariant: the demo writes only to its own agent, and greets only after that has started.
+//! Invariant: the demo writes only to its own agent, and prints its welcome only after that agent
+//! has started.
 
 mod content;
 mod instance;
@@ -55,7 +56,7 @@ fn run(console: &mut Console, words: &[String]) -> Result<(), Failure> {
         .prefix("tribune-demo-")
         .tempdir()
         .ok();
-    // A later flag wins.
+    // The user's flags come last, so that they override the demo's.
     let mut flags = agent_flags(&fleet, files.as_ref().map(|files| files.path()));
     flags.extend_from_slice(words);
     let args = parse_agent_args(&flags).map_err(|error| Failure::with_usage(error.to_string()))?;
@@ -67,8 +68,8 @@ fn run(console: &mut Console, words: &[String]) -> Result<(), Failure> {
             "The demo needs an HTTP port: choose one with -http-port.",
         ));
     };
-    // The agent would wait for the port for some seconds, in silence.
-    if is_taken(&http) {
+    // Check the port here, because the agent would silently wait several seconds for it.
+    if is_in_use(&http) {
         let program = console.program();
         return Err(Failure::text(format!(
             "Another program is listening on {http}. Stop it, or choose other ports: see \
@@ -77,10 +78,11 @@ fn run(console: &mut Console, words: &[String]) -> Result<(), Failure> {
     }
     let welcome = welcome::text(&Shell::of_process(console), &http, &config, &fleet);
     let agent = Agent::spawn(flags).map_err(cannot_start)?;
-    runtime()?.block_on(play(console, agent, &http, &fleet, &welcome))
+    runtime()?.block_on(serve(console, agent, &http, &fleet, &welcome))
 }
 
-/// The demo's own settings. The agent keeps a copy of the keys in the directory `files`.
+/// Returns the agent flags that the demo needs. If `files` is given, the agent syncs the demo's
+/// keys to that directory.
 fn agent_flags(fleet: &Fleet, files: Option<&Path>) -> Vec<String> {
     let listen = format!("listen = \"127.0.0.1:{}\"", fleet.balancer_port);
     let mut flags = vec![
@@ -99,15 +101,15 @@ fn agent_flags(fleet: &Fleet, files: Option<&Path>) -> Vec<String> {
     flags
 }
 
-/// True if something listens at this address of the HTTP API.
-fn is_taken(http: &str) -> bool {
+/// Returns true if another program listens at the address of the HTTP API.
+fn is_in_use(http: &str) -> bool {
     match http.strip_prefix("unix://") {
         Some(path) => UnixStream::connect(path).is_ok(),
         None => listen_at(http).is_err_and(|error| error.kind() == ErrorKind::AddrInUse),
     }
 }
 
-/// The agent, on a thread of its own. If it fails, it prints the reason itself.
+/// The demo's agent, which runs on its own thread. If it fails, it prints the reason itself.
 struct Agent {
     ready: oneshot::Receiver<()>,
     ended: oneshot::Receiver<ExitCode>,
@@ -125,8 +127,8 @@ impl Agent {
     }
 }
 
-/// Serves until the agent ends.
-async fn play(
+/// Serves the samples, fills the agent with data, and sends traffic until the agent stops.
+async fn serve(
     console: &mut Console,
     Agent { ready, mut ended }: Agent,
     http: &str,
@@ -136,10 +138,10 @@ async fn play(
     let mut tasks = JoinSet::new();
     fleet
         .serve(&mut tasks)
-        .map_err(|error| Failure::text(format!("a sample fails: {error}")))?;
+        .map_err(|error| Failure::text(format!("cannot start a sample service: {error}")))?;
     let failed = |error| Failure::text(format!("the agent at {http}: {error}"));
     let client = Client::new(Config::new(http)).map_err(failed)?;
-    let show = async {
+    let demo = async {
         if ready.await.is_ok() {
             content::write(&client, fleet).await?;
             console.print(welcome);
@@ -148,8 +150,8 @@ async fn play(
         Ok(())
     };
     let code = tokio::select! {
-        shown = show => {
-            shown.map_err(failed)?;
+        result = demo => {
+            result.map_err(failed)?;
             ended.await
         }
         code = &mut ended => code,

@@ -1,5 +1,5 @@
-//! The services of the demonstration, and what each instance answers: one line for every request,
-//! and its state for `/health`.
+//! The sample services of the demo, and their responses: an instance reports its health at
+//! `/health`, and answers any other request with one line of text.
 
 use hyper::StatusCode;
 
@@ -16,14 +16,16 @@ pub(super) struct Sample {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Health {
     Passing,
-    /// It serves, but its check always warns, so that there is always something to diagnose.
+    /// The instance serves requests, but its check always warns, so that there is always something
+    /// to diagnose.
     Warning,
-    /// It fails now and then.
+    /// The instance fails for `FAILS_FOR_S` out of every `PERIOD_S` seconds.
     Flaky,
 }
 
 impl Sample {
-    /// The response to a request for `path`, this many seconds after the start.
+    /// Returns the response to a request for `path` that arrives `uptime_s` seconds after the demo
+    /// started.
     pub(super) fn answer(&self, path: &str, uptime_s: u64) -> (StatusCode, String) {
         let Sample { id, version, .. } = self;
         match (self.health, path) {
@@ -31,7 +33,7 @@ impl Sample {
                 StatusCode::SERVICE_UNAVAILABLE,
                 format!("{id} is failing on purpose\n"),
             ),
-            // An HTTP check takes this status as a warning.
+            // An HTTP check treats the status 429 as a warning.
             (Health::Warning, "/health") => (
                 StatusCode::TOO_MANY_REQUESTS,
                 format!("{id} pretends that it is overloaded\n"),
@@ -101,14 +103,14 @@ pub(super) const SAMPLES: &[Sample] = &[
     },
 ];
 
-/// The versions.
+/// The values of the metadata key `version`, by which the resolver selects its subsets.
 pub(super) const STABLE: &str = "1";
 pub(super) const CANARY: &str = "2";
 
 /// How often the flaky service fails, and for how long.
 pub(super) const PERIOD_S: u64 = 15;
 pub(super) const FAILS_FOR_S: u64 = 5;
-/// It starts healthy, so that the user sees the change.
+/// The flaky service is healthy for this long at first, so that the user sees it change.
 const HEALTHY_FIRST_S: u64 = 5;
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! What the demonstration prints once it runs. Each command in it can be pasted into another shell.
+//! The text that the demo prints once it is running. Every command in it can be pasted into another
+//! shell.
 
 use std::path::Path;
 
@@ -12,11 +13,11 @@ use super::instance::Fleet;
 use super::mesh::CANARY_PERCENT;
 use super::sample::{FAILS_FOR_S, PERIOD_S};
 
-/// What another shell of the user needs to reach the demo.
+/// What the commands in the welcome text need to know about the user's shell.
 pub(super) struct Shell {
-    /// The word that starts this program.
+    /// The command that starts this program, quoted for a shell.
     program: String,
-    /// The agent that its commands use unless they are told otherwise.
+    /// The agent address that commands in that shell use by default.
     usual_address: String,
 }
 
@@ -31,11 +32,15 @@ impl Shell {
     }
 }
 
-/// How another shell starts this program. After `cargo run` it is not on the path.
+/// Returns the command that starts this program from another shell. A relative path, as after
+/// `cargo run`, is made absolute, because that shell may be in another directory.
 fn invocation(called: &Path) -> String {
     let is_on_path = called.parent() == Some(Path::new(""));
-    let absolute = std::path::absolute(called).ok().filter(|_| !is_on_path);
-    shell_word(&absolute.as_deref().unwrap_or(called).to_string_lossy())
+    if is_on_path {
+        return shell_word(&called.to_string_lossy());
+    }
+    let absolute = std::path::absolute(called).unwrap_or_else(|_| called.to_owned());
+    shell_word(&absolute.to_string_lossy())
 }
 
 pub(super) fn text(shell: &Shell, http: &str, config: &RuntimeConfig, fleet: &Fleet) -> String {
@@ -100,7 +105,8 @@ fn addresses(http: &str, config: &RuntimeConfig, fleet: &Fleet) -> String {
     text
 }
 
-/// A shell takes a colon as it is, but not the brackets of IPv6 or a blank in a socket's path.
+/// Quotes an address for a shell. Colons need no quotes, but the brackets of an IPv6 address and
+/// spaces in a socket's path do.
 fn address_word(address: &str) -> String {
     address
         .split(':')

@@ -1,4 +1,5 @@
-//! `lb`: a load balancer for one service, or a front door for many. Consul has no such command.
+//! `lb`: runs a load balancer for one service, or a front door, which routes requests to many
+//! services. Consul has no such command.
 
 pub mod routes;
 mod settings;
@@ -7,6 +8,7 @@ pub mod why_url;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -50,18 +52,20 @@ SIGHUP reloads the certificates and the files of -config-file.
     ..Command::FOR_SERVERS
 };
 
-/// A front door starts after this time, even if the agent has not named its datacenter.
+/// How long a front door waits for the agent to report its datacenter before it starts without it.
 const DATACENTER_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The balancers of the command, and what it knows of its surroundings.
+/// The running balancers of the command, with their configurations.
 struct Balancing {
     client: Client,
     configs: Vec<BalancerConfig>,
+    /// The node and the datacenter of the agent, as far as they are known yet.
     place: Place,
     running: LoadBalancers,
-    /// Warns before a certificate expires that only SIGHUP reads again.
-    expiry: JoinSet<()>,
-    /// Tell `tribune status` the same.
+    /// The task that logs a warning before a certificate expires. The files are reloaded only on
+    /// SIGHUP, so the operator has to act.
+    expiry_warnings: JoinSet<()>,
+    /// Report the expiry of the same certificates to the cluster, for `tribune status`.
     reporters: Vec<FileReporter>,
 }
 
@@ -74,27 +78,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     } else {
         console.client(flags)?
     };
-    let failed = |error: std::io::Error| Failure::text(error.to_string());
     let ended = runtime()?.block_on(async {
-        // Rules of logrotate for Traefik and nginx send this. It would end the process.
-        let _rotations = signal(SignalKind::user_defined1()).map_err(failed)?;
+        // Catch SIGUSR1, which would otherwise end the process. Existing logrotate rules for
+        // Traefik and nginx send it.
+        let _rotations = signal(SignalKind::user_defined1()).map_err(signal_failure)?;
         let observers = status::Observers::default();
-        let agent = Arc::new(RemoteAgent::new(client.clone()));
-        let running = LoadBalancers::new(agent, observers.clone());
-        let place = Place::default();
-        let expiry = JoinSet::new();
-        let mut balancing = Balancing {
-            client,
-            configs,
-            place,
-            running,
-            expiry,
-            reporters: Vec::new(),
-        };
-        balancing.place = balancing.read_place().await;
-        balancing
-            .apply(balancing.configs.clone(), ENDING_TIME_MAX)
-            .await?;
+        let mut balancing = Balancing::start(client, configs, observers.clone()).await?;
         for (name, address) in balancing.running.addresses() {
             let name = if name.is_empty() {
                 "the load balancer"
@@ -103,21 +92,22 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             };
             console.line(&format!("{name} is at {address}"));
         }
+
         let mut tasks = JoinSet::new();
         if let Some(address) = flags.text("status-listen") {
-            let failed = |error| Failure::text(format!("cannot listen on {address}: {error}"));
-            let listener = listen(&address, ENDING_TIME_MAX).await.map_err(failed)?;
-            listener.set_nonblocking(true).map_err(failed)?;
-            let listener = tokio::net::TcpListener::from_std(listener).map_err(failed)?;
+            let listener = listen_for_status(address).await?;
             tasks.spawn(boxed(async move {
                 status::serve(listener, observers, &telemetry).await
             }));
         }
-        let mut reloads = signal(SignalKind::hangup()).map_err(failed)?;
-        let mut ends = Ends::listen().map_err(failed)?;
-        let kept = flags
-            .text("config-file")
-            .map_or("certificates", |_| "configuration");
+
+        let mut reloads = signal(SignalKind::hangup()).map_err(signal_failure)?;
+        let mut ends = Ends::listen().map_err(signal_failure)?;
+        let reloaded_part = if flags.text("config-file").is_some() {
+            "configuration"
+        } else {
+            "certificates"
+        };
         loop {
             let configs = tokio::select! {
                 _ = reloads.recv() => settings::read(flags),
@@ -127,9 +117,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 }
                 () = ends.next() => break,
             };
-            let reloaded = async { balancing.apply(configs?, ENDING_TIME_OPTIONAL).await };
-            report_reload(console, kept, reloaded.await);
+            let outcome = match configs {
+                Ok(configs) => balancing.apply(configs, ENDING_TIME_OPTIONAL).await,
+                Err(failure) => Err(failure),
+            };
+            report_reload(console, reloaded_part, outcome);
         }
+
+        // A second signal ends the process without waiting for open requests.
         tokio::select! {
             () = balancing.stop() => Ok(()),
             () = ends.next() => {
@@ -142,7 +137,19 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     ended
 }
 
-/// `what` names what a reload reads. Scripts may watch standard error, so a failure goes there too.
+fn signal_failure(error: std::io::Error) -> Failure {
+    Failure::text(error.to_string())
+}
+
+async fn listen_for_status(address: &str) -> Result<TcpListener, Failure> {
+    let failed = |error| Failure::text(format!("cannot listen on {address}: {error}"));
+    let listener = listen(&address, ENDING_TIME_MAX).await.map_err(failed)?;
+    listener.set_nonblocking(true).map_err(failed)?;
+    TcpListener::from_std(listener).map_err(failed)
+}
+
+/// Logs the outcome of a reload. `what` is "configuration" or "certificates". A failure is also
+/// printed to standard error, which scripts may watch.
 fn report_reload(console: &mut Console, what: &str, outcome: Result<(), Failure>) {
     match outcome.map_err(|failure| failure.text.unwrap_or_default()) {
         Ok(()) => tracing::info!("the load balancer has reloaded its {what}"),
@@ -157,7 +164,27 @@ fn report_reload(console: &mut Console, what: &str, outcome: Result<(), Failure>
 }
 
 impl Balancing {
-    /// A port that is in use may become free within `time_max`.
+    async fn start(
+        client: Client,
+        configs: Vec<BalancerConfig>,
+        observers: status::Observers,
+    ) -> Result<Balancing, Failure> {
+        let agent = Arc::new(RemoteAgent::new(client.clone()));
+        let mut balancing = Balancing {
+            client,
+            configs: configs.clone(),
+            place: Place::default(),
+            running: LoadBalancers::new(agent, observers),
+            expiry_warnings: JoinSet::new(),
+            reporters: Vec::new(),
+        };
+        balancing.place = balancing.read_place().await;
+        balancing.apply(configs, ENDING_TIME_MAX).await?;
+        Ok(balancing)
+    }
+
+    /// Replaces the running balancers with those of `configs`. If a port is in use, this waits up
+    /// to `time_max` for it.
     async fn apply(
         &mut self,
         configs: Vec<BalancerConfig>,
@@ -171,18 +198,20 @@ impl Balancing {
         let replaced = prepared.and_then(|prepared| self.running.replace(prepared));
         replaced.map_err(|error| Failure::text(error.to_string()))?;
         let certificates = configs.iter().flat_map(expiry::of_balancer);
-        self.expiry = JoinSet::new();
-        self.expiry
+        self.expiry_warnings = JoinSet::new();
+        self.expiry_warnings
             .spawn(boxed(expiry::warn_in_log(certificates.collect())));
         self.reporters = configs
             .iter()
-            .filter_map(|config| self.reporter(config))
+            .filter_map(|config| self.start_reporter(config))
             .collect();
         self.configs = configs;
         Ok(())
     }
 
-    fn reporter(&self, config: &BalancerConfig) -> Option<FileReporter> {
+    /// Starts reporting the expiry of a balancer's certificate files. Returns `None` if the
+    /// balancer has no such files.
+    fn start_reporter(&self, config: &BalancerConfig) -> Option<FileReporter> {
         let file = |used: expiry::UsedCertificate| CertificateFile {
             path: used.file,
             validity: Some(used.info.not_before_s..used.info.not_after_s),
@@ -205,10 +234,11 @@ impl Balancing {
         }
     }
 
-    /// Asks the agent for what the balancers need and do not know yet.
+    /// Asks the agent for its node and datacenter, if a balancer needs them and they are still
+    /// unknown. A value stays empty if the agent does not answer, and `new_place` then asks again.
     async fn read_place(&self) -> Place {
         let mut place = self.place.clone();
-        // To ask for it takes seconds while no server answers.
+        // The node is requested only if needed, because that takes seconds while no server answers.
         if self.lacks_node() {
             place.instance = own_node(&self.client).await.unwrap_or_default();
         }
@@ -219,7 +249,8 @@ impl Balancing {
         place
     }
 
-    /// Waits until more of this machine's place is known.
+    /// Waits until the agent reports a missing node or datacenter. Never returns if neither is
+    /// missing.
     async fn new_place(&self) -> Place {
         while self.lacks_node() || self.lacks_datacenter() {
             sleep(Duration::from_secs(1)).await;
@@ -236,7 +267,8 @@ impl Balancing {
         self.place.instance.node.is_empty() && self.configs.iter().any(uses_node)
     }
 
-    /// Tags may contain its name.
+    /// Returns true if a front door needs the datacenter's name, which routing tags can refer to,
+    /// and that name is still unknown.
     fn lacks_datacenter(&self) -> bool {
         let uses_datacenter = |config: &BalancerConfig| {
             matches!(config, BalancerConfig::FrontDoor(door) if door.settings.routes_from_tags)
@@ -246,8 +278,8 @@ impl Balancing {
     }
 }
 
-/// The node of the agent with its region and zone, as far as they are known. None if the agent does
-/// not answer.
+/// Returns the agent's node, with its region and zone if it has any. Returns `None` if the agent
+/// does not answer.
 async fn own_node(client: &Client) -> Option<Instance> {
     let node = client.agent().itself().await.ok()?.config.node_name;
     let row = client.catalog().node(&node).await.ok()?.node;
@@ -261,15 +293,11 @@ async fn own_node(client: &Client) -> Option<Instance> {
 }
 
 async fn own_datacenter(client: &Client) -> Option<String> {
-    match client.agent().itself().await {
-        Ok(agent) => Some(agent.config.datacenter),
-        // This list needs no permission, and starts with the nearest.
-        Err(_) => client
-            .catalog()
-            .datacenters()
-            .await
-            .ok()?
-            .into_iter()
-            .next(),
+    if let Ok(agent) = client.agent().itself().await {
+        return Some(agent.config.datacenter);
     }
+    // The token may lack `agent:read`. Listing the datacenters needs no permission, and the
+    // nearest one, which is the agent's own, comes first.
+    let datacenters = client.catalog().datacenters().await.ok()?;
+    datacenters.into_iter().next()
 }

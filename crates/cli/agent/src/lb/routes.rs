@@ -1,4 +1,5 @@
-//! `lb routes`: the table of each front door, with the origin of each route.
+//! `lb routes`: lists the routes of each load balancer that has a routing table, and where each
+//! route is declared.
 
 use serde::de::DeserializeOwned;
 use tribune_cli_base::output::{FORMAT_FLAG, show, table, wants_json};
@@ -44,22 +45,24 @@ const NO_TABLES: &str = "this address has no tables of routes: it is not the HTT
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let call = Call::new("GET", ROUTES_PATH, "").with("search", flags.text_or("search", ""));
-    let reports: Vec<RoutesReport> = ask(console, flags, &call, "Error reading the routes")?;
+    let reports: Vec<RoutesReport> =
+        fetch_reports(console, flags, &call, "Error reading the routes")?;
     show(console, as_json, &reports, |reports| {
         reports.iter().map(text).collect::<Vec<_>>().join("\n")
     });
     Ok(())
 }
 
-/// Reads a list with one entry for each front door, from an agent or from `tribune lb`.
-pub(super) fn ask<T: DeserializeOwned>(
+/// Sends `call` to an agent, or to the status port of a separate `tribune lb`. The response has one
+/// report for each load balancer with a routing table.
+pub(super) fn fetch_reports<T: DeserializeOwned>(
     console: &mut Console,
     flags: &Parsed,
     call: &Call,
     failure: &str,
 ) -> Result<Vec<T>, Failure> {
     let client = match flags.given(STATUS_FLAG.name) {
-        // The status port needs no token, so it gets none.
+        // The token is not sent to the status port, which does not need one.
         Some(address) => Client::new(Config::new(address))
             .map_err(|error| Failure::text(format!("{failure}: {error}")))?,
         None => console.client(flags)?,
@@ -85,51 +88,35 @@ pub(super) fn ask<T: DeserializeOwned>(
 }
 
 fn text(report: &RoutesReport) -> String {
-    let listeners = report
+    let listeners: Vec<_> = report
         .listeners
         .iter()
-        .map(|row| format!("{} at {}", row.name, row.address));
-    let mut text = line(&format!(
-        "Listeners: {}",
-        Vec::from_iter(listeners).join(", ")
-    ));
-    text.extend(
-        report
-            .problems
-            .iter()
-            .map(|problem| line(&format!("Problem: {problem}"))),
-    );
+        .map(|row| format!("{} at {}", row.name, row.address))
+        .collect();
+    let mut text = line(&format!("Listeners: {}", listeners.join(", ")));
+    for problem in &report.problems {
+        text += &line(&format!("Problem: {problem}"));
+    }
     text.push('\n');
     if report.routes.is_empty() {
         text.push_str("No routes\n");
     } else {
-        let head = ["Match", "Protocol", "Action", "Origin"]
-            .map(str::to_owned)
-            .to_vec();
-        text += &table(
-            &[head]
-                .into_iter()
-                .chain(report.routes.iter().map(cells))
-                .collect::<Vec<_>>(),
-        );
+        let head = ["Match", "Protocol", "Action", "Origin"];
+        let mut rows = vec![head.map(str::to_owned).to_vec()];
+        rows.extend(report.routes.iter().map(cells));
+        text += &table(&rows);
     }
     if !report.warnings.is_empty() {
         text.push_str("\nWarnings:\n");
-        text.extend(
-            report
-                .warnings
-                .iter()
-                .map(|warning| line(&format!("  {}", warning.text))),
-        );
+        for warning in &report.warnings {
+            text += &line(&format!("  {}", warning.text));
+        }
     }
     if !report.certificates.is_empty() {
         text.push_str("\nCertificates:\n");
-        text.extend(
-            report
-                .certificates
-                .iter()
-                .map(|row| line(&format!("  {}", certificate(row)))),
-        );
+        for row in &report.certificates {
+            text += &line(&format!("  {}", certificate(row)));
+        }
     }
     text
 }
@@ -172,7 +159,8 @@ pub(super) fn certificate(row: &CertificateRow) -> String {
     format!("{} ({source}): {state}{problem}", row.names.join(", "))
 }
 
-/// The owners of services write the tags, which must not add lines.
+/// Formats one line of output, with control characters escaped. The text may quote service tags,
+/// and whoever writes those must not be able to forge lines.
 pub(super) fn line(text: &str) -> String {
     format!("{}\n", visible::line(text))
 }

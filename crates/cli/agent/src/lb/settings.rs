@@ -1,5 +1,5 @@
-//! The flags of `lb`. They become the keys of a `load_balancer` block, so that both have the same
-//! rules.
+//! The flags of `lb`. They are converted to the keys of a `load_balancer` block, so that flags and
+//! configuration files follow the same rules.
 
 use serde_json::{Map, Value, json};
 use tribune_cli_base::flags::Kind;
@@ -80,7 +80,7 @@ pub const FLAGS: &[Flag] = &[
     ),
     Flag::text(
         "discard-timeout",
-        "How long an answered upload is read on; 30s by default.",
+        "How long to keep reading an answered upload; 30s by default.",
     ),
     Flag::text(
         "drain-timeout",
@@ -88,7 +88,7 @@ pub const FLAGS: &[Flag] = &[
     ),
     Flag::text(
         "fabio-prefix",
-        "How Fabio's tags begin; urlprefix- by default.",
+        "The prefix of Fabio's tags; urlprefix- by default.",
     ),
     Flag::text(
         "filter",
@@ -238,7 +238,7 @@ pub const FLAGS: &[Flag] = &[
     ),
     Flag::text(
         "traefik-prefix",
-        "How Traefik's tags begin; traefik by default.",
+        "The prefix of Traefik's tags; traefik by default.",
     ),
     Flag::list(
         "traefik-shared-from",
@@ -250,7 +250,8 @@ pub const FLAGS: &[Flag] = &[
     ),
 ];
 
-/// The balancers of the flags, and of the files that they name.
+/// Returns one balancer for each `load_balancer` block in `-config-file`, with the flags applied to
+/// it. Without that flag, the flags alone describe a single balancer.
 pub fn read(flags: &Parsed) -> Result<Vec<BalancerConfig>, Failure> {
     let config_paths = flags.list("config-file").to_vec();
     if config_paths.is_empty() {
@@ -271,41 +272,45 @@ pub fn read(flags: &Parsed) -> Result<Vec<BalancerConfig>, Failure> {
             "the files of -config-file have no load_balancer block",
         ));
     }
-    let parse = |(at, block)| {
-        parse(block, flags).map_err(|error| Failure::text(format!("load_balancer[{at}]: {error}")))
-    };
-    blocks.into_iter().enumerate().map(parse).collect()
+    let mut configs = Vec::new();
+    for (index, block) in blocks.into_iter().enumerate() {
+        let config = parse(block, flags)
+            .map_err(|error| Failure::text(format!("load_balancer[{index}]: {error}")))?;
+        configs.push(config);
+    }
+    Ok(configs)
 }
 
-/// True if `-datacenter` is a key of the blocks. Otherwise it applies to all requests of the
-/// client, which would include those for certificates.
+/// Returns true if `-datacenter` sets the key `datacenter` of the balancers. Otherwise the flag
+/// applies to every request of the HTTP client, which would be wrong for a front door's requests
+/// for certificates.
 pub fn has_own_datacenter(flags: &Parsed, balancers: &[BalancerConfig]) -> bool {
     flags.text("config-file").is_some() || matches!(balancers, [BalancerConfig::FrontDoor(_)])
 }
 
+/// Parses a `load_balancer` block after overriding its keys with the flags.
 fn parse(mut block: Value, flags: &Parsed) -> Result<BalancerConfig, BalancerError> {
     if let Some(keys) = block.as_object_mut() {
-        for flag in FLAGS
-            .iter()
-            .filter(|flag| !["config-file", "status-listen"].contains(&flag.name))
-        {
-            value_of(flag, flags)
-                .into_iter()
-                .for_each(|value| set(keys, flag.name, value));
+        for flag in FLAGS {
+            let is_for_command = matches!(flag.name, "config-file" | "status-listen");
+            if !is_for_command && let Some(value) = value_of(flag, flags) {
+                set(keys, flag.name, value);
+            }
         }
     }
     let config = BalancerConfig::parse(&block)?;
-    let datacenter = flags.given("datacenter");
-    match datacenter.filter(|_| has_own_datacenter(flags, std::slice::from_ref(&config))) {
-        Some(datacenter) => {
-            block["datacenter"] = datacenter.into();
-            BalancerConfig::parse(&block)
-        }
-        None => Ok(config),
+    // What `-datacenter` means depends on the kind of balancer, which is known only after parsing.
+    if let Some(datacenter) = flags.given("datacenter")
+        && has_own_datacenter(flags, std::slice::from_ref(&config))
+    {
+        block["datacenter"] = datacenter.into();
+        return BalancerConfig::parse(&block);
     }
+    Ok(config)
 }
 
-/// None if the flag is not given.
+/// Returns a flag's value as a configuration file would have it, or `None` if the flag is not
+/// given.
 fn value_of(flag: &Flag, flags: &Parsed) -> Option<Value> {
     let text = flags.text(flag.name)?;
     Some(match (flag.kind, flag.name) {
@@ -327,9 +332,10 @@ fn value_of(flag: &Flag, flags: &Parsed) -> Option<Value> {
     })
 }
 
+/// Sets the key that corresponds to `flag`, which may be in a nested block such as `acme`.
 fn set(block: &mut Map<String, Value>, flag: &str, value: Value) {
     let name = flag.replace('-', "_");
-    let (inner, key) = match (name.as_str(), name.strip_prefix("acme_")) {
+    let (nested_block, key) = match (name.as_str(), name.strip_prefix("acme_")) {
         (_, Some(key)) => ("acme", key),
         ("access_log", _) => ("access_log", "path"),
         ("access_log_format", _) => ("access_log", "format"),
@@ -342,21 +348,21 @@ fn set(block: &mut Map<String, Value>, flag: &str, value: Value) {
         ("allowed_user_file", _) => ("", "allowed_user_files"),
         (key, _) => ("", key),
     };
-    if inner.is_empty() {
+    if nested_block.is_empty() {
         block.insert(key.to_owned(), value);
         return;
     }
-    // A file may have several parts of an inner block, and none may repeat the key.
-    let mut parts = match block.remove(inner) {
+    // A file may split a nested block into several parts, but a key may appear in only one of them.
+    let mut parts = match block.remove(nested_block) {
         Some(Value::Array(parts)) => parts,
-        part => Vec::from_iter(part),
+        Some(part) => vec![part],
+        None => Vec::new(),
     };
-    parts
-        .iter_mut()
-        .filter_map(Value::as_object_mut)
-        .for_each(|part| drop(part.remove(key)));
+    for part in parts.iter_mut().filter_map(Value::as_object_mut) {
+        part.remove(key);
+    }
     parts.push(json!({ key: value }));
-    block.insert(inner.to_owned(), parts.into());
+    block.insert(nested_block.to_owned(), parts.into());
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `why url`: what a front door would do with a request. It sends none.
+//! `why url`: explains what a load balancer would do with a request, without sending one.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use tribune_client::raw::Call;
 use tribune_routes::explain::Outcome;
 use tribune_routes::report::{URL_PATH, UrlReport};
 
-use super::routes::{STATUS_FLAG, ask, certificate};
+use super::routes::{STATUS_FLAG, certificate, fetch_reports};
 
 pub const COMMAND: Command = Command {
     name: "why url",
@@ -50,14 +50,15 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let mut call = Call::new("GET", URL_PATH, "").with("url", url);
     for name in ["client", "header", "listener", "method"] {
-        call = flags
-            .list(name)
-            .iter()
-            .fold(call, |call, value| call.with(name, value));
+        for value in flags.list(name) {
+            call = call.with(name, value);
+        }
     }
+    // A report is pending while the balancer is still reading the instances of the service.
     let deadline = Instant::now() + PENDING_TIME_MAX;
     let reports = loop {
-        let reports: Vec<UrlReport> = ask(console, flags, &call, "Error explaining the URL")?;
+        let reports: Vec<UrlReport> =
+            fetch_reports(console, flags, &call, "Error explaining the URL")?;
         if !reports.iter().any(|report| report.is_pending) || Instant::now() >= deadline {
             break reports;
         }
@@ -74,80 +75,85 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 fn is_served(report: &UrlReport) -> bool {
+    if !report.obstacle.is_empty() {
+        return false;
+    }
     match report.explanation.outcome {
-        _ if !report.obstacle.is_empty() => false,
         Outcome::Forward => !report.lacks_instances(),
         Outcome::Redirect | Outcome::Respond => true,
         Outcome::Refused | Outcome::Closed | Outcome::NoRoute => false,
     }
 }
 
-fn text(report: &UrlReport) -> String {
-    let why = &report.explanation;
-    let result = match why.status {
-        _ if !report.obstacle.is_empty() => report.obstacle.clone(),
-        Some(status) => format!("{status}, {}", why.summary),
-        None if report.is_pending => format!("{}, but its instances cannot be read", why.summary),
-        None if report.uses_last_resort() => {
-            format!(
-                "{}; all instances have failed, so it tries one anyway",
-                why.summary
-            )
-        }
-        None if report.lacks_instances() => format!("{}, but no instance can take it", why.summary),
-        None => why.summary.clone(),
-    };
-    let mut rows = vec![
-        ("Result", result),
-        ("Listener", format!("{} at {}", why.listener, report.listen)),
-    ];
-    rows.extend(
-        report
-            .problems
-            .iter()
-            .map(|problem| ("Problem", problem.clone())),
-    );
-    rows.extend(
-        report
-            .certificate
-            .iter()
-            .map(|row| ("Certificate", certificate(row))),
-    );
-    if let Some(route) = &why.route {
-        rows.extend([
-            ("Route", route.condition.clone()),
-            ("Origin", route.origin.clone()),
-        ]);
+/// Says in one line what would happen to the request.
+fn result_text(report: &UrlReport) -> String {
+    if !report.obstacle.is_empty() {
+        return report.obstacle.clone();
     }
-    rows.extend(why.steps.iter().map(|step| match step.effect.as_str() {
-        "" => ("Step", step.step.clone()),
-        effect => ("Step", format!("{}: {effect}", step.step)),
-    }));
-    rows.extend(why.path.iter().map(|path| ("Path", path.clone())));
+    let summary = &report.explanation.summary;
+    if let Some(status) = report.explanation.status {
+        format!("{status}, {summary}")
+    } else if report.is_pending {
+        format!("{summary}, but its instances cannot be read")
+    } else if report.uses_last_resort() {
+        format!("{summary}; all instances have failed, so it tries one anyway")
+    } else if report.lacks_instances() {
+        format!("{summary}, but no instance can take it")
+    } else {
+        summary.clone()
+    }
+}
+
+fn text(report: &UrlReport) -> String {
+    let explanation = &report.explanation;
+    let mut rows = vec![
+        ("Result", result_text(report)),
+        (
+            "Listener",
+            format!("{} at {}", explanation.listener, report.listen),
+        ),
+    ];
+    for problem in &report.problems {
+        rows.push(("Problem", problem.clone()));
+    }
+    if let Some(row) = &report.certificate {
+        rows.push(("Certificate", certificate(row)));
+    }
+    if let Some(route) = &explanation.route {
+        rows.push(("Route", route.condition.clone()));
+        rows.push(("Origin", route.origin.clone()));
+    }
+    for step in &explanation.steps {
+        rows.push(match step.effect.as_str() {
+            "" => ("Step", step.step.clone()),
+            effect => ("Step", format!("{}: {effect}", step.step)),
+        });
+    }
+    if let Some(path) = &explanation.path {
+        rows.push(("Path", path.clone()));
+    }
     for instance in report.instances() {
         let name = format!("{} on {}, {}", instance.id, instance.node, instance.address);
         rows.push(match instance.out.as_str() {
             "" => ("Instance", name),
-            out if report.is_used(instance) => ("Instance", format!("{name}: {out}")),
-            out => ("Unused", format!("{name}: {out}")),
+            reason if report.is_used(instance) => ("Instance", format!("{name}: {reason}")),
+            reason => ("Unused", format!("{name}: {reason}")),
         });
     }
-    let rivals = why.rivals.iter();
-    rows.extend(rivals.map(|rival| {
-        (
+    for rival in &explanation.rivals {
+        rows.push((
             "Not taken",
             format!("{}: {}", rival.route.origin, rival.reason),
-        )
-    }));
-    rows.extend(
-        why.warnings
-            .iter()
-            .map(|warning| ("Warning", warning.text.clone())),
-    );
+        ));
+    }
+    for warning in &explanation.warnings {
+        rows.push(("Warning", warning.text.clone()));
+    }
     block(&rows)
 }
 
-/// As long as a request waits for the first read of its service.
+/// How long to repeat the question while a report is pending. A real request waits equally long for
+/// the first list of its service's instances.
 const PENDING_TIME_MAX: Duration = Duration::from_secs(5);
 const PENDING_PAUSE: Duration = Duration::from_millis(50);
 
