@@ -246,7 +246,9 @@ pub(crate) async fn gossip_keys(client: &Client) -> Result<Vec<String>, Failure>
     let pools = answer.map_err(failed("Cannot list the gossip keys"))?;
     let pools = tribune_cli_base::decode::keyrings(&pools)
         .map_err(failed("The list of gossip keys is invalid"))?;
-    let pool = pools.into_iter().find(|pool| !pool.wan).unwrap_or_default();
+    let Some(pool) = pools.into_iter().find(|pool| !pool.wan) else {
+        return Err(Failure::text("The list of gossip keys lacks the LAN pool"));
+    };
     let mut keys: Vec<_> = pool.keys.into_keys().collect();
     keys.order_by_key(|key| std::cmp::Reverse(pool.primary_keys.get(key)));
     Ok(keys)
@@ -346,5 +348,11 @@ mod tests {
             json!({ "/v1/operator/keyring?local-only=true": [pool] }),
         ));
         assert_eq!(gossip_keys(&consul).await.ok().unwrap(), ["b", "a"]);
+    }
+
+    #[tokio::test]
+    async fn a_list_without_the_lan_pool_does_not_mean_that_there_are_no_keys() {
+        let consul = client(agent(json!({ "/v1/operator/keyring?local-only=true": [] })));
+        assert!(gossip_keys(&consul).await.is_err());
     }
 }

@@ -65,11 +65,13 @@ fn timeout(flags: &Parsed, is_manual: bool) -> Result<Duration, Failure> {
 }
 
 /// Turns Ctrl-C into a failure, so that the operator learns what to do next.
-async fn interruptible<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+async fn interruptible<T, E: From<Failure>>(
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, E> {
     let mut signals = Signals::listen()?;
     tokio::select! {
         result = work => result,
-        _ = signals.next() => Err(Failure::text("Interrupted. Writes may be failing")),
+        _ = signals.next() => Err(Failure::text("Interrupted. Writes may be failing").into()),
     }
 }
 

@@ -23,6 +23,12 @@ const UNENCRYPTED_ATTEMPTS_MAX: usize = 8;
 /// with the size of the pool before it answers.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(60);
 const PATH: &str = "/v1/operator/keyring?local-only=true";
+/// In a keyring error of Consul or Tribune, this follows the name of a member without gossip keys.
+const EMPTY_KEYRING: &str = ": Keyring is empty";
+/// A keyring error of Consul or Tribune has a summary such as `2/4 nodes reported failure`.
+const NODES_REPORTED: &str = " nodes reported ";
+/// The last word of a keyring error's summary if it counts failures instead of successes.
+const FAILURE: &str = "failure";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replies {
@@ -110,7 +116,7 @@ async fn ask(server: &Client) -> Result<Answer, Error> {
 /// members failed or did not reply. Returns `None` for any other error.
 fn answer_in(error: &str) -> Option<Answer> {
     let names = error.split("* ").filter_map(|item| {
-        let (name, _) = item.split_once(": Keyring is empty")?;
+        let (name, _) = item.split_once(EMPTY_KEYRING)?;
         Some(name.to_owned())
     });
     Some(Answer {
@@ -121,9 +127,9 @@ fn answer_in(error: &str) -> Option<Answer> {
 
 /// Source: answers of Consul 1.8.7.
 fn replies_in(error: &str) -> Option<Replies> {
-    let (before, after) = error.split_once(" nodes reported ")?;
+    let (before, after) = error.split_once(NODES_REPORTED)?;
     let count = before.rsplit(' ').next()?.split_once('/')?.0.parse().ok()?;
-    if after.starts_with("failure") {
+    if after.starts_with(FAILURE) {
         Some(Replies::Failures(count))
     } else {
         Some(Replies::WithKeys(count))

@@ -18,7 +18,7 @@ use tribune_state::catalog::SERVER_SERVICE;
 
 use super::decision::{self, Facts, Progress, Step};
 use super::reach::{self, JoinedServers};
-use super::{JOURNAL, Journal, fresh, marker};
+use super::{JOURNAL, Journal, WayBackError, fresh, marker};
 use crate::consul::{self, AgentInfo, KeyChange, Member};
 use crate::directory::Directory;
 use crate::join::join_some;
@@ -99,9 +99,9 @@ pub(super) async fn run(
         time_max,
     )
     .await;
-    let version = version.map_err(|failure| match report.mode {
-        Mode::Serving => failure,
-        Mode::Standby | Mode::Withdrawn => incomplete(failure, journal.progress),
+    let version = version.map_err(|error| match report.mode {
+        Mode::Serving => error.into_failure(),
+        Mode::Standby | Mode::Withdrawn => incomplete(error, journal.progress),
     })?;
     if report.mode == Mode::Serving && !flags.bool("force") {
         reach::check_from_here(&consul, journal.gossip_port).await?;
@@ -131,7 +131,7 @@ pub(super) async fn run(
         copies: 0,
     };
     let outcome = interruptible(driver.step_until_done(console)).await;
-    outcome.map_err(|failure| incomplete(failure, driver.journal.progress))
+    outcome.map_err(|error| incomplete(error, driver.journal.progress))
 }
 
 /// Verifies that Consul's new servers are ready for this migration, and records them in the
@@ -143,10 +143,10 @@ async fn check(
     consul: &Client,
     report: &ModeReport,
     time_max: Duration,
-) -> Result<ConsulVersion, Failure> {
+) -> Result<ConsulVersion, WayBackError> {
     let must_be_apart = !journal.progress.may_be_in_pool();
     let not_apart = || {
-        Failure::text(format!(
+        WayBackError::WithAdvice(format!(
             "{} is not apart from the gossip pool. -http-addr must name one of Consul's new \
              servers. If it does, agents may use them without Tribune's data: stop them at once, \
              with -undo",
@@ -204,24 +204,23 @@ pub(super) async fn despite_election<T>(
     restore().await
 }
 
-/// Adds advice on how to continue to `failure`, unless its message already mentions `-undo`.
-fn incomplete(failure: Failure, progress: Progress) -> Failure {
-    let text = failure.text.unwrap_or_default();
-    if text.contains("-undo") {
-        return Failure::multiline(format!("{text}.\nThe way back is not complete"));
-    }
-    let undo = if progress == Progress::Joined {
-        ""
-    } else {
-        ", or add -undo to stay with Tribune"
+/// Says that the way back is unfinished, and how to continue unless `error` has its own advice.
+fn incomplete(error: WayBackError, progress: Progress) -> Failure {
+    let advice = match error {
+        WayBackError::WithAdvice(_) => "",
+        WayBackError::Resumable(_) if progress == Progress::Joined => {
+            ". Run this command again to continue it"
+        }
+        WayBackError::Resumable(_) => {
+            ". Run this command again to continue it, or add -undo to stay with Tribune"
+        }
     };
-    Failure::multiline(format!(
-        "{text}.\nThe way back is not complete. Run this command again to continue it{undo}"
-    ))
+    let text = error.into_failure().text.unwrap_or_default();
+    Failure::multiline(format!("{text}.\nThe way back is not complete{advice}"))
 }
 
 impl Driver {
-    async fn step_until_done(&mut self, console: &mut Console) -> Result<(), Failure> {
+    async fn step_until_done(&mut self, console: &mut Console) -> Result<(), WayBackError> {
         let mut first_join = None;
         let mut has_seen_gap = false;
         loop {
@@ -257,15 +256,15 @@ impl Driver {
                                 since(self.journal.paused_ms).saturating_sub(since(joined_ms));
                             console.line(&format!("The gap was {}.", seconds(gap)));
                         }
-                        return self.finish(console).await;
+                        return Ok(self.finish(console).await?);
                     }
                     if began.elapsed() > self.time_max {
                         let message = "Consul's servers cannot join any agent. See their log";
-                        return Err(Failure::text(message));
+                        return Err(Failure::text(message).into());
                     }
                     sleep(POLL_INTERVAL).await;
                 }
-                Step::Halt(halt) => return Err(Failure::text(halt.to_string())),
+                Step::Halt(halt) => return Err(WayBackError::WithAdvice(halt.to_string())),
             }
         }
     }

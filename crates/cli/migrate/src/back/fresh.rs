@@ -17,7 +17,7 @@ use tribune_client::{Client, Token, raw};
 use tribune_ordering::CollectOrdered as _;
 
 use super::decision::{self, Contact, Progress};
-use super::{JOURNAL, Journal, marker};
+use super::{JOURNAL, Journal, WayBackError, marker};
 use crate::consul::{self, AgentInfo, Member};
 use crate::directory::Directory;
 use crate::listed;
@@ -152,32 +152,36 @@ async fn add_token(
         .put(PATH, "")
         .await
         .and_then(|body| consul::decode::<BootstrapToken>(PATH, &body));
-    match bootstrapped {
+    let bootstrap_secret = match bootstrapped {
         Ok(token) => {
-            journal.bootstrap_token = Some(token.secret);
+            journal.bootstrap_token = Some(token.secret.clone());
             directory.store(JOURNAL, journal)?;
+            token.secret
         }
         // The operator's token works after all. A new leader may just have created it from the
         // management token in its configuration.
         Err(error) if error.status() == Some(403) && !needs_token(consul).await => {
             return Ok(error.to_string());
         }
-        // An earlier attempt has bootstrapped the cluster, and the journal has its token.
-        Err(error) if error.status() == Some(403) && journal.bootstrap_token.is_some() => {}
-        Err(error) if error.status() == Some(403) => {
-            return Err(Failure::text(format!(
-                "Consul's servers already have a management token, and it is not yours: {error}. \
-                 Give the one in their configuration. If they have none, write that reset index \
-                 to the file acl-bootstrap-reset in their data directories, and run this again"
-            )));
-        }
+        Err(error) if error.status() == Some(403) => match &journal.bootstrap_token {
+            // An earlier attempt has bootstrapped the cluster, and the journal has its token.
+            Some(secret) => secret.clone(),
+            None => {
+                return Err(Failure::text(format!(
+                    "Consul's servers already have a management token, and it is not yours: \
+                     {error}. Give the one in their configuration. If they have none, write that \
+                     reset index to the file acl-bootstrap-reset in their data directories, and \
+                     run this again"
+                )));
+            }
+        },
         Err(error) => return Ok(error.to_string()),
-    }
+    };
 
     let cannot = "Cannot add your token to Consul";
     let accessor = uuid::Uuid::new_v4().to_string();
     let token = serde_json::to_vec(&NewToken::management(&accessor, operator_token.secret()));
-    let bootstrap_token = Token::new(journal.bootstrap_token.clone().unwrap_or_default());
+    let bootstrap_token = Token::new(bootstrap_secret);
     let added = consul
         .put("/v1/acl/token", token.map_err(failed(cannot))?)
         .token(bootstrap_token)
@@ -196,7 +200,7 @@ pub(super) async fn adopt(
     tribune: &AgentInfo,
     report: &ModeReport,
     journal: &mut Journal,
-) -> Result<ConsulVersion, Failure> {
+) -> Result<ConsulVersion, WayBackError> {
     let raft: RaftConfiguration = consul::read(consul, "/v1/operator/raft/configuration").await?;
     let are_known = raft
         .servers
@@ -230,11 +234,11 @@ pub(super) async fn adopt(
         .filter(|member| member.is_server())
         .filter_map(|member| member.version().parse().ok())
         .min();
-    oldest.ok_or_else(|| Failure::text("Consul's servers must run version 1.8 or later"))
+    oldest.ok_or_else(|| Failure::text("Consul's servers must run version 1.8 or later").into())
 }
 
 /// The error for Consul servers that are not the ones into which Tribune's data was restored.
-fn wrong_servers(report: &ModeReport, journal: &Journal, is_apart: bool) -> Failure {
+fn wrong_servers(report: &ModeReport, journal: &Journal, is_apart: bool) -> WayBackError {
     let contact = if is_apart {
         Contact::Apart
     } else {
@@ -242,7 +246,7 @@ fn wrong_servers(report: &ModeReport, journal: &Journal, is_apart: bool) -> Fail
     };
     let needs_force = !decision::can_undo(report.mode, contact, journal.progress);
     let undo = if needs_force { "-undo -force" } else { "-undo" };
-    Failure::text(format!(
+    WayBackError::WithAdvice(format!(
         "These are not the Consul servers that got Tribune's data: those have the prepared \
          query {}. Name one of them with -http-addr. If they are lost, return to Tribune with \
          {undo}, and begin again with -prepare",

@@ -182,6 +182,30 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     })
 }
 
+/// Why a way back stopped before it was complete.
+#[derive(Debug)]
+enum WayBackError {
+    /// Running the command again can continue the way back.
+    Resumable(Failure),
+    /// Running the command again would not help. The message says what to do instead.
+    WithAdvice(String),
+}
+
+impl From<Failure> for WayBackError {
+    fn from(failure: Failure) -> Self {
+        WayBackError::Resumable(failure)
+    }
+}
+
+impl WayBackError {
+    fn into_failure(self) -> Failure {
+        match self {
+            WayBackError::Resumable(failure) => failure,
+            WayBackError::WithAdvice(message) => Failure::text(message),
+        }
+    }
+}
+
 const NO_CONSUL_LEADER: &str = "No way back is under way in this directory, and Consul's leader \
     does not answer. To give up an unfinished move, use `migrate run -undo`";
 

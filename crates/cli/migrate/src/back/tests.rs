@@ -258,7 +258,13 @@ async fn is_taken_for_wiped(consul: &Client, journal: &mut Journal) -> bool {
         journal,
     )
     .await;
-    adopted.is_err_and(|failure| failure.text.unwrap().contains("These are not the Consul"))
+    adopted.is_err_and(|error| {
+        error
+            .into_failure()
+            .text
+            .unwrap()
+            .contains("These are not the Consul")
+    })
 }
 
 #[tokio::test]

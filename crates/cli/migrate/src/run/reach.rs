@@ -259,16 +259,23 @@ async fn join(api: &Client, port: SocketAddr) -> Result<JoinResult, Error> {
     }
 }
 
+/// In an agent's error about a join, the cause follows these words.
+const JOIN_FAILED: &str = "Failed to join";
+/// The cause of a failed join contains this if Consul could not open the connection.
+const NOT_CONNECTED: &str = "dial tcp";
+/// The cause of a failed join contains one of these if Consul's connection failed after it opened.
+const CONNECTION_ENDED: [&str; 3] = ["read tcp", "write tcp", "EOF"];
+
 /// Interprets the error of a join. Returns `None` if it does not say whether the agent connected.
 fn result_in(error: &Error) -> Option<JoinResult> {
     let Error::Status { status: 500, body } = error else {
         return None;
     };
-    let (_, cause) = body.split_once("Failed to join")?;
-    if cause.contains("dial tcp") {
+    let (_, cause) = body.split_once(JOIN_FAILED)?;
+    if cause.contains(NOT_CONNECTED) {
         return Some(JoinResult::Blocked);
     }
-    let had_connection = ["read tcp", "write tcp", "EOF"]
+    let had_connection = CONNECTION_ENDED
         .iter()
         .any(|fragment| cause.contains(fragment));
     if !had_connection {

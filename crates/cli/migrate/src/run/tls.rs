@@ -4,6 +4,7 @@
 //! This machine need not have the CA. The agents accept the certificate of Consul's leader, so
 //! each new server is compared with that one. The handshakes verify nothing and send no data.
 
+use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -44,6 +45,15 @@ enum HandshakeError {
     InvalidName(#[from] InvalidDnsNameError),
     #[error(transparent)]
     Settings(#[from] rustls::Error),
+}
+
+/// Why the CAs that a new server trusts could not be listed.
+#[derive(Debug, thiserror::Error)]
+enum TrustError {
+    #[error("this machine cannot reach its HTTP API")]
+    NoApi,
+    #[error("it does not list its certificates: {0}")]
+    Request(#[from] tribune_client::Error),
 }
 
 /// Why the agents and a new server would refuse each other.
@@ -92,24 +102,41 @@ pub(super) async fn check(
         Ok(certificate) => certificate,
         Err(error) => return vec![not_compared(&leader.name, &error)],
     };
-    let checks = new_servers.iter().map(async |(name, address)| {
-        let mismatch = match fetch(*address, datacenter).await {
-            Ok(new) => {
-                let trusted = trusted_cas(apis.get(name)).await;
-                match compare(&old, &new, &trusted) {
-                    Ok(()) => return None,
-                    Err(mismatch) => mismatch.to_string(),
-                }
-            }
-            Err(error @ HandshakeError::NoCertificate) => error.to_string(),
-            Err(error) => return Some(not_compared(name, &error)),
-        };
-        Some(Finding::change(format!(
-            "Agents cannot use TLS with {name}: {mismatch}. Give it the CA of Consul's servers and \
-             a server certificate from that CA, and restart it."
-        )))
-    });
+    let checks =
+        new_servers.iter().map(
+            async |(name, address)| match fetch(*address, datacenter).await {
+                Ok(new) => check_server(name, &old, &new, apis.get(name)).await,
+                Err(error @ HandshakeError::NoCertificate) => Some(unusable(name, &error)),
+                Err(error) => Some(not_compared(name, &error)),
+            },
+        );
     join_some(checks).await
+}
+
+/// Compares a new server's certificate and trusted CAs with the certificate of Consul's leader.
+async fn check_server(
+    name: &str,
+    old: &ServerCertificate,
+    new: &ServerCertificate,
+    api: Option<&Client>,
+) -> Option<Finding> {
+    let trusted = trusted_cas(api).await;
+    // The certificates are compared even if the trusted CAs are unknown.
+    if let Err(mismatch) = compare(old, new, trusted.as_deref().unwrap_or(&[])) {
+        return Some(unusable(name, &mismatch));
+    }
+    let error = trusted.err()?;
+    Some(Finding::unchecked(format!(
+        "The CAs that {name} trusts are unknown, because {error}. Check that it trusts the CA of \
+         Consul's servers."
+    )))
+}
+
+fn unusable(server: &str, reason: &dyn Display) -> Finding {
+    Finding::change(format!(
+        "Agents cannot use TLS with {server}: {reason}. Give it the CA of Consul's servers and a \
+         server certificate from that CA, and restart it."
+    ))
 }
 
 fn not_compared(server: &str, error: &HandshakeError) -> Finding {
@@ -119,18 +146,18 @@ fn not_compared(server: &str, error: &HandshakeError) -> Finding {
     ))
 }
 
-/// Returns the names of the CAs that a new server trusts on its server port. The list is empty if
-/// the server cannot be asked, in which case `compare` skips the check of its trust.
-async fn trusted_cas(api: Option<&Client>) -> Vec<String> {
-    let Some(api) = api else { return Vec::new() };
-    let listed = consul::get::<Certificates>(api, "/v1/operator/certificates").await;
-    let certificates = listed.unwrap_or_default().certificates.into_iter();
-    certificates
-        .filter(|certificate| certificate.is_ca && certificate.usage == "internal_rpc")
-        .map(|certificate| certificate.subject)
-        .collect()
+/// Returns the names of the CAs that a new server trusts on its server port.
+async fn trusted_cas(api: Option<&Client>) -> Result<Vec<String>, TrustError> {
+    let api = api.ok_or(TrustError::NoApi)?;
+    let listed = consul::get::<Certificates>(api, "/v1/operator/certificates").await?;
+    let cas = listed
+        .certificates
+        .into_iter()
+        .filter(|certificate| certificate.is_ca && certificate.usage == "internal_rpc");
+    Ok(cas.map(|certificate| certificate.subject).collect())
 }
 
+/// The check of the new server's trust is skipped if `trusted_cas` is empty.
 fn compare(
     old: &ServerCertificate,
     new: &ServerCertificate,
@@ -224,8 +251,11 @@ async fn fetch(address: SocketAddr, datacenter: &str) -> Result<ServerCertificat
 #[cfg(test)]
 mod tests {
     use rcgen::{CertificateParams, DnType, KeyPair, date_time_ymd};
+    use serde_json::json;
 
     use super::*;
+    use crate::plan::findings::Severity;
+    use crate::testing::{agent, client};
 
     const NAME: &str = "server.dc1.consul";
 
@@ -271,6 +301,22 @@ mod tests {
         ] {
             assert_eq!(compare(&old, &new, &[]), expected, "{new:?}");
         }
+    }
+
+    #[tokio::test]
+    async fn trust_that_cannot_be_listed_is_reported_as_unchecked() {
+        let old = signed(&params(NAME), &ca("fleet"));
+        let refusing = client(agent(json!({ "/v1/operator/certificates": 403 })));
+        for api in [None, Some(&refusing)] {
+            let finding = check_server("s1", &old, &old, api).await.unwrap();
+            assert_eq!(finding.severity, Severity::Unchecked, "{finding:?}");
+        }
+
+        let from_other_ca = signed(&params(NAME), &ca("other"));
+        let finding = check_server("s1", &old, &from_other_ca, None)
+            .await
+            .unwrap();
+        assert_eq!(finding.severity, Severity::Change, "{finding:?}");
     }
 
     #[test]
