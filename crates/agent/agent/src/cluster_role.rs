@@ -41,7 +41,7 @@ use tribune_server::{
 };
 
 use crate::data_dir::persistent_path;
-use crate::readiness::Starting;
+use crate::readiness::StartingAgent;
 use crate::run::spawn_until;
 
 /// The role in which this agent takes part in its cluster, with the tasks that the role needs.
@@ -175,10 +175,10 @@ impl Participant {
     }
 
     /// Returns the server or client agent that must become ready before startup is complete.
-    pub fn starting(&self) -> Starting {
+    pub fn starting(&self) -> StartingAgent {
         match self {
-            Participant::Server(running) => Starting::Server(running.server.clone()),
-            Participant::Client(client) => Starting::Client(client.agent.clone()),
+            Participant::Server(running) => StartingAgent::Server(running.server.clone()),
+            Participant::Client(client) => StartingAgent::Client(client.agent.clone()),
         }
     }
 
@@ -274,7 +274,7 @@ impl ClientPart {
         let settings = ClientAgentConfig {
             datacenter: datacenter.clone(),
             node: config.node.name.clone(),
-            rights: access.rights_cache(config),
+            permissions: access.permissions_cache(config),
             server_wait: config.role.rpc_hold_timeout,
             access: port.clone(),
             metrics,

@@ -8,6 +8,7 @@ mod cluster_role;
 mod coordinate;
 mod copies;
 mod data_dir;
+mod file_sync;
 mod file_watch;
 mod gauges;
 mod grpc;
@@ -23,7 +24,6 @@ mod run;
 mod sampling;
 mod sd_notify;
 mod signals;
-mod sync;
 mod threads;
 mod watches;
 

@@ -14,8 +14,8 @@ use tribune_config::runtime::ListenAddress;
 use tribune_http_api::Api;
 use tribune_http_endpoints::mesh::proxy::accept;
 use tribune_local_services::Local;
-use tribune_mesh_control::feed::{self, CurrentToken, ProxyRequest};
 use tribune_mesh_control::memory::{self, Holder, OverBudget, Reservation};
+use tribune_mesh_control::updater::{self, CurrentToken, ProxyRequest};
 use tribune_mesh_control::{ControlError, roster};
 use tribune_mesh_model::plan::Plan;
 use tribune_mesh_model::stream::{Report, Update};
@@ -179,7 +179,7 @@ async fn pass_updates(
             is_running,
             confirms_plans: true,
         };
-        match feed::of_registered(api.mesh(), id.clone(), request).await {
+        match updater::of_registered(api.mesh(), id.clone(), request).await {
             Ok(mut updates) => {
                 is_running = true;
                 // Once the whole plan fits in memory again, the feed is reopened, because a new

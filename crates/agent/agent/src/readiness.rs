@@ -23,18 +23,18 @@ use crate::sd_notify;
 const REJOIN_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The server or client agent that must become ready before startup is complete.
-pub enum Starting {
+pub enum StartingAgent {
     Server(Server),
     Client(ClientAgent),
 }
 
-impl Starting {
+impl StartingAgent {
     /// Waits until the agent is ready. By then the configured services are in the catalog, unless
     /// there is no leader.
     pub async fn complete(&self, config: &RuntimeConfig, pool: &LanPool, local: &Local) {
         let joins = !config.join.agents.is_empty();
         match self {
-            Starting::Server(server) => {
+            StartingAgent::Server(server) => {
                 let has_leader = await_leader(server).await;
                 if has_leader {
                     sync(local).await;
@@ -48,7 +48,7 @@ impl Starting {
                     }
                 }
             }
-            Starting::Client(agent) => {
+            StartingAgent::Client(agent) => {
                 log_running();
                 if joins {
                     sd_notify::waits_for("waiting for a server");
@@ -64,7 +64,7 @@ impl Starting {
     /// If a server completed its startup without a leader, waits for one and then writes the
     /// agent's services to the catalog.
     pub async fn follow_up(&self, local: &Local) {
-        if let Starting::Server(server) = self
+        if let StartingAgent::Server(server) = self
             && server.await_writable().await.is_err()
         {
             first_leader(server).await;

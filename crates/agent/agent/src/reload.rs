@@ -19,11 +19,11 @@ use tribune_http_api::api::lifecycle::ReloadError;
 use tribune_local_services::Local;
 use tribune_metrics::Gauge;
 
+use crate::file_sync::FileSyncs;
 use crate::file_watch::FileWatch;
 use crate::listeners::Listeners;
 use crate::load_balancers::{LoadBalancers, Owner};
 use crate::local_services::ReloadableProber;
-use crate::sync::Syncs;
 use crate::watches::Watches;
 use crate::{local_services, sd_notify, watches};
 
@@ -38,7 +38,7 @@ pub struct Reloader {
     pub local: Local,
     pub prober: Arc<ReloadableProber>,
     pub watches: Watches,
-    pub syncs: Syncs,
+    pub syncs: FileSyncs,
     pub load_balancers: LoadBalancers,
     pub files: FileWatch,
     /// A gauge that is 1 after a failed reload, until a reload succeeds.

@@ -42,19 +42,19 @@ use tribune_telemetry::{Collector, Telemetry};
 
 use crate::cluster_role::Participant;
 use crate::data_dir::Data;
+use crate::file_sync::FileSyncs;
 use crate::file_watch::FileWatch;
 use crate::listeners::Listeners;
 use crate::load_balancers::{LoadBalancers, Owner};
 use crate::local_services::ReloadableProber;
-use crate::readiness::Starting;
+use crate::readiness::StartingAgent;
 use crate::reload::{Reloader, cluster_limits};
 use crate::signals::{PidFile, Signals};
-use crate::sync::Syncs;
 use crate::threads::Threads;
 use crate::watches::Watches;
 use crate::{
-    bootstrap_entries, coordinate, data_dir, gauges, local_services, mesh, sampling, sd_notify,
-    sync, watches,
+    bootstrap_entries, coordinate, data_dir, file_sync, gauges, local_services, mesh, sampling,
+    sd_notify, watches,
 };
 
 /// Runs the `agent` command with its arguments, until a signal or an API request stops the agent.
@@ -295,7 +295,7 @@ fn warn_of_settings(loaded: &Loaded) {
 
 /// Waits until the agent is ready, and reports that. Returns only if the agent cannot continue.
 async fn complete_start(
-    starting: &Starting,
+    starting: &StartingAgent,
     local: &Local,
     config: &RuntimeConfig,
     pool: &LanPool,
@@ -387,11 +387,11 @@ impl Agent {
             spawn_until(shutdown, tasks, coordinate::report(handle.api()));
         }
 
-        let mut syncs = Syncs::new(handle.clone());
+        let mut syncs = FileSyncs::new(handle.clone());
         syncs.replace(&config.syncs).await;
         let reports = handle.api().reports.clone();
         let node = config.node.name.clone();
-        let reporting = sync::send::run(reports, node, access.clone(), cluster.clone());
+        let reporting = file_sync::send::run(reports, node, access.clone(), cluster.clone());
         spawn_until(shutdown, tasks, reporting);
 
         let roster = mesh::restore_roster(handle.api(), local.clone()).await;

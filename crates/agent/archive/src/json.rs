@@ -6,7 +6,7 @@ use tribune_api::catalog::{Node, NodeService};
 use tribune_api::health::HealthCheck;
 use tribune_api::prepared_query::PreparedQuery;
 use tribune_api::time::GoTime;
-use tribune_state::history::{Before, HistoryRow, Rule};
+use tribune_state::history::{HistoryRow, PreviousState, Rule};
 use tribune_state::secret::HIDDEN;
 use tribune_state::session::{Behavior, SessionRow};
 use tribune_state::system::AutopilotRow;
@@ -98,8 +98,8 @@ fn history(row: &HistoryRow) -> Value {
             "Author": change.by.author.to_string(),
             "Reason": change.by.reason,
             "Before": match &change.before {
-                Before::Row(row) => BASE64_STANDARD.encode(row.value()).into(),
-                Before::Absent | Before::Purged => Value::Null,
+                PreviousState::Row(row) => BASE64_STANDARD.encode(row.value()).into(),
+                PreviousState::Absent | PreviousState::Purged => Value::Null,
             },
         }),
     }

@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::{Notify, watch};
-use tribune_client_agent::{DownPolicy, RightsCache};
+use tribune_client_agent::{DownPolicy, PermissionCache};
 use tribune_config::RuntimeConfig;
 use tribune_disk::private_file;
 use tribune_ordering::CollectOrdered as _;
 use tribune_state::acl::{
-    AclSettings, AgentTokens, Caller, Credential, Resolver, Rights, TokenRules, templates,
+    AclSettings, AgentTokens, Caller, Credential, Permissions, Resolver, TokenRules, templates,
 };
 
 /// The file in the data directory that stores the tokens set through the API, in Consul's format.
@@ -210,7 +210,7 @@ impl AgentAccess {
     }
 
     /// Returns the permissions of the recovery token if the caller presents that token.
-    pub fn recovery_rights(&self, caller: &Caller, node: &str) -> Option<Rights> {
+    pub fn recovery_permissions(&self, caller: &Caller, node: &str) -> Option<Permissions> {
         let is_recovery_token = self.resolver.settings.is_enabled
             && !caller.is_anonymous()
             && *caller == self.tokens.borrow().recovery;
@@ -226,7 +226,7 @@ impl AgentAccess {
     }
 
     /// Creates the cache in which a client agent keeps the permissions of its callers' tokens.
-    pub fn rights_cache(&self, config: &RuntimeConfig) -> RightsCache {
+    pub fn permissions_cache(&self, config: &RuntimeConfig) -> PermissionCache {
         let security = &config.security;
         let down_policy = match security.acl_down_policy.as_str() {
             "allow" => DownPolicy::Allow,
@@ -238,7 +238,7 @@ impl AgentAccess {
             .acl_token_ttl
             .min(security.acl_policy_ttl)
             .min(security.acl_role_ttl);
-        RightsCache::new(self.resolver.clone(), ttl, down_policy)
+        PermissionCache::new(self.resolver.clone(), ttl, down_policy)
     }
 }
 

@@ -69,8 +69,11 @@ async fn is_denied(cluster: &dyn Cluster, caller: &Caller, need: Option<Need<'_>
     if !cluster.contact().known_leader {
         return false;
     }
-    match cluster.rights(caller.clone(), Consistency::Stale).await {
-        Ok(rights) => need.is_some_and(|need| !rights.allows(need)),
+    match cluster
+        .permissions(caller.clone(), Consistency::Stale)
+        .await
+    {
+        Ok(permissions) => need.is_some_and(|need| !permissions.allows(need)),
         Err(error) => matches!(error, ClusterError::Denied(_)),
     }
 }

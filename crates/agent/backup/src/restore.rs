@@ -300,7 +300,7 @@ fn add_acl_row(tables: &mut AclTables, mut row: Arc<AclRow>) -> io::Result<bool>
     let invalid = |message: String| io::Error::new(io::ErrorKind::InvalidData, message);
     let compiled = tribune_config::policy::compile(Arc::make_mut(&mut row));
     compiled.map_err(|error| invalid(format!("policy {:?}: {error}", row.name)))?;
-    if tables.rival(&row).is_some() {
+    if tables.conflicting_row(&row).is_some() {
         return Err(invalid(format!(
             "two of its rows have the name or secret of {:?}",
             row.id

@@ -11,7 +11,7 @@ use tribune_config::RuntimeConfig;
 use tribune_local_services::Local;
 use tribune_ordering::Order as _;
 use tribune_state::backup::tokens::fingerprint;
-use tribune_watch::Watching;
+use tribune_watch::ConfiguredWatch;
 
 /// How often the agent checks whether its tokens or the leader have changed, and reports if so.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -93,7 +93,7 @@ async fn used_token_fingerprints(
         .watches
         .expose()
         .iter()
-        .filter_map(|watch| Watching::parse(watch).ok());
+        .filter_map(|watch| ConfiguredWatch::parse(watch).ok());
     callers.extend(watches.map(|watch| watch.token.secret().into()));
     callers.extend(
         local

@@ -199,11 +199,12 @@ impl AutoEncrypt {
     async fn await_token_loss(&self) {
         loop {
             sleep(RETRY_DELAY_MAX).await;
-            let rights = self
+            let permissions = self
                 .agent
-                .rights(self.access.agent_token(), Consistency::Stale)
+                .permissions(self.access.agent_token(), Consistency::Stale)
                 .await;
-            if matches!(rights, Err(ClusterError::Denied(denial)) if denial.is_unknown_token()) {
+            if matches!(permissions, Err(ClusterError::Denied(denial)) if denial.is_unknown_token())
+            {
                 return;
             }
         }

@@ -11,11 +11,11 @@ use tribune_api::decode::{Unknown, from_value};
 use tribune_api::duration::GoDuration;
 use tribune_api::schema::{Field, Schema, Type, is_same_field};
 
-use super::schema::{Complaints, GoType, advice, join};
+use super::schema::{ErrorCollector, GoType, advice, join};
 use super::value::{Data, Value};
 
 /// Converts a service definition from a file to the JSON that the HTTP API accepts.
-pub fn service(path: &str, value: &Value, complaints: &mut Complaints) -> Json {
+pub fn service(path: &str, value: &Value, complaints: &mut ErrorCollector) -> Json {
     static SCHEMA: LazyLock<Schema> = LazyLock::new(Schema::of::<ServiceDefinition>);
     Reader {
         schema: &SCHEMA,
@@ -26,7 +26,7 @@ pub fn service(path: &str, value: &Value, complaints: &mut Complaints) -> Json {
 
 /// Converts a check definition from a file to the JSON that the HTTP API accepts. In a file, `id`
 /// may also be written `check_id`.
-pub fn check(path: &str, value: &Value, complaints: &mut Complaints) -> Json {
+pub fn check(path: &str, value: &Value, complaints: &mut ErrorCollector) -> Json {
     static SCHEMA: LazyLock<Schema> = LazyLock::new(Schema::of::<CheckRegistration>);
     Reader {
         schema: &SCHEMA,
@@ -58,7 +58,7 @@ const REMOVED_KEYS: [(&str, &str); 2] = [
 
 struct Reader<'r> {
     schema: &'static Schema,
-    complaints: &'r mut Complaints,
+    complaints: &'r mut ErrorCollector,
 }
 
 impl Reader<'_> {
@@ -242,7 +242,7 @@ mod tests {
     use super::*;
 
     fn read(value: &Value) -> String {
-        let mut complaints = Complaints::default();
+        let mut complaints = ErrorCollector::default();
         let service = service("service", value, &mut complaints);
         service.to_string()
     }
@@ -281,7 +281,7 @@ mod tests {
     #[test]
     fn keys_of_other_editions_are_accepted_without_effect() {
         let text = r#"name = "a" namespace = "default" Partition = "default""#;
-        let mut complaints = Complaints::default();
+        let mut complaints = ErrorCollector::default();
         let found = service("service", &hcl::parse(text).unwrap(), &mut complaints);
         assert_eq!(complaints.texts(), Vec::<String>::new());
         assert_eq!(found, json!({"Name": "a"}));
@@ -294,7 +294,7 @@ mod tests {
     #[test]
     fn the_id_of_a_check_has_two_names() {
         let tree = hcl::parse(r#"id = "x" script_args = ["a"]"#).unwrap();
-        let check = check("check", &tree, &mut Complaints::default());
+        let check = check("check", &tree, &mut ErrorCollector::default());
         assert_eq!(check.to_string(), r#"{"ID":"x","ScriptArgs":["a"]}"#);
     }
 
@@ -324,7 +324,7 @@ mod tests {
 
     /// Every field is read in both spellings, and a value of a wrong type is reported with its
     /// name.
-    fn through_a_file<T>(read: impl Fn(&Value, &mut Complaints) -> Json)
+    fn through_a_file<T>(read: impl Fn(&Value, &mut ErrorCollector) -> Json)
     where
         T: serde::de::DeserializeOwned + Default + PartialEq + std::fmt::Debug,
     {
@@ -333,7 +333,7 @@ mod tests {
         let expected = from_value::<T>(sent.clone(), Unknown::Refuse).unwrap();
         for in_file in [false, true] {
             let sent = full(&schema, &schema.root, in_file, 6).to_string();
-            let mut complaints = Complaints::default();
+            let mut complaints = ErrorCollector::default();
             let found = read(&json::parse(&sent).unwrap(), &mut complaints);
             assert_eq!(complaints.texts(), Vec::<String>::new(), "{sent}");
             assert_eq!(
@@ -346,7 +346,7 @@ mod tests {
         };
         for field in schema.fields(root) {
             let sent = json!({ api_name(field): [[1]] }).to_string();
-            let mut complaints = Complaints::default();
+            let mut complaints = ErrorCollector::default();
             read(&json::parse(&sent).unwrap(), &mut complaints);
             let texts = complaints.texts();
             assert!(

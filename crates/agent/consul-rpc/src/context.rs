@@ -17,7 +17,7 @@ use tribune_pki::Purpose;
 use tribune_state::acl::Need;
 use tribune_state::filter::{Filter, Model};
 use tribune_state::query::TypedQuery;
-use tribune_state::{Caller, Query, Rights, Source};
+use tribune_state::{Caller, Permissions, Query, Source};
 
 /// Encodes the fields of a reply. It is boxed, so that the functions that run it are compiled once.
 type Encode = Box<dyn FnOnce() -> Result<Bytes, RpcError> + Send>;
@@ -213,11 +213,11 @@ impl Context {
     ///
     /// # Errors
     /// Fails if the caller's token is unknown, or if no server can resolve it.
-    pub async fn rights(&self) -> Result<Rights, RpcError> {
+    pub async fn permissions(&self) -> Result<Permissions, RpcError> {
         Ok(self
             .api
             .cluster
-            .rights(self.caller.clone(), Consistency::Stale)
+            .permissions(self.caller.clone(), Consistency::Stale)
             .await?)
     }
 
@@ -226,14 +226,14 @@ impl Context {
     /// # Errors
     /// Fails if the caller lacks the permission.
     pub async fn require(&self, need: Need<'_>) -> Result<(), RpcError> {
-        if self.rights().await?.allows(need) {
+        if self.permissions().await?.allows(need) {
             return Ok(());
         }
         // The permission may have been granted by a write that this server has not applied yet.
         let newest = self
             .api
             .cluster
-            .rights(self.caller.clone(), Consistency::Default)
+            .permissions(self.caller.clone(), Consistency::Default)
             .await?;
         Ok(newest.require(need)?)
     }

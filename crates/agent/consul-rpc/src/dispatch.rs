@@ -122,12 +122,12 @@ impl Request {
 
 /// Refuses an unknown token before the server spends time and memory on a call's large arguments.
 async fn check_token(context: &Context) -> Result<(), RpcError> {
-    if context.rights().await.is_err() {
+    if context.permissions().await.is_err() {
         // The token may have been created by a write that this server has not applied yet.
         context
             .api
             .cluster
-            .rights(context.caller.clone(), Consistency::Default)
+            .permissions(context.caller.clone(), Consistency::Default)
             .await?;
     }
     Ok(())

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 use tribune_ordering::Order as _;
-use tribune_state::Rights;
+use tribune_state::Permissions;
 use tribune_state::acl::{Access, Authorizer, Denial, NamedRules, Resource, TokenRules};
 
 use crate::msgpack::RawBytes;
@@ -54,9 +54,9 @@ struct LegacyPolicy {
 ///
 /// # Errors
 /// Fails if access control is off, or if the token has too many rules for exact names.
-pub fn reply(rights: &Rights, ttl: Duration) -> Result<Reply, RpcError> {
-    let verdicts = Verdicts::new(rights.rules().ok_or(Denial::Disabled)?)?;
-    let id = format!("{:016x}", rights.fingerprint());
+pub fn reply(permissions: &Permissions, ttl: Duration) -> Result<Reply, RpcError> {
+    let verdicts = Verdicts::new(permissions.rules().ok_or(Denial::Disabled)?)?;
+    let id = format!("{:016x}", permissions.fingerprint());
     let access_to = |resource| highest_access(&verdicts.by_all_rules, resource, b"").to_string();
     let policy = LegacyPolicy {
         id: id.clone(),
@@ -71,7 +71,7 @@ pub fn reply(rights: &Rights, ttl: Duration) -> Result<Reply, RpcError> {
         sessions: verdicts.rules(Resource::Session),
     };
     let ttl_ns = u64::try_from(ttl.as_nanos()).unwrap_or_default();
-    let parent = if rights.allows(Resource::Acl.write("")) {
+    let parent = if permissions.allows(Resource::Acl.write("")) {
         "manage"
     } else {
         "deny"

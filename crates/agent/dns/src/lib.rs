@@ -30,7 +30,7 @@ use tribune_config::runtime::UDP_ANSWERS_MAX;
 use tribune_sorted::SortedSet;
 
 pub use self::forward::{Forward, Forwarder};
-use self::lookup::Found;
+use self::lookup::LookupResult;
 use self::record_sets::RecordSets;
 pub use self::serve::open;
 use self::source::{Shuffler, Source, limit};
@@ -74,12 +74,12 @@ pub enum Response {
     /// Forward the question to the recursors.
     Forward(Box<Forward>),
     /// Fetch the missing data from the servers, then call `respond` again.
-    Missing(Missing),
+    Missing(MissingData),
 }
 
 /// The data that must be fetched from the servers before a request can be answered.
 #[derive(Debug)]
-pub struct Missing {
+pub struct MissingData {
     needs: SortedSet<Need>,
     /// True if the data would only add to an answer that is already useful without it.
     is_optional: bool,
@@ -124,21 +124,21 @@ fn respond(
     }
 
     let response = match lookup::find(&request, source, shuffler) {
-        Found::Instances(reply, basis) => {
+        LookupResult::Instances(reply, basis) => {
             if let Some(sets) = sets {
                 sets.insert(&request, &reply, basis, source);
             }
             Response::Answer(wire::encode(&request, &reply, limits))
         }
-        Found::Reply(reply) => Response::Answer(wire::encode(&request, &reply, limits)),
-        Found::Forward(alias) => Response::Forward(Box::new(Forward {
+        LookupResult::Reply(reply) => Response::Answer(wire::encode(&request, &reply, limits)),
+        LookupResult::Forward(alias) => Response::Forward(Box::new(Forward {
             request,
             limits,
             alias,
         })),
-        Found::Missing { needs, is_optional } => {
+        LookupResult::Missing { needs, is_optional } => {
             let subnet = request.edns.as_ref().and_then(request::Edns::client);
-            let missing = Missing {
+            let missing = MissingData {
                 needs,
                 is_optional,
                 subnet,

@@ -6,7 +6,7 @@ use tribune_sorted::SortedSet;
 
 use super::finder::{Finder, Findings};
 use super::question::{Lookup, local_name};
-use super::record_sets::Basis;
+use super::record_sets::AnswerSource;
 use super::request::Request;
 use super::wire::{
     CLASS_ANY, CLASS_IN, Code, Name, Reply, TYPE_AXFR, TYPE_IXFR, TYPE_NS, TYPE_SOA,
@@ -15,12 +15,12 @@ use super::{Shuffler, Source, all_datacenters};
 use crate::server_answers::Need;
 
 /// The result of looking up a request.
-pub enum Found {
+pub enum LookupResult {
     /// The agent answers with this reply.
     Reply(Reply),
     /// The agent answers with one record for each instance of a service and nothing else, so the
     /// reply can be cached.
-    Instances(Reply, Basis),
+    Instances(Reply, AnswerSource),
     /// A recursor must be asked. If the agent's own reply ends in a CNAME that points outside its
     /// domain, this holds that reply and the target to resolve.
     Forward(Option<(Reply, Name)>),
@@ -32,29 +32,29 @@ pub enum Found {
 }
 
 /// Looks up the question of a request in the data that `source` has now.
-pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Found {
+pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> LookupResult {
     let local = local_name(&request.name, &source.config);
     let is_transfer = [TYPE_AXFR, TYPE_IXFR].contains(&request.qtype);
     let has_recursors = !source.config.network.recursors.is_empty();
     if ![CLASS_IN, CLASS_ANY].contains(&request.class) {
-        return Found::Reply(refused());
+        return LookupResult::Reply(refused());
     }
     let Some(local) = local else {
         let is_forwarded = has_recursors && !is_transfer;
         return if is_forwarded {
-            Found::Forward(None)
+            LookupResult::Forward(None)
         } else {
-            Found::Reply(refused())
+            LookupResult::Reply(refused())
         };
     };
     if is_transfer {
-        return Found::Reply(Reply::empty(Code::NotImp));
+        return LookupResult::Reply(Reply::empty(Code::NotImp));
     }
     let is_remote = matches!(local.lookup, Lookup::Elsewhere(..))
         && ![TYPE_SOA, TYPE_NS].contains(&request.qtype);
     if !is_remote && let Some(outdated) = source.outdated {
         debug!(name = ?dotted(&request.name), reason = outdated.reason(), "a DNS query failed");
-        return Found::Reply(failure());
+        return LookupResult::Reply(failure());
     }
 
     let (mut reply, findings) = Finder::find(request, &local, source, shuffler);
@@ -66,7 +66,7 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Foun
         basis,
     } = findings;
     if !needs.is_empty() {
-        return Found::Missing {
+        return LookupResult::Missing {
             needs,
             is_optional: false,
         };
@@ -74,7 +74,7 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Foun
     if has_failed {
         reply = failure();
     } else if !optional_needs.is_empty() {
-        return Found::Missing {
+        return LookupResult::Missing {
             needs: optional_needs,
             is_optional: true,
         };
@@ -86,21 +86,21 @@ pub fn find(request: &Request, source: &Source, shuffler: &mut Shuffler) -> Foun
     }
 
     if has_failed {
-        return Found::Reply(reply);
+        return LookupResult::Reply(reply);
     }
     if let Some(basis) = basis {
-        return Found::Instances(reply, basis);
+        return LookupResult::Instances(reply, basis);
     }
     if has_recursors {
         if let Some(target) = outside {
-            return Found::Forward(Some((reply, target)));
+            return LookupResult::Forward(Some((reply, target)));
         }
         // A recursor may know an address that is not in the catalog.
         if local.is_reverse && reply.code == Code::NxDomain {
-            return Found::Forward(None);
+            return LookupResult::Forward(None);
         }
     }
-    Found::Reply(reply)
+    LookupResult::Reply(reply)
 }
 
 /// Formats a name for the log.

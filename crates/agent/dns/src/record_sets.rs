@@ -25,7 +25,7 @@ pub struct RecordSets {
 }
 
 /// The query and index from which a service's answer was computed, to tell when it is out of date.
-pub struct Basis {
+pub struct AnswerSource {
     pub query: Query,
     pub index: Index,
     /// For each instance, the position of its record among the answers. Instances with the same
@@ -34,7 +34,7 @@ pub struct Basis {
 }
 
 struct RecordSet {
-    basis: Basis,
+    basis: AnswerSource,
     config: Arc<RuntimeConfig>,
     caller: Caller,
     made_s: u32,
@@ -69,7 +69,13 @@ impl RecordSets {
     }
 
     /// Encodes the records of a reply, and stores them in the cache.
-    pub fn insert(&mut self, request: &Request, reply: &Reply, basis: Basis, source: &Source) {
+    pub fn insert(
+        &mut self,
+        request: &Request,
+        reply: &Reply,
+        basis: AnswerSource,
+        source: &Source,
+    ) {
         let mut answers = Vec::with_capacity(reply.answers.len());
         let mut hosts: Vec<Vec<Vec<u8>>> = Vec::new();
         let mut host_positions = BTreeMap::new();

@@ -27,7 +27,8 @@ use super::source::Outdated;
 use super::wire::TYPE_PTR;
 use super::zones::CallerZones;
 use super::{
-    Forward, Forwarder, Missing, Response, Shuffler, Source, Transport, all_datacenters, respond,
+    Forward, Forwarder, MissingData, Response, Shuffler, Source, Transport, all_datacenters,
+    respond,
 };
 use crate::server_answers::{Fetched, Need, Scope};
 
@@ -166,7 +167,7 @@ impl Responder {
         } = request;
         let began = tokio::time::Instant::now();
         let mut fetched = Fetched::default();
-        while let Response::Missing(Missing {
+        while let Response::Missing(MissingData {
             needs,
             is_optional,
             subnet,

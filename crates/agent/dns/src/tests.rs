@@ -18,7 +18,7 @@ use tribune_metrics::Registry;
 use tribune_state::catalog::{
     CatalogCommand, CheckRow, NodeRow, Register, ServiceRow, Weights as DnsWeights,
 };
-use tribune_state::{Command, Entry, Index, LogIndex, NodeName, Rights, Stamp, Store, View};
+use tribune_state::{Command, Entry, Index, LogIndex, NodeName, Permissions, Stamp, Store, View};
 
 use super::responder::Responder;
 use super::serve::bind;
@@ -301,7 +301,7 @@ pub fn source(view: View, config: &Arc<RuntimeConfig>) -> Source {
     let memory = Arc::new(view);
     let config = config.clone();
     Source {
-        memory: Arc::new((memory, Rights::All)),
+        memory: Arc::new((memory, Permissions::All)),
         caller: Default::default(),
         fetched: Default::default(),
         client: None,
@@ -392,7 +392,7 @@ fn answer_alone(
                     assert!(fetched.rows(&scope, &query).is_none(), "asked again");
                     let body = servers
                         .expect("the memory has all rows")
-                        .body(&query, &Rights::All);
+                        .body(&query, &Permissions::All);
                     fetched.rows.push((scope, *query, Some(body)));
                 }
             }
@@ -1073,7 +1073,8 @@ fn an_answer_from_a_record_set_has_the_bytes_of_one_that_is_encoded_anew() {
         let source = source(service_of(count).view(), &config);
         let mut asked =
             request::parse(&request(&format!("web.service.consul. {qtype}")).0).unwrap();
-        let Found::Instances(mut reply, basis) = lookup::find(&asked, &source, &mut shuffler)
+        let LookupResult::Instances(mut reply, basis) =
+            lookup::find(&asked, &source, &mut shuffler)
         else {
             panic!("no instances");
         };
@@ -1119,7 +1120,8 @@ fn a_record_set_keeps_only_the_first_of_equal_additional_records() {
     let asked = request::parse(&request("web.service.consul. SRV +bufsize=4096").0).unwrap();
     let limits = limits(&asked, Transport::Udp, &config);
     let mut shuffler = Shuffler::new(1);
-    let Found::Instances(mut reply, basis) = lookup::find(&asked, &source, &mut shuffler) else {
+    let LookupResult::Instances(mut reply, basis) = lookup::find(&asked, &source, &mut shuffler)
+    else {
         panic!("no instances");
     };
     let expected = wire::encode(&asked, &reply, limits);

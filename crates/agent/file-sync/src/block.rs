@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ring::digest::{Context, SHA256};
 use tokio::time::{Instant, sleep_until, timeout};
-use tribune_agent_core::sync::{HeldKeys, LostKey, Step, Updater};
+use tribune_agent_core::file_sync::{HeldKeys, LostKey, Step, Updater};
 use tribune_api::push::{KeysVersion, SyncStatus};
 use tribune_base::task::{BoxFuture, spawn_blocking};
 use tribune_ordering::CollectOrdered as _;
@@ -33,7 +33,7 @@ pub struct Block {
 }
 
 /// The files that should exist according to the newest data.
-struct Wanted {
+struct DesiredFiles {
     version: KeysVersion,
     keys: HeldKeys,
     files: Files,
@@ -125,7 +125,7 @@ impl Block {
 
     /// Waits until all inputs have been read, and computes the files from them. An error comes with
     /// the version of the keys to blame for it, or with `None` if it may be temporary.
-    async fn wanted(&mut self) -> Result<Wanted, (Option<KeysVersion>, UpdateError)> {
+    async fn wanted(&mut self) -> Result<DesiredFiles, (Option<KeysVersion>, UpdateError)> {
         loop {
             if let Some(error) = self.inputs.error(&BTreeSet::new()) {
                 return Err((error.version(), error.text.clone().into()));
@@ -146,7 +146,7 @@ impl Block {
             let (Some(path), (_, Some(name))) =
                 (&self.settings.template, split_destination(&self.settings))
             else {
-                return Ok(Wanted {
+                return Ok(DesiredFiles {
                     version: keys.version,
                     keys: held,
                     files: keys.values,
@@ -190,7 +190,7 @@ impl Block {
                 ));
             }
             let files = [(name.to_owned(), output.map_err(failed)?)].into();
-            return Ok(Wanted {
+            return Ok(DesiredFiles {
                 version: keys.version,
                 keys: held,
                 files,
@@ -198,7 +198,7 @@ impl Block {
         }
     }
 
-    async fn apply(&mut self, wanted: Arc<Wanted>) {
+    async fn apply(&mut self, wanted: Arc<DesiredFiles>) {
         let mut step = Some(
             self.updater
                 .begin(wanted.version.clone(), hash(&wanted.files)),
@@ -244,7 +244,7 @@ impl Block {
 impl Staged {
     fn new(
         settings: &SyncSettings,
-        wanted: &Wanted,
+        wanted: &DesiredFiles,
         owes_reload: bool,
     ) -> Result<Staged, UpdateError> {
         let mut staged = Staged {
@@ -259,7 +259,11 @@ impl Staged {
         Ok(staged)
     }
 
-    fn prepare(&mut self, settings: &SyncSettings, wanted: &Wanted) -> Result<(), UpdateError> {
+    fn prepare(
+        &mut self,
+        settings: &SyncSettings,
+        wanted: &DesiredFiles,
+    ) -> Result<(), UpdateError> {
         let folder = &mut self.folder;
         let (path, name) = split_destination(settings);
         let ledger = Ledger::read(folder, settings.prefix_text())?;

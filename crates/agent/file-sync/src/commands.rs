@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use tokio::process::Command;
-use tribune_agent_core::sync::ERROR_BYTES_MAX;
+use tribune_agent_core::file_sync::ERROR_BYTES_MAX;
 use tribune_client::io_text;
 use tribune_os::posix::{Errno, Pid, Signal, kill_process};
 

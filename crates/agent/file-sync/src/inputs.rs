@@ -12,7 +12,7 @@ use futures_util::stream::{self, BoxStream, SelectAll};
 use futures_util::{FutureExt as _, StreamExt as _};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
-use tribune_agent_core::sync::HeldKeys;
+use tribune_agent_core::file_sync::HeldKeys;
 use tribune_api::push::{KeysOrigin, KeysVersion, NodeKeys, NodeKeysWithOrigin};
 use tribune_client::Error;
 use tribune_ordering::CollectOrdered as _;

@@ -18,7 +18,7 @@ mod settings;
 mod template;
 mod undefined_names;
 
-pub use tribune_agent_core::sync::{HeldKeys, LostKey, shortened};
+pub use tribune_agent_core::file_sync::{HeldKeys, LostKey, shortened};
 
 pub use self::block::{Block, hash};
 pub use self::commands::{UnknownSignal, signal_named};

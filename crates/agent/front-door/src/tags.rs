@@ -97,7 +97,7 @@ pub(crate) async fn follow(
             follower.progress.problem.send_replace(None);
             // An empty snapshot removes all routes from tags, without any node counting as left.
             let empty_snapshot = Update {
-                reset: Some(ResetCause::Rights),
+                reset: Some(ResetCause::Permissions),
                 ..Update::default()
             };
             follower

@@ -15,8 +15,8 @@ use tribune_http_server::Reply;
 use tribune_http_server::mux::clean;
 use tribune_http_server::params::Params;
 use tribune_state::acl::{
-    ANONYMOUS_ID, Access, Caller, Denial, MissingRight, Need, Resource, Rights, SECRET_BYTES_MAX,
-    op_denials,
+    ANONYMOUS_ID, Access, Caller, Denial, MissingPermission, Need, Permissions, Resource,
+    SECRET_BYTES_MAX, op_denials,
 };
 use tribune_state::catalog::CatalogTables;
 use tribune_state::txn::{TxnOp, TxnOutcome};
@@ -69,41 +69,41 @@ pub fn caller(params: &Params, headers: &HeaderMap) -> Caller {
 ///
 /// # Errors
 /// If the caller's token is unknown, or no server is available to resolve it.
-pub fn rights(
+pub fn permissions(
     api: &Api,
     caller: &Caller,
-) -> impl Future<Output = Result<Rights, HttpError>> + Send {
+) -> impl Future<Output = Result<Permissions, HttpError>> + Send {
     async move {
         match api
             .security
             .access
-            .recovery_rights(caller, &api.config.node.name)
+            .recovery_permissions(caller, &api.config.node.name)
         {
-            Some(rights) => Ok(rights),
+            Some(permissions) => Ok(permissions),
             None => Ok(api
                 .cluster
-                .rights(caller.clone(), Consistency::Stale)
+                .permissions(caller.clone(), Consistency::Stale)
                 .await?),
         }
     }
 }
 
 /// Waits until the caller's permissions differ from `before`.
-pub async fn rights_change(api: Arc<Api>, caller: Caller, before: Rights) {
-    if before == Rights::All {
+pub async fn permissions_change(api: Arc<Api>, caller: Caller, before: Permissions) {
+    if before == Permissions::All {
         return pending().await;
     }
-    while rights(&api, &caller).await.as_ref() == Ok(&before) {
+    while permissions(&api, &caller).await.as_ref() == Ok(&before) {
         tokio::time::sleep(RECHECK_INTERVAL).await;
     }
 }
 
 /// Waits until the caller is no longer allowed to read the agent's log and metrics.
 pub async fn stream_denied(api: Arc<Api>, caller: Caller) {
-    while let Ok(current) = rights(&api, &caller).await
+    while let Ok(current) = permissions(&api, &caller).await
         && current.allows(Resource::Agent.read(&api.config.node.name))
     {
-        rights_change(api.clone(), caller.clone(), current).await;
+        permissions_change(api.clone(), caller.clone(), current).await;
     }
 }
 
@@ -200,10 +200,10 @@ pub async fn with_txn_reason(
     if !has_token || !outcome.is_denied() {
         return reply;
     }
-    let Ok(rights) = rights(api, caller).await else {
+    let Ok(permissions) = permissions(api, caller).await else {
         return reply;
     };
-    let mut denials = op_denials(&CatalogTables::default(), &rights, ops).into_iter();
+    let mut denials = op_denials(&CatalogTables::default(), &permissions, ops).into_iter();
     match denials
         .find(|(op_index, denial)| outcome.errors.contains(&(*op_index, denial.to_string())))
     {
@@ -212,7 +212,7 @@ pub async fn with_txn_reason(
     }
 }
 
-fn with_reason(reply: Reply, missing: &MissingRight) -> Reply {
+fn with_reason(reply: Reply, missing: &MissingPermission) -> Reply {
     let reason = format!("needs {}; {}", missing.permission(), missing.reason);
     reply.with_text(HeaderName::from_static(REASON_HEADER), &ascii(&reason))
 }
@@ -237,14 +237,19 @@ fn ascii(text: &str) -> String {
 
 /// Checks on this agent that the caller has the permission that a route demands.
 async fn check(api: &Api, permission: Permission, call: &Call) -> Result<(), HttpError> {
-    let Err(denial) = decide(api, permission, call, &rights(api, &call.caller).await?) else {
+    let Err(denial) = decide(
+        api,
+        permission,
+        call,
+        &permissions(api, &call.caller).await?,
+    ) else {
         return Ok(());
     };
     // The permission may have been granted after this agent cached the token, so ask the leader.
     if api.cluster.contact().known_leader
         && let Ok(newest) = api
             .cluster
-            .rights(call.caller.clone(), Consistency::Default)
+            .permissions(call.caller.clone(), Consistency::Default)
             .await
     {
         return Ok(decide(api, permission, call, &newest)?);
@@ -252,23 +257,28 @@ async fn check(api: &Api, permission: Permission, call: &Call) -> Result<(), Htt
     Err(denial.into())
 }
 
-fn decide(api: &Api, permission: Permission, call: &Call, rights: &Rights) -> Result<(), Denial> {
+fn decide(
+    api: &Api,
+    permission: Permission,
+    call: &Call,
+    permissions: &Permissions,
+) -> Result<(), Denial> {
     let key = clean(&call.rest);
     match permission {
         Permission::Needs(resource, access) => {
-            rights.require(resource.need(access, &api.config.node.name))
+            permissions.require(resource.need(access, &api.config.node.name))
         }
         // A path without a name is let through, because the handler refuses it with its own error.
         Permission::OfPath(resource, access) if !call.rest.is_empty() => {
-            rights.require(resource.need(access, &call.rest_text()))
+            permissions.require(resource.need(access, &call.rest_text()))
         }
         Permission::Named([Resource::Key], access) => {
-            rights.require(Resource::Key.need(access, &*key))
+            permissions.require(Resource::Key.need(access, &*key))
         }
         Permission::Named(all @ [first, ..], access)
-            if !all.iter().any(|kind| rights.allows_any(*kind, access)) =>
+            if !all.iter().any(|kind| permissions.allows_any(*kind, access)) =>
         {
-            Err(rights.denial(first.need(access, "")))
+            Err(permissions.denial(first.need(access, "")))
         }
         _ => Ok(()),
     }

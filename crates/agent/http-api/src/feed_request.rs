@@ -177,21 +177,24 @@ fn topic(text: &str) -> Option<FeedTopic> {
     })
 }
 
-/// Formats a position in the feed as an event id, in the form `INDEX[.PLACE]-ORIGIN[-RIGHTS]`.
+/// Formats a position in the feed as an event id, in the form `INDEX[.PLACE]-ORIGIN[-PERMISSIONS]`.
 pub fn id(position: Position) -> String {
     let EncodedPosition {
         index,
         place,
         scope,
     } = position.into();
-    let EncodedScope { origin, rights } = scope.unwrap_or_default();
+    let EncodedScope {
+        origin,
+        permissions,
+    } = scope.unwrap_or_default();
     let place = place.map(|place| format!(".{place}")).unwrap_or_default();
-    let rights = if rights == 0 {
+    let permissions = if permissions == 0 {
         String::new()
     } else {
-        format!("-{rights:x}")
+        format!("-{permissions:x}")
     };
-    format!("{}{place}-{origin:x}{rights}", index.0)
+    format!("{}{place}-{origin:x}{permissions}", index.0)
 }
 
 /// Parses where a stream starts: `now`, an index, or an event id. Empty and `0` mean a snapshot.
@@ -211,7 +214,7 @@ fn start(text: &str) -> Option<Start> {
     let scope = match parts.next() {
         Some(origin) => Some(EncodedScope {
             origin: u32::from_str_radix(origin, 16).ok()?,
-            rights: u64::from_str_radix(parts.next().unwrap_or("0"), 16).ok()?,
+            permissions: u64::from_str_radix(parts.next().unwrap_or("0"), 16).ok()?,
         }),
         None => None,
     };
@@ -256,9 +259,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_id_leads_to_its_position(index: u64, place: Option<u32>, origin: u32, rights: u64) {
-            for rights in [0, rights] {
-                let scope = Some(EncodedScope { origin, rights });
+        fn an_id_leads_to_its_position(index: u64, place: Option<u32>, origin: u32, permissions: u64) {
+            for permissions in [0, permissions] {
+                let scope = Some(EncodedScope { origin, permissions });
                 let encoded = EncodedPosition { index: Index(index), place, scope };
                 let position = Position::from(encoded);
                 prop_assert_eq!(start(&id(position)), Some(Start::After(position)));

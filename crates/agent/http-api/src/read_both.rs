@@ -11,7 +11,7 @@ use crate::meta::Meta;
 use crate::options::Options;
 use crate::{Api, HttpError};
 
-pub struct Both<A, B> {
+pub struct BothAnswers<A, B> {
     pub first: Rows<A>,
     pub second: Rows<B>,
     /// The metadata of the first read, with an index that covers both reads.
@@ -27,7 +27,7 @@ pub async fn read_both<A, B>(
     first: TypedQuery<A, impl Into<Query>>,
     second: TypedQuery<B, impl Into<Query>>,
     options: &Options,
-) -> Result<Both<A, B>, HttpError> {
+) -> Result<BothAnswers<A, B>, HttpError> {
     let first_query: Query = first.query.into();
     let second_query: Query = second.query.into();
     if options.read.wait.is_some() {
@@ -64,7 +64,7 @@ pub async fn read_both<A, B>(
         index,
         ..api.meta(first.shared(), options)
     };
-    Ok(Both {
+    Ok(BothAnswers {
         first,
         second,
         meta,

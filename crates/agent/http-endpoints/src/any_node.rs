@@ -16,7 +16,7 @@ use tribune_http_api::{Api, Call, HttpError, access, options, relay};
 use tribune_http_server::Reply;
 use tribune_http_server::reply::TYPE_JSON;
 use tribune_replica::consul_members::is_consul;
-use tribune_state::acl::{Access, Resource, Rights};
+use tribune_state::acl::{Access, Permissions, Resource};
 use tribune_state::catalog::{
     CatalogCommand, CheckRow, CheckStatus, Deregister, NodeRow, Register,
 };
@@ -58,9 +58,9 @@ pub async fn load_balancers(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
 async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError> {
     options::refuse_tenancy(call)?;
     options::own_datacenter(&call.params, &api.config)?;
-    let rights = access::rights(api, &call.caller).await?;
-    let request = build_request(api, call, &rights, work).await?;
-    rights.require(request.need())?;
+    let permissions = access::permissions(api, &call.caller).await?;
+    let request = build_request(api, call, &permissions, work).await?;
+    permissions.require(request.need())?;
     access::refuse_blocked(api, &relay::own_route(&request))?;
 
     let node = &request.node;
@@ -110,7 +110,7 @@ async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError>
 async fn build_request(
     api: &Api,
     call: &Call,
-    rights: &Rights,
+    permissions: &Permissions,
     work: NodeWork,
 ) -> Result<RelayedRequest, HttpError> {
     let name = NodeName::from(call.name_or(messages::MISSING_NODE_NAME)?);
@@ -126,10 +126,12 @@ async fn build_request(
         Access::Read
     };
     let targets_service = needs_id || id.is_some();
-    if targets_service && !rights.allows_any(Resource::Service, access) {
-        return Err(rights.denial(Resource::Service.need(access, "")).into());
+    if targets_service && !permissions.allows_any(Resource::Service, access) {
+        return Err(permissions
+            .denial(Resource::Service.need(access, ""))
+            .into());
     }
-    rights.require(Resource::Node.read(&name))?;
+    permissions.require(Resource::Node.read(&name))?;
     if needs_id && id.is_none() {
         return Err(HttpError::bad("the parameter service-id is missing"));
     }

@@ -121,8 +121,8 @@ async fn authorize_with_server(api: &Api, caller: &Caller, name: &str) -> Result
         rules => rules?.clone(),
     };
     if let Some(rules) = rules {
-        let rights = api.security.access.resolver.compile(caller, rules);
-        rights.require(Resource::Event.write(name))?;
+        let permissions = api.security.access.resolver.compile(caller, rules);
+        permissions.require(Resource::Event.write(name))?;
     }
     Ok(())
 }
@@ -327,15 +327,15 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let mut changes = api.events.0.subscribe();
     let (events, is_filtered) = loop {
         changes.mark_unchanged();
-        let rights = access::rights(&api, &call.caller).await?;
+        let permissions = access::permissions(&api, &call.caller).await?;
         let need = Resource::Event.read(name);
-        rights.count(if name.is_empty() {
+        permissions.count(if name.is_empty() {
             need.and_below()
         } else {
             need
         });
         let mut events = api.events.list(name);
-        let visible = RowFilter::new(&rights);
+        let visible = RowFilter::new(&permissions);
         events.retain(|event| visible.shows(Resource::Event, &event.name));
         let is_filtered = visible.is_filtered();
         let Some((index, deadline)) = deadline else {
@@ -344,10 +344,11 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         if pseudo_index(&events) != index {
             break (events, is_filtered);
         }
-        let new_rights = access::rights_change(api.clone(), call.caller.clone(), rights.clone());
+        let new_permissions =
+            access::permissions_change(api.clone(), call.caller.clone(), permissions.clone());
         let has_changed = api
             .lifecycle
-            .changed(deadline, &mut changes, new_rights)
+            .changed(deadline, &mut changes, new_permissions)
             .await;
         if !has_changed {
             break (events, is_filtered);

@@ -79,7 +79,10 @@ pub async fn known_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
     } else {
         Consistency::Stale
     };
-    let checked = api.cluster.rights(call.caller.clone(), consistency).await;
+    let checked = api
+        .cluster
+        .permissions(call.caller.clone(), consistency)
+        .await;
     let found = api.cluster.memory(&call.caller).known_services();
     match checked {
         Err(ClusterError::NoLeader | ClusterError::LeadershipLost) if !found.is_empty() => {}

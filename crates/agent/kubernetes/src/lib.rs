@@ -4,6 +4,7 @@
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
+pub mod catalog_sync;
 mod client;
 mod error;
 mod events;
@@ -14,7 +15,6 @@ mod login;
 pub mod objects;
 mod plugin;
 mod request;
-pub mod sync;
 
 pub use self::client::Kubernetes;
 pub use self::error::{ConfigError, KubernetesError, PluginError, ResponseError};

@@ -17,7 +17,7 @@ use tribune_base::Failure;
 use tribune_base::task::spawn_thread;
 use tribune_config::runtime::{AuditConfig, AuditSink};
 
-use super::file::{LogFile, Moment, Rotation};
+use super::file::{ClockReading, LogFile, Rotation};
 
 /// The limit on the total size of the lines that are queued for one file.
 const AUDIT_BYTES_MAX: usize = 16 << 20;
@@ -150,7 +150,7 @@ impl Sink {
             files_max: self.config.rotate_files_max,
             mode: self.config.mode,
         };
-        LogFile::open(&self.config.path, rotation, Moment::now())
+        LogFile::open(&self.config.path, rotation, ClockReading::now())
     }
 
     async fn await_written(&self) {
@@ -217,7 +217,7 @@ impl Sink {
 
         let queued = self.queue().lines.clone();
         for line in queued {
-            file.write(&line, Moment::now())?;
+            file.write(&line, ClockReading::now())?;
             let mut queue = self.queue();
             if let Some(line) = queue.lines.pop_front() {
                 queue.bytes -= line.len();

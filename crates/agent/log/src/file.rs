@@ -36,16 +36,16 @@ pub(super) struct Rotation {
 
 /// A point in time, on both the wall clock and the monotonic clock.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Moment {
+pub(super) struct ClockReading {
     /// The wall clock time, which goes into the name of a rotated file.
     wall_ms: u64,
     /// The monotonic clock measures the age of a file.
     since_boot: Duration,
 }
 
-impl Moment {
-    pub fn now() -> Moment {
-        Moment {
+impl ClockReading {
+    pub fn now() -> ClockReading {
+        ClockReading {
             wall_ms: now_ms(),
             since_boot: since_boot(),
         }
@@ -71,7 +71,7 @@ impl LogFile {
     ///
     /// # Errors
     /// If the directory cannot be created or the file cannot be opened.
-    pub fn open(path: &Path, rotation: Rotation, now: Moment) -> io::Result<LogFile> {
+    pub fn open(path: &Path, rotation: Rotation, now: ClockReading) -> io::Result<LogFile> {
         let (directory, stem, extension) = split_path(path);
         fs::create_dir_all(&directory)?;
         let standard = standard_stream(path);
@@ -97,7 +97,7 @@ impl LogFile {
     ///
     /// # Errors
     /// If a file operation fails. The line may be lost.
-    pub fn write(&mut self, line: &[u8], now: Moment) -> io::Result<()> {
+    pub fn write(&mut self, line: &[u8], now: ClockReading) -> io::Result<()> {
         if self.is_stream {
             // The agent's log writes to the standard output too. Hold its lock, so that none of its
             // lines lands in the middle of a long line of this file.
@@ -141,7 +141,7 @@ impl LogFile {
         reserve_after(&self.file, found.len(), bytes)
     }
 
-    fn rotate(&mut self, now: Moment) -> io::Result<()> {
+    fn rotate(&mut self, now: ClockReading) -> io::Result<()> {
         self.opened_at = now.since_boot;
         if self.rotation.files_max < 0 {
             self.file.set_len(0)?;
@@ -310,8 +310,8 @@ mod tests {
         }
     }
 
-    fn at(time_ms: u64) -> Moment {
-        Moment {
+    fn at(time_ms: u64) -> ClockReading {
+        ClockReading {
             wall_ms: time_ms,
             since_boot: Duration::from_millis(time_ms),
         }
@@ -375,7 +375,7 @@ mod tests {
             ("d", 21, began_ms + year_ms),
             ("e", 30, began_ms),
         ] {
-            let now = Moment {
+            let now = ClockReading {
                 wall_ms,
                 since_boot: Duration::from_secs(second),
             };

@@ -14,7 +14,7 @@ use tribune_base::Failure;
 use tribune_base::task::spawn_thread;
 use tribune_config::runtime::LogConfig;
 
-use super::file::{LogFile, Moment, Rotation, agent_log_path};
+use super::file::{ClockReading, LogFile, Rotation, agent_log_path};
 use super::format::Line;
 use super::listener::Dropped;
 use super::syslog::Syslog;
@@ -48,7 +48,7 @@ impl Sinks {
         // Write errors are ignored, because there is nowhere to log them.
         let _ = out.write_all(&job.bytes).and_then(|()| out.flush());
         if let Some(file) = &mut self.file {
-            let _ = file.write(&job.bytes, Moment::now());
+            let _ = file.write(&job.bytes, ClockReading::now());
         }
         if let (Some(syslog), Some(text)) = (&mut self.syslog, &job.syslog) {
             syslog.write(job.level, text);
@@ -63,7 +63,7 @@ fn open_file(path: &Path, config: &LogConfig) -> Result<LogFile, String> {
         files_max: config.rotate_files_max,
         mode: 0o640,
     };
-    LogFile::open(&agent_log_path(path), rotation, Moment::now())
+    LogFile::open(&agent_log_path(path), rotation, ClockReading::now())
         .map_err(|error| format!("Failed to setup logging: {path:?}: {error}"))
 }
 

@@ -20,15 +20,17 @@ use tribune_gossip_driver::{Gossip, Stopped};
 use tribune_replica::agents::{
     self, ASKS_FOR_STANDBY, MET_SERVERS, ROLE, ROLE_CLIENT, SERVES_CONSUL, TRIBUNE_ROLE,
 };
-use tribune_replica::clusters::{ClusterTag, Conduct, OtherServers};
-use tribune_replica::consul_members::{Candidate, Census, Duty, Rivals, is_consul};
+use tribune_replica::clusters::{ClusterTag, OtherServers, ServingState};
+use tribune_replica::consul_members::{
+    Candidate, ConsulQuorum, PoolCensus, ServingPolicy, is_consul,
+};
 use tribune_server::{NEW_LEADER_EVENT, Server};
 use tribune_state::system::Mode;
 use tribune_state::{Caller, Index, Source, query};
 
 use crate::joining::join_one;
 use crate::pool_marks::{self, MET_CONSUL};
-use crate::stepping_back::{self, SteppingBack};
+use crate::stepping_back::{self, ClaimTracker};
 use crate::{LanPool, own_cluster, refused_agents};
 
 /// How long to wait for a member's state before asking another member.
@@ -146,8 +148,8 @@ async fn follow_pool(
     let mut is_offered = false;
     let mut has_exchanged = false;
     let mut attempts = 0;
-    let mut last_duty = Duty::default();
-    let mut stepping_back = has_tag(pool, SERVES_CONSUL).then(|| SteppingBack::new(pool));
+    let mut last_duty = ServingPolicy::default();
+    let mut stepping_back = has_tag(pool, SERVES_CONSUL).then(|| ClaimTracker::new(pool));
     loop {
         let began = Instant::now();
         // Read this flag before the members: the member list is complete before the flag is set.
@@ -156,7 +158,7 @@ async fn follow_pool(
         let (census, others) = {
             let members = members.borrow_and_update();
             (
-                Census::of(&members, datacenter),
+                PoolCensus::of(&members, datacenter),
                 OtherServers::of(&members, datacenter, &pool.name),
             )
         };
@@ -164,22 +166,22 @@ async fn follow_pool(
         candidate.serves_consul_agents &= !asks_for_standby;
         let rest = began.elapsed() * REST_FACTOR;
 
-        let duty = Duty {
+        let policy = ServingPolicy {
             mode: candidate.mode,
-            rivals: census.rivals,
+            consul_quorum: census.consul_quorum,
         };
-        if duty != last_duty {
-            log_duty(duty, &census);
-            last_duty = duty;
+        if policy != last_duty {
+            log_duty(policy, &census);
+            last_duty = policy;
         }
-        server.set_rivals(duty.rivals);
+        server.set_consul_quorum(policy.consul_quorum);
 
         // Consul's agents may know this address from an earlier server, so their calls are refused
         // until the cluster's mode is decided. Otherwise they could read an empty state.
         let is_undecided = others.is_undecided(candidate.mode);
-        let answers = duty.answers_consul_agents() && !asks_for_standby && !is_undecided;
+        let answers = policy.answers_consul_agents() && !asks_for_standby && !is_undecided;
         publish(&pool.answers_consul_agents, answers);
-        let is_settled = duty.has_replaced_consul() && sees_all_peers(pool, server, datacenter);
+        let is_settled = policy.has_replaced_consul() && sees_all_peers(pool, server, datacenter);
         publish(&pool.is_settled, is_settled);
 
         // Until this server's own tags contain its cluster, it cannot tell the servers of that
@@ -209,13 +211,13 @@ async fn follow_pool(
 
         if let Some(stepping_back) = &mut stepping_back {
             let has_consul_clients = !census.consul_clients.is_empty();
-            let conduct = Conduct {
-                duty,
+            let serving = ServingState {
+                policy,
                 is_offered,
                 has_consul_clients,
             };
             stepping_back
-                .update(&others, candidate.is_current.then_some(conduct))
+                .update(&others, candidate.is_current.then_some(serving))
                 .await?;
         }
         note_other_servers(pool, server, &others, candidate.mode).await?;
@@ -329,7 +331,7 @@ pub(crate) async fn join_until_settled<F: Future>(pool: &LanPool, joins: impl Fn
 
 /// Chooses the member to exchange state with. Successive attempts rotate through the members that
 /// need this server to offer itself.
-fn member_to_ask(census: &Census, attempt: usize) -> Option<SocketAddr> {
+fn member_to_ask(census: &PoolCensus, attempt: usize) -> Option<SocketAddr> {
     let all = [&census.consul_clients[..], &census.earlier_agents[..]].concat();
     all.get(attempt.checked_rem(all.len())?).copied()
 }
@@ -370,10 +372,10 @@ async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<()
     }
 }
 
-fn log_duty(duty: Duty, census: &Census) {
+fn log_duty(policy: ServingPolicy, census: &PoolCensus) {
     let consul_servers = living_server_names(census);
-    match (duty.mode, duty.rivals) {
-        (Some(Mode::Standby | Mode::Withdrawn), Rivals::None) => tracing::warn!(
+    match (policy.mode, policy.consul_quorum) {
+        (Some(Mode::Standby | Mode::Withdrawn), ConsulQuorum::None) => tracing::warn!(
             "this cluster is in standby, and accepts no writes: `tribune migrate` or `tribune \
              operator mode` ends that"
         ),
@@ -382,19 +384,19 @@ fn log_duty(duty: Duty, census: &Census) {
             "Consul's servers are in the gossip pool, so this cluster is in standby: it accepts no \
              writes until `tribune migrate run` has moved the data"
         ),
-        (None | Some(Mode::Serving), Rivals::None) => tracing::info!("this cluster serves"),
-        (None, Rivals::WithoutQuorum | Rivals::Electable) => tracing::warn!(
+        (None | Some(Mode::Serving), ConsulQuorum::None) => tracing::info!("this cluster serves"),
+        (None, ConsulQuorum::WithoutQuorum | ConsulQuorum::Electable) => tracing::warn!(
             consul_servers,
-            accepts_writes = duty.accepts_writes(),
+            accepts_writes = policy.accepts_writes(),
             "Consul's servers are in the gossip pool, so this server does not offer itself to \
              agents: move their data with `tribune migrate`, or stop them"
         ),
-        (Some(Mode::Serving), Rivals::WithoutQuorum) => tracing::error!(
+        (Some(Mode::Serving), ConsulQuorum::WithoutQuorum) => tracing::error!(
             consul_servers,
             "one of Consul's servers is back in the gossip pool, and the agents that use it fail: \
              stop it, and keep it from starting again"
         ),
-        (Some(Mode::Serving), Rivals::Electable) => tracing::error!(
+        (Some(Mode::Serving), ConsulQuorum::Electable) => tracing::error!(
             consul_servers,
             "Consul's servers are back in the gossip pool and could elect a leader, so this \
              cluster accepts no writes: stop them, and keep them from starting again"
@@ -403,7 +405,7 @@ fn log_duty(duty: Duty, census: &Census) {
 }
 
 /// Returns the names of Consul's living servers, separated by commas.
-fn living_server_names(census: &Census) -> String {
+fn living_server_names(census: &PoolCensus) -> String {
     let names: Vec<_> = census.living_servers().collect();
     names.join(", ")
 }
@@ -416,7 +418,7 @@ async fn confirm_returns(gossip: &Gossip, server: &Server, datacenter: &str) {
     let mut known = BTreeSet::new();
     while members.changed().await.is_ok() {
         sleep(SPREAD_TIME).await;
-        let census = Census::of(&members.borrow_and_update(), datacenter);
+        let census = PoolCensus::of(&members.borrow_and_update(), datacenter);
         let living: BTreeSet<_> = census.living_servers().map(str::to_owned).collect();
         if !living.is_subset(&known) && server.view().mode().is_some() {
             for _ in 0..CONFIRMATIONS {
@@ -434,7 +436,8 @@ async fn confirm_returns(gossip: &Gossip, server: &Server, datacenter: &str) {
 /// would mistake a Tribune server that joins their WAN pool for one of Consul's.
 pub(crate) async fn await_no_consul_server(pool: &LanPool, datacenter: &str) {
     sleep(FIRST_JOIN_TIME).await;
-    let is_free = |members: &Members| Census::of(members, datacenter).rivals == Rivals::None;
+    let is_free =
+        |members: &Members| PoolCensus::of(members, datacenter).consul_quorum == ConsulQuorum::None;
     let mut members = pool.watch();
     if !is_free(&members.borrow()) {
         tracing::warn!(
@@ -454,7 +457,7 @@ pub(crate) fn why_only_consul(members: &Members, own_name: &str) -> Option<Strin
     if agents::has_server(members, datacenter, own_name) {
         return None;
     }
-    let census = Census::of(members, datacenter);
+    let census = PoolCensus::of(members, datacenter);
     let names = living_server_names(&census);
     if names.is_empty() {
         return None;

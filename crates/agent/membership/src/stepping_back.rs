@@ -7,7 +7,7 @@ use std::path::Path;
 use tribune_base::clock::wall_ms;
 use tribune_gossip_driver::{Stopped, known_agents};
 use tribune_replica::agents::SERVES_CONSUL;
-use tribune_replica::clusters::{ClaimTag, Conduct, OtherServers};
+use tribune_replica::clusters::{ClaimTag, OtherServers, ServingState};
 use tribune_state::system::Mode;
 
 use crate::LanPool;
@@ -22,14 +22,14 @@ pub(crate) fn recall(data_dir: Option<&Path>) -> ClaimTag {
 }
 
 /// Tracks this server's claim to Consul's agents, and whether it yields them to another cluster.
-pub(crate) struct SteppingBack<'a> {
+pub(crate) struct ClaimTracker<'a> {
     pool: &'a LanPool,
     stored: ClaimTag,
-    /// The server's conduct at the previous update, or `None` if its state was not current then.
-    last_conduct: Option<Conduct>,
+    /// The server's serving state at the previous update, or `None` if its state was not current then.
+    last_serving: Option<ServingState>,
 }
 
-impl<'a> SteppingBack<'a> {
+impl<'a> ClaimTracker<'a> {
     pub fn new(pool: &'a LanPool) -> Self {
         let stored = pool
             .members
@@ -45,31 +45,31 @@ impl<'a> SteppingBack<'a> {
                  -set=standby, and then with -set=serving"
             );
         }
-        SteppingBack {
+        ClaimTracker {
             pool,
             stored,
-            last_conduct: None,
+            last_serving: None,
         }
     }
 
-    /// Updates the claim in the tag and on disk. `conduct` is `None` while this server's state may
+    /// Updates the claim in the tag and on disk. `serving` is `None` while this server's state may
     /// be out of date, and the claim then stays as it is.
     pub async fn update(
         &mut self,
         others: &OtherServers,
-        conduct: Option<Conduct>,
+        serving: Option<ServingState>,
     ) -> Result<(), Stopped> {
-        let claim = conduct.map_or(self.stored.claim, |conduct| {
-            others.own_claim.next(conduct, wall_ms())
+        let claim = serving.map_or(self.stored.claim, |serving| {
+            others.own_claim.next(serving, wall_ms())
         });
         // An operator who switches the cluster to serving ends the wait for another cluster.
-        let is_ordered_to_serve = match (self.last_conduct, conduct) {
+        let is_ordered_to_serve = match (self.last_serving, serving) {
             (Some(before), Some(now)) => {
-                before.duty.mode != Some(Mode::Serving) && now.duty.mode == Some(Mode::Serving)
+                before.policy.mode != Some(Mode::Serving) && now.policy.mode == Some(Mode::Serving)
             }
             _ => false,
         };
-        self.last_conduct = conduct;
+        self.last_serving = serving;
         let shown = ClaimTag {
             claim,
             awaited: if is_ordered_to_serve {

@@ -14,7 +14,7 @@ use tribune_local_services::Local;
 use tribune_mesh_control_core::AgentFacts;
 use tribune_send_sync::SendSync;
 use tribune_state::query::TypedQuery;
-use tribune_state::{Caller, Query, Rights};
+use tribune_state::{Caller, Permissions, Query};
 
 use crate::ControlError;
 use crate::entry_waits::EntryWaits;
@@ -33,7 +33,7 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How often the agent asks the servers again while they refuse or hide something from a proxy.
 pub(crate) const REFUSAL_PAUSE: Duration = Duration::from_secs(2);
 /// How long to wait for fresh permissions before the cached ones are used instead.
-const RIGHTS_WAIT_MAX: Duration = Duration::from_millis(500);
+const PERMISSIONS_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The result of waiting for a change: the new answer, or `None` if the caller must read again.
 pub(crate) type NextAnswer = Option<Arc<SharedAnswer>>;
@@ -198,31 +198,33 @@ impl MeshControl {
     }
 
     /// Returns the permissions of a caller, from the cache if possible.
-    pub(crate) async fn rights(&self, caller: &Caller) -> Result<Rights, ClusterError> {
+    pub(crate) async fn permissions(&self, caller: &Caller) -> Result<Permissions, ClusterError> {
         self.cluster
-            .rights(caller.clone(), Consistency::Stale)
+            .permissions(caller.clone(), Consistency::Stale)
             .await
     }
 
-    /// Like [`MeshControl::rights`], but asks a server if the cached permissions are not
+    /// Like [`MeshControl::permissions`], but asks a server if the cached permissions are not
     /// sufficient. So a token that was just repaired works at once, and not after `acl.token_ttl`.
-    pub(crate) async fn rights_renewed_unless(
+    pub(crate) async fn permissions_renewed_unless(
         &self,
         caller: &Caller,
-        are_sufficient: impl Fn(&Rights) -> bool,
-    ) -> Result<Rights, ClusterError> {
-        let cached = self.rights(caller).await?;
+        are_sufficient: impl Fn(&Permissions) -> bool,
+    ) -> Result<Permissions, ClusterError> {
+        let cached = self.permissions(caller).await?;
         if are_sufficient(&cached) {
             return Ok(cached);
         }
-        self.renew_rights(caller).await;
-        self.rights(caller).await
+        self.renew_permissions(caller).await;
+        self.permissions(caller).await
     }
 
     /// Refreshes the cached permissions of a caller. The old ones stay if no server answers soon.
-    pub async fn renew_rights(&self, caller: &Caller) {
-        let renewal = self.cluster.rights(caller.clone(), Consistency::default());
-        let _ = timeout(RIGHTS_WAIT_MAX, renewal).await;
+    pub async fn renew_permissions(&self, caller: &Caller) {
+        let renewal = self
+            .cluster
+            .permissions(caller.clone(), Consistency::default());
+        let _ = timeout(PERMISSIONS_WAIT_MAX, renewal).await;
     }
 
     /// Waits until the agent's own token differs from `before`.
@@ -233,13 +235,13 @@ impl MeshControl {
     }
 
     /// Returns a task that completes when the caller's permissions differ from `before`.
-    pub(crate) fn rights_change(&self, caller: Caller, before: Rights) -> Task {
+    pub(crate) fn permissions_change(&self, caller: Caller, before: Permissions) -> Task {
         let control = self.clone();
         boxed(async move {
-            if before == Rights::All {
+            if before == Permissions::All {
                 return std::future::pending().await;
             }
-            while control.rights(&caller).await.as_ref() == Ok(&before) {
+            while control.permissions(&caller).await.as_ref() == Ok(&before) {
                 sleep(RETRY_PAUSE).await;
             }
         })

@@ -5,14 +5,14 @@ use std::future::pending;
 use tribune_base::task::{Task, boxed};
 use tribune_mesh_rules::plan::DirectName;
 use tribune_state::acl::{Access, Resource};
-use tribune_state::{Caller, Rights, query};
+use tribune_state::{Caller, Permissions, query};
 
 use crate::topics::service_names_change;
 use crate::{ControlError, MeshControl};
 
 /// The permissions of a client without a sidecar, and the services that it can list.
 pub struct Readable {
-    rights: Rights,
+    permissions: Permissions,
     /// The service names in the catalog, or `None` if the client has not asked for the list.
     pub services: Option<Vec<String>>,
     next: Task<Result<Readable, ControlError>>,
@@ -25,7 +25,7 @@ impl Readable {
     /// Fails if the client lacks that permission.
     pub fn require(&self, name: &str) -> Result<(), ControlError> {
         Ok(self
-            .rights
+            .permissions
             .require(Resource::Service.read(DirectName::parse(name).service))?)
     }
 
@@ -48,21 +48,21 @@ pub fn readable(
     boxed(async move {
         // Refresh the cached permissions, because a client that was refused comes back with a new
         // stream, perhaps after its token was fixed.
-        control.renew_rights(&caller).await;
-        read_with_cached_rights(control, caller, lists_services).await
+        control.renew_permissions(&caller).await;
+        read_with_cached_permissions(control, caller, lists_services).await
     })
 }
 
-fn read_with_cached_rights(
+fn read_with_cached_permissions(
     control: MeshControl,
     caller: Caller,
     lists_services: bool,
 ) -> Task<Result<Readable, ControlError>> {
     boxed(async move {
-        let rights = control.rights(&caller).await?;
+        let permissions = control.permissions(&caller).await?;
         for resource in [Resource::Service, Resource::Node] {
-            if !rights.allows_any(resource, Access::Read) {
-                return Err(rights.denial(resource.read("")).into());
+            if !permissions.allows_any(resource, Access::Read) {
+                return Err(permissions.denial(resource.read("")).into());
             }
         }
         let mut services = None;
@@ -73,16 +73,16 @@ fn read_with_cached_rights(
             let names = listed.keys().map(ToString::to_string);
             services = Some(names.filter(|name| is_listed(name)).collect());
         }
-        let other_rights = control.rights_change(caller.clone(), rights.clone());
+        let other_permissions = control.permissions_change(caller.clone(), permissions.clone());
         let next = boxed(async move {
             tokio::select! {
-                () = other_rights => {}
+                () = other_permissions => {}
                 () = listing => {}
             }
-            read_with_cached_rights(control, caller, lists_services).await
+            read_with_cached_permissions(control, caller, lists_services).await
         });
         Ok(Readable {
-            rights,
+            permissions,
             services,
             next,
         })

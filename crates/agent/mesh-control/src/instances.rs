@@ -155,7 +155,8 @@ impl Origin {
         };
         // A token that is local to this datacenter is unknown in the other one, so fall back to the
         // anonymous token.
-        let if_known = |caller: Caller| async move { remote.rights(&caller).await.map(|_| caller) };
+        let if_known =
+            |caller: Caller| async move { remote.permissions(&caller).await.map(|_| caller) };
         let caller = or_anonymous(caller, if_known).await?;
         Ok(Origin {
             control: remote.clone(),

@@ -20,7 +20,7 @@ use tribune_pki::{CertificateInfo, EarlyCertificate, Validity, WrongDate, built_
 use tribune_state::acl::Resource;
 use tribune_state::cache::Cache;
 use tribune_state::connect::Trust;
-use tribune_state::{Caller, Index, Query, Rights, Secret, query};
+use tribune_state::{Caller, Index, Permissions, Query, Secret, query};
 
 use crate::{ControlError, MeshControl};
 
@@ -81,10 +81,11 @@ pub fn current<'a>(
     host_names: &'a [String],
 ) -> BoxFuture<'a, Result<CurrentLeaf, ControlError>> {
     Box::pin(async move {
-        let may_act = |rights: &Rights| rights.allows(Resource::Service.write(service));
-        let rights = control.rights_renewed_unless(caller, may_act).await?;
-        rights.require(Resource::Service.write(service))?;
-        let token = (rights == Rights::All).then(|| caller.digest());
+        let may_act =
+            |permissions: &Permissions| permissions.allows(Resource::Service.write(service));
+        let permissions = control.permissions_renewed_unless(caller, may_act).await?;
+        permissions.require(Resource::Service.write(service))?;
+        let token = (permissions == Permissions::All).then(|| caller.digest());
         let key = LeafKey {
             service: service.to_owned(),
             host_names: host_names.to_vec(),

@@ -10,12 +10,12 @@ mod control;
 pub mod direct;
 mod entry_waits;
 mod error;
-pub mod feed;
 mod instances;
 pub mod leaves;
 pub mod memory;
 pub mod roster;
 mod topics;
+pub mod updater;
 
 pub use self::control::{MeshControl, MeshMemory, MeshSettings};
 pub use self::error::ControlError;

@@ -1,4 +1,4 @@
-//! Shares the roster of proxies between their feeds, keeps its records in a file, and passes the
+//! Shares the roster of proxies between their updaters, keeps its records in a file, and passes the
 //! ports and the faults of proxies on to the agent's own services.
 
 use std::collections::BTreeSet;
@@ -15,8 +15,8 @@ use tribune_base::task::spawn_blocking;
 use tribune_disk::private_file;
 use tribune_local_services::Local;
 use tribune_mesh_control_core::{
-    Admission, Applicant, Calendar, ConnectionId, FeedStatus, ProxyRecord, Refusal, Roster,
-    RosterChange,
+    Admission, Calendar, ConnectingProxy, ConnectionId, ProxyRecord, Refusal, Roster, RosterChange,
+    UpdaterStatus,
 };
 use tribune_mesh_model::Registration;
 use tribune_mesh_model::stream::{NOTE_START, ProxyState};
@@ -224,7 +224,7 @@ impl ConnectionGuard {
     /// agent cannot assign that port to a new sidecar.
     pub async fn admit(
         control: &MeshControl,
-        applicant: Applicant,
+        applicant: ConnectingProxy,
     ) -> Result<(Admission, ConnectionGuard), Refusal> {
         let memory = control.memory.clone();
         let proxy = applicant.id.clone();
@@ -242,7 +242,7 @@ impl ConnectionGuard {
         Ok((admission, guard))
     }
 
-    pub fn update(&self, proxy: &Registration, status: &FeedStatus) {
+    pub fn update(&self, proxy: &Registration, status: &UpdaterStatus) {
         let shared = &self.memory.roster;
         let change = shared
             .lock()

@@ -1,4 +1,4 @@
-//! Reads each topic that a feed subscribes to, and waits for its next change.
+//! Reads each topic that an updater subscribes to, and waits for its next change.
 
 use tokio::sync::mpsc;
 use tokio::time::sleep;
@@ -41,8 +41,8 @@ fn without_answer(change: impl Future<Output = ()> + Send + 'static) -> Task<Nex
     })
 }
 
-/// Follows one subscription, and sends its feed a reading whenever the topic may have changed. If
-/// the feed is slow, intermediate readings are skipped.
+/// Follows one subscription, and sends its updater a reading whenever the topic may have changed. If
+/// the updater is slow, intermediate readings are skipped.
 pub(crate) async fn follow(
     control: MeshControl,
     proxy_token: Caller,
@@ -87,7 +87,7 @@ fn read<'a>(
 ) -> BoxFuture<'a, Result<Watched, ControlError>> {
     Box::pin(async move {
         match topic {
-            Topic::Rights => rights(control, caller).await,
+            Topic::Permissions => permissions(control, caller).await,
             Topic::Entries(which) => entries(control, caller, which, awaited).await,
             Topic::Wildcard(gateway) => wildcard(control, caller, *gateway).await,
             Topic::DefaultPolicy => {
@@ -115,15 +115,15 @@ fn read<'a>(
     })
 }
 
-async fn rights(control: &MeshControl, caller: &Caller) -> Result<Watched, ControlError> {
-    let rights = control.rights(caller).await?;
+async fn permissions(control: &MeshControl, caller: &Caller) -> Result<Watched, ControlError> {
+    let permissions = control.permissions(caller).await?;
     // With `down_policy = "deny"`, a token that no server could check gets no permissions. Report
     // that as an outage, because it would otherwise look like a revocation.
-    if rights.accessor() == TokenRules::unchecked().accessor {
+    if permissions.accessor() == TokenRules::unchecked().accessor {
         return Err(ClusterError::NoLeader.into());
     }
-    let change = control.rights_change(caller.clone(), rights.clone());
-    Ok(Watched::new(Reading::Rights(rights), change))
+    let change = control.permissions_change(caller.clone(), permissions.clone());
+    Ok(Watched::new(Reading::Permissions(permissions), change))
 }
 
 async fn entries(
@@ -141,8 +141,8 @@ async fn entries(
     let control = control.clone();
     let caller = caller.clone();
     let which = which.clone();
-    // This task joins a shared wait only when it is polled, after the feed has taken the reading.
-    // So a slow feed never holds up the answer for other feeds.
+    // This task joins a shared wait only when it is polled, after the updater has taken the reading.
+    // So a slow updater never holds up the answer for other updaters.
     let change = boxed(async move {
         let waits = &control.memory.entry_waits;
         let key = (caller.clone(), which);

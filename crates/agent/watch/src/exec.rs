@@ -22,7 +22,7 @@ pub struct Exec {
 
 /// The exit status and output of a handler program.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ran {
+pub struct HandlerOutput {
     pub status: ExitStatus,
     /// The start of the program's standard output and standard error, combined.
     pub output: Vec<u8>,
@@ -42,7 +42,7 @@ impl Exec {
     ///
     /// # Errors
     /// If the program cannot be started, or does not exit in time.
-    pub async fn run(&self, change: &Change) -> io::Result<Ran> {
+    pub async fn run(&self, change: &Change) -> io::Result<HandlerOutput> {
         let mut output = Vec::new();
         let keep = |bytes: &[u8]| {
             let remaining = OUTPUT_BYTES_MAX.saturating_sub(output.len());
@@ -51,7 +51,7 @@ impl Exec {
         let ran =
             tribune_subprocess::run(self.command(change), &change.json(), self.timeout, keep).await;
         match ran.map_err(|error| self.failed(&error))? {
-            Some(status) => Ok(Ran { status, output }),
+            Some(status) => Ok(HandlerOutput { status, output }),
             None => {
                 let text = format!(
                     "{:?} did not exit within {:?}",

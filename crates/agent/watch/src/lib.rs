@@ -25,7 +25,7 @@ use tribune_client::Token;
 use tribune_client::raw::{Call, SHORTENED, is_clean};
 pub use tribune_client::raw::{Fetched, fetch};
 
-pub use self::exec::{Exec, Ran};
+pub use self::exec::{Exec, HandlerOutput};
 pub use self::run::{Change, Runner, pause};
 
 /// What to watch.
@@ -153,21 +153,21 @@ pub const HTTP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A configured watch: what to read, what to call after a change, and the token to read with.
 #[derive(Clone, Debug)]
-pub struct Watching {
+pub struct ConfiguredWatch {
     pub plan: WatchPlan,
     pub handler: Handler,
     pub token: Token,
 }
 
-impl Watching {
+impl ConfiguredWatch {
     /// Parses one `watches` block of the configuration. Its keys are case-insensitive.
     ///
     /// # Errors
     /// The first mistake found in the block.
-    pub fn parse(block: &Value) -> Result<Watching, PlanError> {
+    pub fn parse(block: &Value) -> Result<ConfiguredWatch, PlanError> {
         let mut keys = WatchParams::in_any_case(block.as_object().cloned().unwrap_or_default());
         let token = Token::new(keys.text("token")?);
-        let watching = Watching {
+        let watching = ConfiguredWatch {
             token,
             plan: keys.plan()?,
             handler: keys.handler()?,

@@ -95,7 +95,7 @@ fn mistakes_have_the_texts_of_the_command_line() {
 
 #[test]
 fn a_watch_block_has_a_plan_and_a_handler() {
-    let watching = Watching::parse(&json!({
+    let watching = ConfiguredWatch::parse(&json!({
         "Type": "service", "service": "web", "tag": ["a", "b"], "passingonly": true,
         "args": ["/bin/true"],
     }))
@@ -115,7 +115,7 @@ fn a_watch_block_has_a_plan_and_a_handler() {
 
 #[test]
 fn a_handler_may_be_a_url() {
-    let watching = Watching::parse(&json!({
+    let watching = ConfiguredWatch::parse(&json!({
         "type": "keyprefix", "prefix": "a/", "handler_type": "http",
         "http_handler_config": [{
             "path": "https://localhost:1/x", "method": "PUT", "timeout": "3s",
@@ -143,7 +143,7 @@ fn a_handler_may_be_a_url() {
             "Invalid path: expected an http:// or https:// URL",
         ),
     ] {
-        let error = Watching::parse(&block).unwrap_err().to_string();
+        let error = ConfiguredWatch::parse(&block).unwrap_err().to_string();
         assert!(error.starts_with(text), "{block}: {error}");
     }
 }
@@ -354,7 +354,7 @@ proptest! {
         for (name, text) in names.into_iter().zip(texts) {
             block.insert(name, text.into());
         }
-        let _ = Watching::parse(&Value::Object(block.clone()));
+        let _ = ConfiguredWatch::parse(&Value::Object(block.clone()));
         let _ = WatchPlan::parse(block);
     }
 }

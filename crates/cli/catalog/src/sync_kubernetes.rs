@@ -4,8 +4,8 @@ use tribune_cli_base::console::runtime;
 use tribune_cli_base::log::install_log;
 use tribune_cli_base::signals::Ends;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
-use tribune_kubernetes::sync::{Addresses, NodeAddressChoice};
-use tribune_kubernetes::{Kubernetes, sync};
+use tribune_kubernetes::catalog_sync::{Addresses, NodeAddressChoice};
+use tribune_kubernetes::{Kubernetes, catalog_sync};
 
 pub const COMMAND: Command = Command {
     name: "sync-kubernetes",
@@ -76,7 +76,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .list("k8s-namespace")
         .iter()
         .flat_map(|list| list.split(','));
-    let options = sync::Options {
+    let options = catalog_sync::Options {
         namespaces: namespaces.map(|name| name.trim().to_owned()).collect(),
         selector: flags.text_or("selector", "").to_owned(),
         syncs_by_default: flags.bool("all") || flags.given("selector").is_some(),
@@ -103,7 +103,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
     let failed = |error: &dyn std::fmt::Display| Failure::text(format!("Error: {error}"));
     let kubernetes = Kubernetes::new(flags.given("kubeconfig")).map_err(|error| failed(&error))?;
-    let syncing = sync::run(kubernetes, console.client(flags)?, options);
+    let syncing = catalog_sync::run(kubernetes, console.client(flags)?, options);
     let (log, _) = install_log(flags.text_or("log-level", "info"), flags.bool("log-json"))?;
     let outcome = runtime()?.block_on(async {
         let mut signals = Ends::listen().map_err(|error| failed(&error))?;

@@ -10,7 +10,7 @@ use crate::watch::next_index;
 
 /// What a program that waits for a lock has learned about the lock's key.
 #[derive(Debug, Default)]
-pub(super) struct Contest {
+pub(super) struct LockWaiter {
     /// The index that the next query blocks on. Zero reads the current state without blocking.
     index: u64,
     /// True if the key was free at the last read, but the attempt to acquire it was refused.
@@ -33,7 +33,7 @@ pub(super) enum Holder {
     Nobody,
 }
 
-impl Contest {
+impl LockWaiter {
     /// Returns the next read, or `None` if no time is `left`. A non-blocking read, such as the
     /// first one, is made even then.
     pub(super) fn next_query(&self, left: Duration) -> Option<KeyQuery> {
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_held_key_is_watched_and_a_free_one_tried_again_soon() {
-        let mut contest = Contest::default();
+        let mut contest = LockWaiter::default();
         let query = |index, wait| Some(KeyQuery { index, wait });
         assert_eq!(contest.next_query(Duration::ZERO), query(0, Duration::ZERO));
         assert_eq!(

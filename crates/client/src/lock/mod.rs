@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use tribune_api::duration::GoDuration;
 use tribune_api::session::SessionCreate;
 
-use self::contest::{Contest, Failures, Holder, KeyQuery};
+use self::contest::{Failures, Holder, KeyQuery, LockWaiter};
 use self::session::{LockSession, REQUEST_TIME_MAX, RETRY_PAUSE};
 use crate::call::Transport;
 use crate::error::Error;
@@ -208,7 +208,7 @@ impl Lock {
         deadline: Duration,
         failures: &mut Failures,
     ) -> Result<Option<Duration>, Error> {
-        let mut contest = Contest::default();
+        let mut contest = LockWaiter::default();
         while let Some(query) = contest.next_query(deadline.saturating_sub(clock::now())) {
             match self.attempt(session, &mut contest, query).await {
                 Ok(None) => failures.reset(),
@@ -229,7 +229,7 @@ impl Lock {
     async fn attempt(
         &self,
         session: &str,
-        contest: &mut Contest,
+        contest: &mut LockWaiter,
         query: KeyQuery,
     ) -> Result<Option<Duration>, Error> {
         let kv = Kv(&self.transport);

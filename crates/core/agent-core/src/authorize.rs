@@ -3,7 +3,7 @@
 //! Source: Consul 2.1 documentation, "Agent HTTP API".
 
 use tribune_api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
-use tribune_state::acl::{Denial, Resource, Rights, may_write_service};
+use tribune_state::acl::{Denial, Permissions, Resource, may_write_service};
 use tribune_state::catalog::{SERF_HEALTH, SERVER_SERVICE};
 use tribune_state::ids::{CheckId, ServiceId};
 
@@ -14,8 +14,12 @@ use crate::state::State;
 
 /// Checks the permissions for a request. A request that is invalid or refers to an unknown id
 /// passes here, because it is refused when it is carried out.
-pub(crate) fn authorize(state: &State, request: &Request, rights: &Rights) -> Result<(), Denial> {
-    if *rights == Rights::All {
+pub(crate) fn authorize(
+    state: &State,
+    request: &Request,
+    permissions: &Permissions,
+) -> Result<(), Denial> {
+    if *permissions == Permissions::All {
         return Ok(());
     }
     match request {
@@ -27,48 +31,54 @@ pub(crate) fn authorize(state: &State, request: &Request, rights: &Rights) -> Re
                 &mut SidecarPorts::default(),
             );
             for ReadyService { service, checks } in ready.unwrap_or_default() {
-                may_write_service(rights, &service.row)?;
-                require_service_write(state, rights, &service.row.id)?;
+                may_write_service(permissions, &service.row)?;
+                require_service_write(state, permissions, &service.row.id)?;
                 for check in &checks {
-                    require_check_write(state, rights, &check.id)?;
+                    require_check_write(state, permissions, &check.id)?;
                 }
             }
             Ok(())
         }
         Request::RegisterCheck(new) => {
-            require_service_write(state, rights, &new.service_id.as_str().into())?;
+            require_service_write(state, permissions, &new.service_id.as_str().into())?;
             let service = state.services.get(new.service_id.as_str());
             match register::ready_check(state, (**new).clone(), service, Origin::Request) {
-                Ok(check) => require_check_write(state, rights, &check.id),
+                Ok(check) => require_check_write(state, permissions, &check.id),
                 Err(_) => Ok(()),
             }
         }
         Request::DeregisterService(id) | Request::ProbeNow(id) => {
-            require_service_write(state, rights, id)
+            require_service_write(state, permissions, id)
         }
         Request::DeregisterCheck(id) | Request::UpdateTtl(TtlUpdate { check: id, .. }) => {
-            require_check_write(state, rights, id)
+            require_check_write(state, permissions, id)
         }
         Request::Maintain { service, .. } => {
-            require_service_write(state, rights, &service.clone().unwrap_or_default())
+            require_service_write(state, permissions, &service.clone().unwrap_or_default())
         }
         Request::Declare(_)
         | Request::SyncNow
         | Request::Reload(_)
         | Request::Proxies(_)
         | Request::ProxyPort(..) => {
-            rights.require(Resource::Agent.write(&state.settings.node.node))
+            permissions.require(Resource::Agent.write(&state.settings.node.node))
         }
     }
 }
 
 /// Requires write permission for the service with this id. The empty id stands for the node.
-fn require_service_write(state: &State, rights: &Rights, id: &ServiceId) -> Result<(), Denial> {
+fn require_service_write(
+    state: &State,
+    permissions: &Permissions,
+    id: &ServiceId,
+) -> Result<(), Denial> {
     match state.services.get(id) {
-        Some(service) => rights.require(Resource::Service.write(&service.row.service)),
-        None if id.is_empty() => rights.require(Resource::Node.write(&state.settings.node.node)),
+        Some(service) => permissions.require(Resource::Service.write(&service.row.service)),
+        None if id.is_empty() => {
+            permissions.require(Resource::Node.write(&state.settings.node.node))
+        }
         None if state.settings.server && id.as_str() == SERVER_SERVICE => {
-            rights.require(Resource::Service.write(id))
+            permissions.require(Resource::Service.write(id))
         }
         None => Ok(()),
     }
@@ -76,15 +86,19 @@ fn require_service_write(state: &State, rights: &Rights, id: &ServiceId) -> Resu
 
 /// Requires write permission for the service or node that owns a check id. The ids of `serfHealth`
 /// and of maintenance checks have an owner even while no such check exists.
-fn require_check_write(state: &State, rights: &Rights, id: &CheckId) -> Result<(), Denial> {
+fn require_check_write(
+    state: &State,
+    permissions: &Permissions,
+    id: &CheckId,
+) -> Result<(), Denial> {
     if let Some(check) = state.checks.get(id) {
-        return require_service_write(state, rights, &check.persisted.service);
+        return require_service_write(state, permissions, &check.persisted.service);
     }
     if matches!(id.as_str(), SERF_HEALTH | NODE_MAINTENANCE_CHECK) {
-        return require_service_write(state, rights, &ServiceId::default());
+        return require_service_write(state, permissions, &ServiceId::default());
     }
     match id.as_str().strip_prefix(SERVICE_MAINTENANCE_CHECK) {
-        Some(service) => require_service_write(state, rights, &service.into()),
+        Some(service) => require_service_write(state, permissions, &service.into()),
         None => Ok(()),
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tribune_ordering::Order;
 use tribune_sorted::{SortedMap, SortedSet};
-use tribune_state::acl::{AgentTokens, Caller, Resource, Rights};
+use tribune_state::acl::{AgentTokens, Caller, Permissions, Resource};
 use tribune_state::catalog::ServiceRow;
 use tribune_state::ids::ServiceId;
 
@@ -27,7 +27,7 @@ pub(crate) struct SyncTokens {
     /// The tokens that deregister removed items. Each is kept until the removal is in the catalog.
     pub of_removed: SortedMap<Item, Caller>,
     /// The permissions of the request that the next step carries out.
-    pub of_request: Rights,
+    pub of_request: Permissions,
     /// The token of the catalog write that is under way.
     pub of_write: Caller,
     /// The items whose writes the servers deny. The catalog keeps their old rows.

@@ -12,16 +12,17 @@
 
 mod anti_entropy;
 mod authorize;
+pub mod cache;
 mod catalog_tokens;
 mod changes;
 mod check;
 pub mod client_agent;
-pub mod copies;
 mod declare;
 mod diagnostics;
 mod downtime;
 mod effect;
 mod error;
+pub mod file_sync;
 mod input;
 mod journal;
 mod maintenance;
@@ -33,7 +34,6 @@ mod service;
 pub mod settings;
 mod size_limits;
 mod state;
-pub mod sync;
 #[cfg(test)]
 mod tests;
 pub mod views;
@@ -43,7 +43,7 @@ use std::time::Duration;
 
 pub use tribune_api::why::WhyRuns;
 use tribune_sorted::SortedMap;
-use tribune_state::acl::{AgentTokens, Caller, Denial, Rights};
+use tribune_state::acl::{AgentTokens, Caller, Denial, Permissions};
 use tribune_state::ids::{CheckId, NodeName, ServiceId};
 
 pub use self::changes::{ChangedField, changed_fields};
@@ -195,14 +195,14 @@ impl AgentCore {
             .collect()
     }
 
-    /// Checks that `rights` allow a client's request. Call this immediately before the step that
+    /// Checks that `permissions` allow a client's request. Call this immediately before the step that
     /// handles the request, because that step uses these permissions.
     ///
     /// # Errors
     /// If a permission is missing.
-    pub fn authorize(&mut self, request: &Request, rights: Rights) -> Result<(), Denial> {
-        authorize::authorize(&self.state, request, &rights)?;
-        self.state.tokens.of_request = rights;
+    pub fn authorize(&mut self, request: &Request, permissions: Permissions) -> Result<(), Denial> {
+        authorize::authorize(&self.state, request, &permissions)?;
+        self.state.tokens.of_request = permissions;
         Ok(())
     }
 
@@ -243,7 +243,7 @@ impl AgentCore {
             Input::Tick | Input::Suspended(_) => {}
             Input::Request(id, request) => {
                 self.on_request(id, *request);
-                self.state.tokens.of_request = Rights::All;
+                self.state.tokens.of_request = Permissions::All;
             }
             Input::Probed(result) => run::on_result(&mut self.state, *result),
             Input::Followed(followed) => remote_alias::on_followed(&mut self.state, *followed),

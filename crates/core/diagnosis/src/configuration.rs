@@ -8,7 +8,7 @@ use tribune_ordering::CollectOrdered;
 use tribune_sorted::SortedMap;
 use tribune_state::catalog::{CheckStatus, SERF_HEALTH};
 use tribune_state::push::{Rollout, has_failed};
-use tribune_state::{Index, Key, NodeName, Rights, View, query};
+use tribune_state::{Index, Key, NodeName, Permissions, View, query};
 
 use crate::facts::Facts;
 use crate::finding::{Finding, cut_name};
@@ -20,7 +20,7 @@ const FAILED_ROLLOUT_MS_MAX: u64 = 3_600_000;
 
 /// The recent rollouts that have failed, and whose keys nobody has written or rolled out since.
 pub fn failed_rollouts(view: &View, now_ms: u64) -> BTreeSet<Index> {
-    let all = rollouts(view, &Rights::All);
+    let all = rollouts(view, &Permissions::All);
     let is_open = |rollout: &&Arc<Rollout>| {
         let Some(end) = rollout.end.as_ref().filter(|_| has_failed(rollout)) else {
             return false;
@@ -46,7 +46,7 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
         return Vec::new();
     }
     let mut findings = refusals(facts, viewer);
-    for rollout in rollouts(&facts.view, viewer.rights) {
+    for rollout in rollouts(&facts.view, viewer.permissions) {
         let Some(end) = &rollout.end else { continue };
         let prefix = rollout.prefix.to_string();
         // A node still refuses the keys for a moment after that has stopped their rollout.
@@ -86,9 +86,9 @@ fn refusals(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
 }
 
 /// The errors of nodes and keys that these permissions do not show are hidden.
-fn rollouts(view: &View, rights: &Rights) -> Vec<Arc<Rollout>> {
+fn rollouts(view: &View, permissions: &Permissions) -> Vec<Arc<Rollout>> {
     let typed = query::rollouts(Key::default());
-    (typed.rows)(&view.body(&typed.query, rights))
+    (typed.rows)(&view.body(&typed.query, permissions))
         .cloned()
         .unwrap_or_default()
 }

@@ -1,7 +1,7 @@
 //! Who asks for a diagnosis, and so which facts it may use.
 
 use serde::{Deserialize, Serialize};
-use tribune_state::Rights;
+use tribune_state::Permissions;
 use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::config_entry::WILDCARD;
 
@@ -22,7 +22,7 @@ pub struct Audience {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Viewer<'a> {
-    pub rights: &'a Rights,
+    pub permissions: &'a Permissions,
     pub audience: Audience,
 }
 
@@ -30,13 +30,13 @@ impl<'a> Viewer<'a> {
     /// One from whom nothing is hidden.
     pub fn unlimited() -> Viewer<'static> {
         Viewer {
-            rights: &Rights::All,
+            permissions: &Permissions::All,
             audience: Audience::default(),
         }
     }
 
     pub(crate) fn filter(self) -> RowFilter<'a> {
-        RowFilter::new(self.rights)
+        RowFilter::new(self.permissions)
     }
 
     pub(crate) fn reads_all(self, resource: Resource) -> bool {
@@ -62,11 +62,11 @@ impl<'a> Viewer<'a> {
     }
 
     pub(crate) fn reads_catalog(self) -> bool {
-        self.rights.reads_catalog()
+        self.permissions.reads_catalog()
     }
 
     pub(crate) fn has_operator_permission(self) -> bool {
-        self.rights.allows(Resource::Operator.read(""))
+        self.permissions.allows(Resource::Operator.read(""))
     }
 
     pub(crate) fn is_operator(self) -> bool {

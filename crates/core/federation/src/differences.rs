@@ -10,7 +10,7 @@ use tribune_state::acl::{
     ANONYMOUS_ID, Access, AclKind, AclRow, AclTables, Details, Grant, Need, Resource,
 };
 use tribune_state::copies::{Conflict, ConflictKind, CopiedRow, CopyScope, RowId};
-use tribune_state::{Rights, View};
+use tribune_state::{Permissions, View};
 
 use crate::logins::awaits_primary;
 
@@ -133,9 +133,9 @@ pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
 }
 
 /// Returns true if the caller may read all the rows that a status message would list by name.
-pub fn may_name<'a>(rights: &Rights, ids: impl Iterator<Item = &'a RowId>) -> bool {
+pub fn may_name<'a>(permissions: &Permissions, ids: impl Iterator<Item = &'a RowId>) -> bool {
     ids.take(NAMES_MAX)
-        .all(|id| need(id, Access::Read).is_none_or(|need| rights.allows(need)))
+        .all(|id| need(id, Access::Read).is_none_or(|need| permissions.allows(need)))
 }
 
 /// Joins the first `NAMES_MAX` names with commas, and adds "and more" if there are others.
@@ -154,7 +154,11 @@ pub(crate) fn abbreviated_list(names: impl Iterator<Item = impl Display>) -> Str
 ///
 /// Pending revocations come last, and are counted only if they are shown. A client can therefore
 /// subtract the ones that it sees from the count to get the number of rows to settle.
-pub fn list(view: &View, rights: &Rights, is_wanted: &dyn Fn(&RowId) -> bool) -> Differences {
+pub fn list(
+    view: &View,
+    permissions: &Permissions,
+    is_wanted: &dyn Fn(&RowId) -> bool,
+) -> Differences {
     let mut all = Differences::default();
     for (scope, stream) in view.copies().streams() {
         for (id, conflict) in conflicts_to_settle(view, scope).filter(|(id, _)| is_wanted(id)) {
@@ -175,13 +179,13 @@ pub fn list(view: &View, rights: &Rights, is_wanted: &dyn Fn(&RowId) -> bool) ->
                 copy,
                 source,
             };
-            add(&mut all, view, rights, sides);
+            add(&mut all, view, permissions, sides);
         }
     }
 
     for (scope, stream) in view.copies().streams() {
         for (id, conflict) in pending_revocations(view, scope) {
-            if is_wanted(id) && is_shown(&all, rights, id) {
+            if is_wanted(id) && is_shown(&all, permissions, id) {
                 let sides = Sides {
                     id,
                     state: REVOCATION_PENDING,
@@ -189,7 +193,7 @@ pub fn list(view: &View, rights: &Rights, is_wanted: &dyn Fn(&RowId) -> bool) ->
                     copy: None,
                     source: conflict.other.as_ref().map(|token| &token.row),
                 };
-                add(&mut all, view, rights, sides);
+                add(&mut all, view, permissions, sides);
             }
         }
     }
@@ -197,8 +201,8 @@ pub fn list(view: &View, rights: &Rights, is_wanted: &dyn Fn(&RowId) -> bool) ->
 }
 
 /// Returns true if the list has space for another row, and the caller may read the row `id`.
-fn is_shown(all: &Differences, rights: &Rights, id: &RowId) -> bool {
-    all.rows.len() < ROWS_MAX && need(id, Access::Read).is_none_or(|need| rights.allows(need))
+fn is_shown(all: &Differences, permissions: &Permissions, id: &RowId) -> bool {
+    all.rows.len() < ROWS_MAX && need(id, Access::Read).is_none_or(|need| permissions.allows(need))
 }
 
 /// The copy's and the source's version of one row, and a phrase that says how they differ.
@@ -211,9 +215,9 @@ pub(crate) struct Sides<'a> {
 }
 
 /// Counts a difference, and adds it to the list if it may be shown to the caller.
-pub(crate) fn add(all: &mut Differences, view: &View, rights: &Rights, sides: Sides<'_>) {
+pub(crate) fn add(all: &mut Differences, view: &View, permissions: &Permissions, sides: Sides<'_>) {
     all.count += 1;
-    if is_shown(all, rights, sides.id) {
+    if is_shown(all, permissions, sides.id) {
         let (kind, name) = name_of(sides.id, sides.copy.or(sides.source));
         all.rows.push(Difference {
             kind,

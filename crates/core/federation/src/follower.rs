@@ -12,13 +12,13 @@ use tribune_state::copies::{
     CopyDetail, CopyQuery, CopyScope, EpochIndex, PartEnd, RowChange, RowId, SourceChanges, Stream,
 };
 use tribune_state::history::{HistoryCommand, Limits};
-use tribune_state::{Caller, Command, Index, Rights, kv};
+use tribune_state::{Caller, Command, Index, Permissions, kv};
 
 use crate::differences::{abbreviated_list, may_name};
 use crate::parts::Parts;
 use crate::plan::CopyPlan;
-use crate::standing::{allows, allows_in};
-use crate::{EarlierRows, Site, Standing, logins, rolling_upgrade};
+use crate::status::{allows, allows_in};
+use crate::{EarlierRows, FederationStatus, ServerContext, logins, rolling_upgrade};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// If the leader stores no pending changes for this long, another server stores them instead, or
@@ -69,10 +69,10 @@ impl CopyError {
 
     /// Returns the error message for a caller. The message lists rows by name only if the caller
     /// may read them.
-    pub fn text(&self, rights: Option<&Rights>) -> String {
+    pub fn text(&self, permissions: Option<&Permissions>) -> String {
         match self {
             CopyError::OwnRows(ids)
-                if !rights.is_some_and(|rights| may_name(rights, ids.iter())) =>
+                if !permissions.is_some_and(|permissions| may_name(permissions, ids.iter())) =>
             {
                 format!(
                     "the source datacenter lacks {} of the rows here: see the log",
@@ -107,7 +107,7 @@ pub enum FollowInput {
     /// The source's answer to `FollowStep::Ask`, or `None` if the source records no lineage.
     Changes(Option<Box<SourceChanges>>),
     Earlier(EarlierRows),
-    Standing(Standing),
+    FederationStatus(FederationStatus),
     /// The result of `FollowStep::Store`: false if the precondition of a command did not hold.
     Stored(bool),
     /// The token deletions were sent to the source. Only the source's next changes show whether it
@@ -125,7 +125,7 @@ pub enum FollowStep {
     /// Read all rows with the queries that earlier versions of Tribune understand. If the flag is
     /// true, wait for a change first.
     AskEarlier(bool),
-    AskStanding,
+    AskStatus,
     /// Write the commands in this datacenter, in order, and stop at the first one that fails.
     Store(Vec<Command>),
     /// Send these token deletions to the source, all at once and with the replication token. Wait
@@ -160,7 +160,7 @@ pub struct Follower {
     scope: CopyScope,
     status: CopyStatus,
     /// The state on which the current step is based. The step is outdated once that state changes.
-    basis: Option<Basis>,
+    basis: Option<StepInputs>,
     /// The stream's cursor at the time of the last query to the source.
     queried_cursor: Option<EpochIndex>,
     /// The position in the source that the stream must reach for the copy to be current.
@@ -185,7 +185,7 @@ enum EarlierRound {
 
 /// The local state that a follower's step depends on.
 #[derive(Debug, PartialEq, Eq)]
-struct Basis {
+struct StepInputs {
     revision: Index,
     is_leader: bool,
     has_begun: bool,
@@ -226,43 +226,45 @@ impl Follower {
 
     /// Returns true if the local state has changed since the last step. The driver must then end a
     /// pause or an interruptible step.
-    pub fn is_outdated(&self, site: Site<'_>) -> bool {
-        self.basis.as_ref() != Some(&self.basis(site))
+    pub fn is_outdated(&self, context: ServerContext<'_>) -> bool {
+        self.basis.as_ref() != Some(&self.basis(context))
     }
 
-    pub fn step(&mut self, site: Site<'_>, input: FollowInput) -> FollowStep {
-        if self.is_outdated(site) && matches!(self.earlier, Some(EarlierRound::Equal)) {
+    pub fn step(&mut self, context: ServerContext<'_>, input: FollowInput) -> FollowStep {
+        if self.is_outdated(context) && matches!(self.earlier, Some(EarlierRound::Equal)) {
             self.earlier = Some(EarlierRound::Due);
         }
-        self.basis = Some(self.basis(site));
+        self.basis = Some(self.basis(context));
 
         let turn = RevocationTurn::after(&input);
         let step = match input {
-            FollowInput::Woken | FollowInput::RevocationsSent => self.ask(site),
-            FollowInput::Stored(is_stored) => self.after_store(site, is_stored),
-            FollowInput::Changes(Some(answer)) => self.use_changes(site, &answer),
-            FollowInput::Changes(None) => self.ask_earlier(site),
-            FollowInput::Earlier(rows) => self.use_earlier(site, rows),
-            FollowInput::Standing(standing) => Ok(self.use_standing(site, &standing)),
+            FollowInput::Woken | FollowInput::RevocationsSent => self.ask(context),
+            FollowInput::Stored(is_stored) => self.after_store(context, is_stored),
+            FollowInput::Changes(Some(answer)) => self.use_changes(context, &answer),
+            FollowInput::Changes(None) => self.ask_earlier(context),
+            FollowInput::Earlier(rows) => self.use_earlier(context, rows),
+            FollowInput::FederationStatus(source_status) => {
+                Ok(self.use_status(context, &source_status))
+            }
             FollowInput::Failed(error) => Err(error),
         };
         match step {
-            Ok(FollowStep::Ask(query, wait)) => interleave_revocations(site, query, wait, turn),
+            Ok(FollowStep::Ask(query, wait)) => interleave_revocations(context, query, wait, turn),
             Ok(step) => step,
-            Err(error) => self.fail(site, error),
+            Err(error) => self.fail(context, error),
         }
     }
 
-    fn stream<'a>(&self, site: Site<'a>) -> Option<&'a Stream> {
-        let stream = site.view.copies().streams().get(&self.scope);
+    fn stream<'a>(&self, context: ServerContext<'a>) -> Option<&'a Stream> {
+        let stream = context.view.copies().streams().get(&self.scope);
         stream.filter(|stream| stream.settings.source == self.status.source)
     }
 
-    fn basis(&self, site: Site<'_>) -> Basis {
-        let view = site.view;
-        let is_leader = site.is_leader;
-        let token = site.token();
-        let revision = match self.stream(site) {
+    fn basis(&self, context: ServerContext<'_>) -> StepInputs {
+        let view = context.view;
+        let is_leader = context.is_leader;
+        let token = context.token();
+        let revision = match self.stream(context) {
             Some(stream) => stream.revision,
             None => match &self.scope {
                 CopyScope::Access | CopyScope::Policies => view.acl().index(),
@@ -270,7 +272,7 @@ impl Follower {
                 CopyScope::Keys(prefix) => kv::list_index(view.kv(), prefix),
             },
         };
-        Basis {
+        StepInputs {
             revision,
             is_leader,
             has_begun: view.copies().has_begun(),
@@ -279,36 +281,36 @@ impl Follower {
     }
 
     /// Updates the status, and returns the next query for the source.
-    fn ask(&mut self, site: Site<'_>) -> Result<FollowStep, CopyError> {
+    fn ask(&mut self, context: ServerContext<'_>) -> Result<FollowStep, CopyError> {
         // A former primary copies with the token that the promotion specifies.
         let has_borrowed_token =
-            site.was_primary() && site.claim().is_some_and(|claim| claim.token.is_some());
+            context.was_primary() && context.claim().is_some_and(|claim| claim.token.is_some());
         if has_borrowed_token
-            && site.token().is_anonymous()
+            && context.token().is_anonymous()
             && !matches!(self.scope, CopyScope::Keys(_))
         {
             return Err(CopyError::NoBorrowedToken);
         }
-        if self.scope == CopyScope::Access && site.token().is_anonymous() {
+        if self.scope == CopyScope::Access && context.token().is_anonymous() {
             return Err(CopyError::NoToken);
         }
-        if !site.view.copies().has_begun() {
-            return self.ask_earlier(site);
+        if !context.view.copies().has_begun() {
+            return self.ask_earlier(context);
         }
         // If the stream is missing, the leader is about to add it.
-        let Some(stream) = self.stream(site) else {
-            return self.await_leader(site);
+        let Some(stream) = self.stream(context) else {
+            return self.await_leader(context);
         };
 
         if let Some(cursor) = stream.cursor
             && self.has_reached_target(cursor)
         {
-            self.succeed(site, cursor.index);
+            self.succeed(context, cursor.index);
         } else if stream.cursor.is_none() && self.earlier.is_none() {
-            self.status.behind_since.get_or_insert(site.now);
+            self.status.behind_since.get_or_insert(context.now);
         }
 
-        let detail = if !site.is_leader && !self.is_leader_idle(site) {
+        let detail = if !context.is_leader && !self.is_leader_idle(context) {
             CopyDetail::Position
         } else if stream.cursor.is_some() && !stream.is_foreign {
             CopyDetail::Changes
@@ -337,30 +339,34 @@ impl Follower {
 
     fn use_changes(
         &mut self,
-        site: Site<'_>,
+        context: ServerContext<'_>,
         answer: &SourceChanges,
     ) -> Result<FollowStep, CopyError> {
         self.earlier = None;
-        let Some(stream) = self.stream(site) else {
-            return self.ask(site);
+        let Some(stream) = self.stream(context) else {
+            return self.ask(context);
         };
         // The answer is useless if the cursor has moved since the query was sent.
         if stream.cursor != self.queried_cursor {
-            return self.ask(site);
+            return self.ask(context);
         }
         if matches!(self.scope, CopyScope::Keys(_))
-            && answer.head.upstream.iter().any(|name| name == site.name())
+            && answer
+                .head
+                .upstream
+                .iter()
+                .any(|name| name == context.name())
         {
             return Err(CopyError::Circle(self.status.source.clone()));
         }
         if !answer.has_news
             && let Some(cursor) = stream.cursor
         {
-            self.succeed(site, cursor.index);
-            return self.ask(site);
+            self.succeed(context, cursor.index);
+            return self.ask(context);
         }
 
-        self.status.behind_since.get_or_insert(site.now);
+        self.status.behind_since.get_or_insert(context.now);
         let position = answer.head.position;
         if self
             .target_position
@@ -369,53 +375,66 @@ impl Follower {
             self.target_position = Some(position);
         }
         if answer.is_only_position {
-            self.note_wait(site);
+            self.note_wait(context);
             return Ok(FollowStep::Pause(RETRY_PAUSE));
         }
 
         self.target_position = Some(position);
-        let plan = CopyPlan::new(site, &self.scope, &self.status.source, answer)?;
-        Ok(FollowStep::Store(commands(site, &self.scope, plan, answer)))
+        let plan = CopyPlan::new(context, &self.scope, &self.status.source, answer)?;
+        Ok(FollowStep::Store(commands(
+            context,
+            &self.scope,
+            plan,
+            answer,
+        )))
     }
 
-    fn after_store(&mut self, site: Site<'_>, is_stored: bool) -> Result<FollowStep, CopyError> {
+    fn after_store(
+        &mut self,
+        context: ServerContext<'_>,
+        is_stored: bool,
+    ) -> Result<FollowStep, CopyError> {
         if let Some(round) = &mut self.earlier {
             let finished_round = std::mem::replace(round, EarlierRound::Due);
             if is_stored && let EarlierRound::Storing(rows) = finished_round {
-                return self.use_earlier(site, rows);
+                return self.use_earlier(context, rows);
             }
         }
-        self.ask(site)
+        self.ask(context)
     }
 
-    fn ask_earlier(&mut self, site: Site<'_>) -> Result<FollowStep, CopyError> {
-        if site.view.copies().guarded(&self.scope).is_some() {
+    fn ask_earlier(&mut self, context: ServerContext<'_>) -> Result<FollowStep, CopyError> {
+        if context.view.copies().guarded(&self.scope).is_some() {
             return Err(CopyError::NoLineage);
         }
         let round = self.earlier.get_or_insert(EarlierRound::Due);
         Ok(FollowStep::AskEarlier(matches!(round, EarlierRound::Equal)))
     }
 
-    fn use_earlier(&mut self, site: Site<'_>, rows: EarlierRows) -> Result<FollowStep, CopyError> {
+    fn use_earlier(
+        &mut self,
+        context: ServerContext<'_>,
+        rows: EarlierRows,
+    ) -> Result<FollowStep, CopyError> {
         self.earlier = Some(EarlierRound::Due);
-        let commands = rolling_upgrade::plan(site, &self.scope, &self.status.source, &rows)?;
+        let commands = rolling_upgrade::plan(context, &self.scope, &self.status.source, &rows)?;
         if commands.is_empty() {
-            self.succeed(site, rows.index);
+            self.succeed(context, rows.index);
             self.earlier = Some(EarlierRound::Equal);
-            return self.ask(site);
+            return self.ask(context);
         }
-        self.status.behind_since.get_or_insert(site.now);
-        if !site.is_leader {
-            return self.await_leader(site);
+        self.status.behind_since.get_or_insert(context.now);
+        if !context.is_leader {
+            return self.await_leader(context);
         }
         self.earlier = Some(EarlierRound::Storing(rows));
         Ok(FollowStep::Store(commands))
     }
 
-    fn await_leader(&mut self, site: Site<'_>) -> Result<FollowStep, CopyError> {
-        self.status.behind_since.get_or_insert(site.now);
-        self.note_wait(site);
-        if self.is_leader_idle(site) {
+    fn await_leader(&mut self, context: ServerContext<'_>) -> Result<FollowStep, CopyError> {
+        self.status.behind_since.get_or_insert(context.now);
+        self.note_wait(context);
+        if self.is_leader_idle(context) {
             Err(CopyError::LeaderIdle)
         } else {
             Ok(FollowStep::Pause(RETRY_PAUSE))
@@ -423,82 +442,91 @@ impl Follower {
     }
 
     /// Starts to time the wait for the leader, and starts again whenever the local rows change.
-    fn note_wait(&mut self, site: Site<'_>) {
-        let revision = self.basis(site).revision;
+    fn note_wait(&mut self, context: ServerContext<'_>) {
+        let revision = self.basis(context).revision;
         if self.idle_since.is_none_or(|(_, known)| known != revision) {
-            self.idle_since = Some((site.now, revision));
+            self.idle_since = Some((context.now, revision));
         }
     }
 
-    fn is_leader_idle(&self, site: Site<'_>) -> bool {
+    fn is_leader_idle(&self, context: ServerContext<'_>) -> bool {
         self.idle_since.is_some_and(|(since, revision)| {
-            revision == self.basis(site).revision && site.now >= since + LEADER_WAIT_MAX
+            revision == self.basis(context).revision && context.now >= since + LEADER_WAIT_MAX
         })
     }
 
     /// Decides what to do after the source has refused the replication token. The source cannot
     /// send the revocation of the very token that reads from it, so the follower deletes its copy
-    /// of that token itself if the source's `standing` shows that it was revoked.
-    fn use_standing(&self, site: Site<'_>, standing: &Standing) -> FollowStep {
-        let Some(id) = self.replication_token_id(site) else {
+    /// of that token itself if the source's `source_status` shows that it was revoked.
+    fn use_status(
+        &self,
+        context: ServerContext<'_>,
+        source_status: &FederationStatus,
+    ) -> FollowStep {
+        let Some(id) = self.replication_token_id(context) else {
             return FollowStep::Pause(RETRY_PAUSE);
         };
-        if !self.is_revoked_at_source(site, standing, &id) {
+        if !self.is_revoked_at_source(context, source_status, &id) {
             return FollowStep::Pause(RETRY_PAUSE);
         }
-        let mut parts = Parts::new(site, &self.scope);
+        let mut parts = Parts::new(context, &self.scope);
         parts.add(vec![RowChange::Delete(id)], PartEnd::Apply);
         FollowStep::Store(parts.commands)
     }
 
     /// Returns true if the source refuses a token because it has revoked it, and false if the
     /// lineage shows that the source has merely lost the token.
-    fn is_revoked_at_source(&self, site: Site<'_>, standing: &Standing, id: &RowId) -> bool {
+    fn is_revoked_at_source(
+        &self,
+        context: ServerContext<'_>,
+        source_status: &FederationStatus,
+        id: &RowId,
+    ) -> bool {
         // After a restore, the source may have deleted the token without having seen its version.
-        if standing.has_revoked(id) {
+        if source_status.has_revoked(id) {
             return true;
         }
         let was_copied_without_lineage =
-            !site.view.copies().has_learned(&self.scope) && !site.was_primary();
+            !context.view.copies().has_learned(&self.scope) && !context.was_primary();
         if was_copied_without_lineage {
             return true;
         }
-        let token = site.view.copied_row(id);
-        token.is_some_and(|token| standing.lineage.knows(id, token.version.created))
+        let token = context.view.copied_row(id);
+        token.is_some_and(|token| source_status.lineage.knows(id, token.version.created))
     }
 
     /// Returns the id of the local copy of the replication token. Returns `None` for a token that
     /// could never have copied anything, because a refusal says nothing new about such a token.
-    fn replication_token_id(&self, site: Site<'_>) -> Option<RowId> {
-        let row = site.view.acl().token(&site.token().expose().into())?;
-        let is_copied = self.scope == CopyScope::Access && self.stream(site).is_some();
-        let may_copy = row.is_global() && allows(site, row, Resource::Acl.read(""));
+    fn replication_token_id(&self, context: ServerContext<'_>) -> Option<RowId> {
+        let row = context.view.acl().token(&context.token().expose().into())?;
+        let is_copied = self.scope == CopyScope::Access && self.stream(context).is_some();
+        let may_copy = row.is_global() && allows(context, row, Resource::Acl.read(""));
         if !is_copied || !may_copy {
             return None;
         }
         Some(RowId::acl(AclKind::Token, &row.id))
     }
 
-    fn succeed(&mut self, site: Site<'_>, index: Index) {
+    fn succeed(&mut self, context: ServerContext<'_>, index: Index) {
         self.target_position = None;
         self.idle_since = None;
         let status = &mut self.status;
         status.behind_since = None;
         status.index = index;
-        let will_fail = self.scope == CopyScope::Access && cannot_read_secrets(site);
+        let will_fail = self.scope == CopyScope::Access && cannot_read_secrets(context);
         status.error = will_fail.then_some(CopyError::HiddenSecrets);
-        status.last_success_ms = site.wall_ms;
+        status.last_success_ms = context.wall_ms;
     }
 
-    fn fail(&mut self, site: Site<'_>, error: CopyError) -> FollowStep {
+    fn fail(&mut self, context: ServerContext<'_>, error: CopyError) -> FollowStep {
         let is_denied = matches!(error, CopyError::Denied(_));
         self.target_position = None;
         self.earlier = None;
-        self.status.behind_since.get_or_insert(site.now);
-        self.status.last_error = Some((site.wall_ms, error.clone()));
+        self.status.behind_since.get_or_insert(context.now);
+        self.status.last_error = Some((context.wall_ms, error.clone()));
         self.status.error = Some(error);
-        if is_denied && site.is_leader && self.replication_token_id(site).is_some() {
-            FollowStep::AskStanding
+        if is_denied && context.is_leader && self.replication_token_id(context).is_some() {
+            FollowStep::AskStatus
         } else {
             FollowStep::Pause(RETRY_PAUSE)
         }
@@ -508,15 +536,15 @@ impl Follower {
 /// Returns the step that sends `query`, unless revocations are pending and it is the turn to send
 /// them or to pause.
 fn interleave_revocations(
-    site: Site<'_>,
+    context: ServerContext<'_>,
     query: CopyQuery,
     wait: Option<Index>,
     turn: RevocationTurn,
 ) -> FollowStep {
-    if query.scope != CopyScope::Access || !site.is_leader {
+    if query.scope != CopyScope::Access || !context.is_leader {
         return FollowStep::Ask(query, wait);
     }
-    let revocations = logins::revocations(site);
+    let revocations = logins::revocations(context);
     if revocations.is_empty() {
         return FollowStep::Ask(query, wait);
     }
@@ -529,23 +557,24 @@ fn interleave_revocations(
 
 /// Returns true if the replication token may not read the secrets of tokens. Copying then works
 /// only until the next token is written in the source.
-fn cannot_read_secrets(site: Site<'_>) -> bool {
-    let row = site.view.acl().token(&site.token().expose().into());
-    !site.lacks_tokens()
-        && row.is_some_and(|row| !allows_in(site, site.primary(), row, Resource::Acl.write("")))
+fn cannot_read_secrets(context: ServerContext<'_>) -> bool {
+    let row = context.view.acl().token(&context.token().expose().into());
+    !context.lacks_tokens()
+        && row
+            .is_some_and(|row| !allows_in(context, context.primary(), row, Resource::Acl.write("")))
 }
 
 /// Returns the commands that store a plan. They turn off the history of keys before the rows
 /// arrive, and purge it after the rows, wherever the source has done the same.
 fn commands(
-    site: Site<'_>,
+    context: ServerContext<'_>,
     scope: &CopyScope,
     plan: CopyPlan,
     answer: &SourceChanges,
 ) -> Vec<Command> {
-    let seen = site.view.copies().seen(scope);
+    let seen = context.view.copies().seen(scope);
     let is_followed = plan.learned.is_some();
-    let mut parts = Parts::new(site, scope);
+    let mut parts = Parts::new(context, scope);
     let mut purges = Vec::new();
     if is_followed {
         for (target, write) in &answer.purges {
@@ -559,7 +588,7 @@ fn commands(
             ..Limits::default()
         };
         for prefix in &answer.history_off {
-            if !site.view.is_history_off(&prefix.0) {
+            if !context.view.is_history_off(&prefix.0) {
                 let turn_off = HistoryCommand::Limit(prefix.clone(), Some(no_history));
                 parts.commands.push(Command::History(turn_off));
             }

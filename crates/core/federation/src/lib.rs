@@ -8,23 +8,23 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
-mod arranger;
+mod context;
 pub mod differences;
 mod follower;
 pub mod logins;
 mod parts;
 mod plan;
 pub mod promotion;
+mod reconciler;
 pub mod rolling_upgrade;
 pub mod route;
 pub mod settle;
-mod site;
-mod standing;
+mod status;
 pub mod token_lookup;
 mod verdict;
 
-pub use self::arranger::{ArrangeStep, Arranger, ownership_after_config_change};
+pub use self::context::{ServerContext, Settings};
 pub use self::follower::{CopyError, CopyStatus, FollowInput, FollowStep, Follower};
-pub use self::site::{Settings, Site};
-pub use self::standing::{Peer, Silence, Standing, newer_claim};
+pub use self::reconciler::{OwnershipReconciler, ReconcileStep, ownership_after_config_change};
+pub use self::status::{FederationStatus, NoStatus, Peer, newer_claim};
 pub use crate::rolling_upgrade::EarlierRows;

@@ -16,7 +16,7 @@ use tribune_state::copies::{
 };
 use tribune_state::level::LEVEL_EXPIRY;
 
-use crate::Site;
+use crate::ServerContext;
 
 /// A secondary asks the primary to delete at most this many tokens at a time.
 const REVOCATIONS_MAX: usize = 256;
@@ -42,8 +42,8 @@ pub enum RemainingTokens {
 }
 
 /// Reports the global tokens that still work after this datacenter has deleted their auth method.
-pub fn remaining_tokens(site: Site<'_>, method: &str) -> Option<RemainingTokens> {
-    let copies = site.view.copies();
+pub fn remaining_tokens(context: ServerContext<'_>, method: &str) -> Option<RemainingTokens> {
+    let copies = context.view.copies();
     let primary = copies.guarded(&CopyScope::Access)?.settings.source.clone();
     let is_of_method = |conflict: &Conflict| {
         let row = conflict.other.as_ref().map(|token| &token.row);
@@ -55,10 +55,10 @@ pub fn remaining_tokens(site: Site<'_>, method: &str) -> Option<RemainingTokens>
     if count > 0 {
         return Some(RemainingTokens::AwaitingPrimary { count, primary });
     }
-    if site.view.system().level >= LEVEL_EXPIRY {
+    if context.view.system().level >= LEVEL_EXPIRY {
         return None;
     }
-    let count = issued_tokens(copies, site.view.acl(), method).len();
+    let count = issued_tokens(copies, context.view.acl(), method).len();
     if count == 0 {
         return None;
     }
@@ -66,8 +66,8 @@ pub fn remaining_tokens(site: Site<'_>, method: &str) -> Option<RemainingTokens>
 }
 
 /// Returns the next batch of token deletions to send to the primary.
-pub(crate) fn revocations(site: Site<'_>) -> Vec<Command> {
-    let deletions = pending_revocations(site.view.copies()).filter_map(|(id, _)| match id {
+pub(crate) fn revocations(context: ServerContext<'_>) -> Vec<Command> {
+    let deletions = pending_revocations(context.view.copies()).filter_map(|(id, _)| match id {
         RowId::Acl(kind, accessor) => Some(AclCommand::Delete(*kind, accessor.clone())),
         RowId::Entry(_) | RowId::Key(_) => None,
     });
@@ -98,7 +98,7 @@ fn pending_revocations(copies: &CopyTables) -> impl Iterator<Item = (&RowId, &Co
 /// Returns the local tokens that were issued by an auth method which the source has just deleted.
 /// `seen` is the lineage of the copy.
 pub(crate) fn tokens_of_methods_deleted_there(
-    site: Site<'_>,
+    context: ServerContext<'_>,
     seen: &Lineage,
     answer: &SourceChanges,
 ) -> BTreeSet<RowId> {
@@ -113,7 +113,7 @@ pub(crate) fn tokens_of_methods_deleted_there(
     }
 
     let mut tokens = BTreeSet::new();
-    for token in site.view.copied_rows(&CopyScope::Access) {
+    for token in context.view.copied_rows(&CopyScope::Access) {
         let CopiedRow::Acl(row) = &token.row else {
             continue;
         };

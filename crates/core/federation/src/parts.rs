@@ -6,8 +6,8 @@ use tribune_state::codec::encoded_bytes;
 use tribune_state::copies::{CopyCommand, CopyScope, PartEnd, PlanPart, RowChange};
 use tribune_state::{Command, Index};
 
-use crate::Site;
-use crate::site::command;
+use crate::ServerContext;
+use crate::context::command;
 
 /// The approximate size limit of one log entry. A single row that is larger gets its own entry.
 const PART_BYTES: usize = 256 << 10;
@@ -25,13 +25,13 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
-    pub fn new(site: Site<'_>, scope: &CopyScope) -> Parts {
-        let stream = site.view.copies().streams().get(scope);
+    pub fn new(context: ServerContext<'_>, scope: &CopyScope) -> Parts {
+        let stream = context.view.copies().streams().get(scope);
         let revision = stream.map(|stream| stream.revision).unwrap_or_default();
         Parts {
             scope: scope.clone(),
             revision,
-            plan_id: site.random,
+            plan_id: context.random,
             next_number: 0,
             commands: Vec::new(),
         }

@@ -16,7 +16,7 @@ use tribune_state::level::LEVEL_EXPIRY;
 use tribune_state::secret::HIDDEN;
 
 use crate::verdict::{Comparison, RowPair, SourceRelation, SourceState, Verdict, conflict};
-use crate::{CopyError, Site, logins, rolling_upgrade};
+use crate::{CopyError, ServerContext, logins, rolling_upgrade};
 
 /// The changes that a copy makes in response to one answer from its source.
 #[derive(Debug, Default)]
@@ -36,32 +36,32 @@ impl CopyPlan {
     /// # Errors
     /// Fails if the answer hides the secrets of tokens that the copy needs.
     pub fn new(
-        site: Site<'_>,
+        context: ServerContext<'_>,
         scope: &CopyScope,
         source: &str,
         answer: &SourceChanges,
     ) -> Result<CopyPlan, CopyError> {
-        let relation = source_relation(site, scope, source, answer);
-        let seen_by_copy = site.view.copies().seen(scope);
+        let relation = source_relation(context, scope, source, answer);
+        let seen_by_copy = context.view.copies().seen(scope);
         let deleted_method_tokens =
-            logins::tokens_of_methods_deleted_there(site, &seen_by_copy, answer);
-        let pairs = pairs(site, scope, &deleted_method_tokens, answer);
+            logins::tokens_of_methods_deleted_there(context, &seen_by_copy, answer);
+        let pairs = pairs(context, scope, &deleted_method_tokens, answer);
         let comparison = Comparison {
             relation,
-            copies: site.view.copies(),
-            deleted_intentions: deleted_intentions(site, &seen_by_copy, answer),
+            copies: context.view.copies(),
+            deleted_intentions: deleted_intentions(context, &seen_by_copy, answer),
             seen_by_copy,
             seen_by_source: &answer.head.lineage,
             is_incremental: !answer.is_complete,
         };
-        let was_owner = site
+        let was_owner = context
             .view
             .copies()
             .written(scope)
             .is_related_to(&answer.head.lineage);
 
         let mut planner = Planner {
-            site,
+            context,
             comparison,
             was_owner,
             deleted_method_tokens,
@@ -71,11 +71,11 @@ impl CopyPlan {
             planner.compare(&id, source_state)?;
         }
         let mut plan = planner.plan;
-        plan.rename_displaced_rows(site);
+        plan.rename_displaced_rows(context);
         plan.rows.order_by_key(rank);
 
         // A copy that holds only some of the tokens must not claim to have seen them all.
-        let is_partial = *scope == CopyScope::Access && site.lacks_tokens();
+        let is_partial = *scope == CopyScope::Access && context.lacks_tokens();
         let learned_scope = if is_partial {
             &CopyScope::Policies
         } else {
@@ -111,7 +111,7 @@ impl CopyPlan {
 
     /// Removes the changes that would replace a version which the source never had. The deletion
     /// of a token, policy or role stays in the plan regardless.
-    pub fn spare_own_rows(&mut self, site: Site<'_>) {
+    pub fn spare_own_rows(&mut self, context: ServerContext<'_>) {
         let renamed = self.rows.iter().filter_map(|change| match change {
             RowChange::Merge(row, _) => Some(row.id()),
             _ => None,
@@ -119,7 +119,9 @@ impl CopyPlan {
         let renamed = renamed.collect_set();
         let count = self.rows.len();
         self.rows.retain(|change| match change {
-            RowChange::Put(row, _) => !overwrites_local_row(site, &self.conflicts, &renamed, row),
+            RowChange::Put(row, _) => {
+                !overwrites_local_row(context, &self.conflicts, &renamed, row)
+            }
             RowChange::Merge(..) => false,
             RowChange::Delete(id @ RowId::Entry(_)) => {
                 self.conflicts.get(id).is_none_or(Option::is_none)
@@ -133,11 +135,11 @@ impl CopyPlan {
     ///
     /// A displaced token needs no conflict, because its secret keeps working. A displaced policy or
     /// role that the copy keeps is renamed, so that its tokens lose no rule, including deny rules.
-    fn rename_displaced_rows(&mut self, site: Site<'_>) {
+    fn rename_displaced_rows(&mut self, context: ServerContext<'_>) {
         let mut displaced_rows = Vec::new();
         for change in &self.rows {
             if let RowChange::Put(CopiedRow::Acl(row), _) = change
-                && let Some(displaced) = site.view.acl().rival(row)
+                && let Some(displaced) = context.view.acl().conflicting_row(row)
             {
                 displaced_rows.push(displaced);
             }
@@ -147,13 +149,13 @@ impl CopyPlan {
             let id = RowId::acl(displaced.kind(), &displaced.id);
             let conflict = match self.conflicts.get(&id) {
                 Some(planned) => planned.as_ref(),
-                None => site.view.copies().conflict(&id),
+                None => context.view.copies().conflict(&id),
             };
             let is_kept = conflict.is_some_and(|conflict| conflict.kind != ConflictKind::Replaced);
             if !is_kept {
                 continue;
             }
-            let Some(held) = site.view.copied_row(&id) else {
+            let Some(held) = context.view.copied_row(&id) else {
                 continue;
             };
             if displaced.kind() == AclKind::Token {
@@ -180,7 +182,7 @@ impl CopyPlan {
 /// Returns true if storing `row` would replace a version that the source never had, or would take
 /// the name or the secret of a row that the plan replaces or renames.
 fn overwrites_local_row(
-    site: Site<'_>,
+    context: ServerContext<'_>,
     conflicts: &BTreeMap<RowId, Option<Conflict>>,
     renamed: &BTreeSet<RowId>,
     row: &CopiedRow,
@@ -195,7 +197,7 @@ fn overwrites_local_row(
     let CopiedRow::Acl(row) = row else {
         return false;
     };
-    let Some(displaced) = site.view.acl().rival(row) else {
+    let Some(displaced) = context.view.acl().conflicting_row(row) else {
         return false;
     };
     let displaced_id = RowId::acl(displaced.kind(), &displaced.id);
@@ -218,14 +220,14 @@ pub(crate) fn with_kept_name(row: &AclRow) -> CopiedRow {
 /// Returns the intentions that the source has deleted, except for the deletions that the copy has
 /// already seen and applied.
 fn deleted_intentions<'a>(
-    site: Site<'_>,
+    context: ServerContext<'_>,
     seen: &Lineage,
     answer: &'a SourceChanges,
 ) -> SortedSet<&'a IntentionId> {
     if answer.deleted_intentions.is_empty() {
         return SortedSet::new();
     }
-    let copies = site.view.copies();
+    let copies = context.view.copies();
     let source_rows = rows_by_id(answer);
     let pending = answer.deleted_intentions.iter().filter(|(id, write)| {
         // An entry that was kept instead of another version may lack a write that its lineage
@@ -261,25 +263,25 @@ fn rank(change: &RowChange) -> (u8, Option<AclKind>) {
 
 /// Determines how the history of the source relates to the rows of this copy.
 fn source_relation(
-    site: Site<'_>,
+    context: ServerContext<'_>,
     scope: &CopyScope,
     source: &str,
     answer: &SourceChanges,
 ) -> SourceRelation {
-    let copies = site.view.copies();
+    let copies = context.view.copies();
     let head = &answer.head;
-    let was_primary = !matches!(scope, CopyScope::Keys(_)) && site.was_primary();
+    let was_primary = !matches!(scope, CopyScope::Keys(_)) && context.was_primary();
     let is_first = !copies.has_learned(scope) && !was_primary;
-    let was_copied = !rolling_upgrade::origins(site.view, scope, source).is_empty();
+    let was_copied = !rolling_upgrade::origins(context.view, scope, source).is_empty();
     let has_never_copied = is_first && !was_copied;
 
     if head.lineage.is_related_to(&copies.seen(scope)) || has_never_copied {
         SourceRelation::Related
     } else if head.is_restored() {
         SourceRelation::RestoredFromElsewhere(head.position.era())
-    } else if is_first && rolling_upgrade::is_origin(site.view, scope, source, &head.origins) {
+    } else if is_first && rolling_upgrade::is_origin(context.view, scope, source, &head.origins) {
         SourceRelation::Unrecorded
-    } else if answer.is_complete && has_all_rows(site, scope, answer) {
+    } else if answer.is_complete && has_all_rows(context, scope, answer) {
         SourceRelation::Related
     } else {
         SourceRelation::Foreign
@@ -288,19 +290,19 @@ fn source_relation(
 
 /// Returns true if the source has every row that the copy has, apart from locked keys and expired
 /// tokens. Following the source then loses nothing, even if it is a new cluster.
-fn has_all_rows(site: Site<'_>, scope: &CopyScope, answer: &SourceChanges) -> bool {
+fn has_all_rows(context: ServerContext<'_>, scope: &CopyScope, answer: &SourceChanges) -> bool {
     let source_rows = rows_by_id(answer);
-    site.view.copied_rows(scope).all(|local| {
+    context.view.copied_rows(scope).all(|local| {
         let is_in_source = source_rows
             .get(&local.row.id())
-            .is_some_and(|source_row| has_same_content(site, &local.row, &source_row.row));
-        is_in_source || is_locked(&local.row) || has_expired(site, &local.row)
+            .is_some_and(|source_row| has_same_content(context, &local.row, &source_row.row));
+        is_in_source || is_locked(&local.row) || has_expired(context, &local.row)
     })
 }
 
 /// Compares a local row with the source's row, in which the secret of a token may be hidden.
-fn has_same_content(site: Site<'_>, local: &CopiedRow, source_row: &CopiedRow) -> bool {
-    match with_secret(site, source_row) {
+fn has_same_content(context: ServerContext<'_>, local: &CopiedRow, source_row: &CopiedRow) -> bool {
+    match with_secret(context, source_row) {
         Some(source_row) => local.has_content_of(&source_row),
         None => local.has_content_of(source_row),
     }
@@ -309,15 +311,15 @@ fn has_same_content(site: Site<'_>, local: &CopiedRow, source_row: &CopiedRow) -
 /// Returns the source's state of each row that must be compared. A complete answer also covers the
 /// local rows that it does not mention: those are absent from the source.
 fn pairs<'a>(
-    site: Site<'_>,
+    context: ServerContext<'_>,
     scope: &CopyScope,
     deleted_method_tokens: &BTreeSet<RowId>,
     answer: &'a SourceChanges,
 ) -> BTreeMap<RowId, SourceState<'a>> {
     let mut pairs = BTreeMap::new();
     if answer.is_complete {
-        let local_ids = site.view.copied_rows(scope).map(|local| local.row.id());
-        let conflict_ids = site
+        let local_ids = context.view.copied_rows(scope).map(|local| local.row.id());
+        let conflict_ids = context
             .view
             .copies()
             .conflicts(scope)
@@ -330,7 +332,7 @@ fn pairs<'a>(
     }
     let only_here = deleted_method_tokens
         .iter()
-        .filter(|id| site.view.copies().is_only_here(id));
+        .filter(|id| context.view.copies().is_only_here(id));
     pairs.extend(only_here.map(|id| (id.clone(), SourceState::Absent)));
     pairs.extend(
         answer
@@ -350,7 +352,7 @@ fn pairs<'a>(
 
 /// Builds a `CopyPlan`, one row at a time.
 struct Planner<'a> {
-    site: Site<'a>,
+    context: ServerContext<'a>,
     comparison: Comparison<'a>,
     /// True if the source has copied from this datacenter.
     was_owner: bool,
@@ -364,8 +366,8 @@ impl Planner<'_> {
     /// copied as they are, such as revoked, local or expired tokens, and leaves the rest to
     /// `decide`.
     fn compare(&mut self, id: &RowId, source: SourceState<'_>) -> Result<(), CopyError> {
-        let site = self.site;
-        let copy = self.site.view.copied_row(id);
+        let context = self.context;
+        let copy = self.context.view.copied_row(id);
         if copy.is_none() && self.awaits_revocation(id, source) {
             if let SourceState::Present(source_row) = source
                 && !has_hidden_secret(&source_row.row)
@@ -381,14 +383,14 @@ impl Planner<'_> {
 
         // Without token replication, a token is copied only once somebody uses it here.
         let is_unused =
-            matches!(id, RowId::Acl(AclKind::Token, _)) && site.lacks_tokens() && copy.is_none();
+            matches!(id, RowId::Acl(AclKind::Token, _)) && context.lacks_tokens() && copy.is_none();
         // A local token is never replaced by a token from the source that has the same accessor.
         let is_local = matches!(id, RowId::Acl(kind, id)
-            if copy.is_none() && site.view.acl().get(*kind, id).is_some());
+            if copy.is_none() && context.view.acl().get(*kind, id).is_some());
         // An unseen token is copied even if it looks expired: our clock may be ahead, and the
         // source does not send it again.
         let has_expired_here = copy.is_none()
-            && has_expired(site, &source_row.row)
+            && has_expired(context, &source_row.row)
             && !self.comparison.is_new(id, source_row);
 
         if is_unused || is_local || is_locked(&source_row.row) {
@@ -397,9 +399,9 @@ impl Planner<'_> {
             self.decide(id, copy.as_ref(), SourceState::Absent);
         } else if !has_hidden_secret(&source_row.row) {
             self.decide(id, copy.as_ref(), source);
-        } else if !site.lacks_tokens() {
+        } else if !context.lacks_tokens() {
             return Err(CopyError::HiddenSecrets);
-        } else if let Some(row) = with_secret(site, &source_row.row) {
+        } else if let Some(row) = with_secret(context, &source_row.row) {
             let with_secret = VersionedRow { row, ..*source_row };
             self.decide(id, copy.as_ref(), SourceState::Present(&with_secret));
         } else {
@@ -417,7 +419,7 @@ impl Planner<'_> {
     /// Returns true for a login token that was revoked here, until the source reports its deletion.
     /// It is not enough that the source lacks the token, because another copy may still have it.
     fn awaits_revocation(&self, id: &RowId, source: SourceState<'_>) -> bool {
-        let copies = self.site.view.copies();
+        let copies = self.context.view.copies();
         match source {
             SourceState::Present(source_row) => logins::was_revoked_here(copies, source_row),
             SourceState::Absent => copies
@@ -435,7 +437,7 @@ impl Planner<'_> {
             None
         };
         let open_conflict = self
-            .site
+            .context
             .view
             .copies()
             .conflict(id)
@@ -501,7 +503,7 @@ impl Planner<'_> {
         copy: Option<&VersionedRow>,
         source_row: Option<&VersionedRow>,
     ) -> bool {
-        let site = self.site;
+        let context = self.context;
         let is_foreign = self.comparison.relation == SourceRelation::Foreign;
 
         let Some(copy) = copy else {
@@ -510,12 +512,12 @@ impl Planner<'_> {
             let Some(CopiedRow::Acl(row)) = source_row.map(|source_row| &source_row.row) else {
                 return false;
             };
-            return !is_foreign && has_secret(row, site.token().expose());
+            return !is_foreign && has_secret(row, context.token().expose());
         };
 
-        if source_row.is_none() && has_expired(site, &copy.row) {
+        if source_row.is_none() && has_expired(context, &copy.row) {
             // From `LEVEL_EXPIRY` on, expired tokens are left to the `RemoveExpired` command.
-            return site.view.system().level < LEVEL_EXPIRY;
+            return context.view.system().level < LEVEL_EXPIRY;
         }
         let CopiedRow::Acl(row) = &copy.row else {
             return false;
@@ -526,9 +528,9 @@ impl Planner<'_> {
             // in the first copy. If such a token has outlasted the first copy, it belongs to a
             // former primary, even if the source has lost it.
             let is_first_copy =
-                !site.was_primary() && !site.view.copies().has_learned(&CopyScope::Access);
+                !context.was_primary() && !context.view.copies().has_learned(&CopyScope::Access);
             return is_first_copy
-                && has_secret(row, site.settings.initial_management.expose())
+                && has_secret(row, context.settings.initial_management.expose())
                 && self.is_local_write(id, copy);
         }
 
@@ -543,7 +545,7 @@ impl Planner<'_> {
     /// Returns true if this datacenter wrote an ACL row itself, and the source has never copied
     /// from this datacenter.
     fn is_local_write(&self, id: &RowId, copy: &VersionedRow) -> bool {
-        let written = self.site.view.copies().written(&CopyScope::Access);
+        let written = self.context.view.copies().written(&CopyScope::Access);
         !self.was_owner && written.knows(id, copy.version.changed)
     }
 
@@ -603,7 +605,7 @@ impl Planner<'_> {
             }
         };
         let branch = if skips_write {
-            self.site.random.max(1)
+            self.context.random.max(1)
         } else {
             branch
         };
@@ -623,7 +625,7 @@ impl Planner<'_> {
     /// Plans to set or clear the conflict of a row. A `Replaced` conflict is never cleared here,
     /// because it must remain until an operator has seen it.
     fn set_conflict(&mut self, id: &RowId, new: Option<Conflict>) {
-        let old = self.site.view.copies().conflict(id);
+        let old = self.context.view.copies().conflict(id);
         let stays = new.is_none() && old.is_some_and(|old| old.kind == ConflictKind::Replaced);
         if !stays && old != new.as_ref() {
             self.plan.conflicts.insert(id.clone(), new);
@@ -649,8 +651,8 @@ pub(crate) fn is_locked(row: &CopiedRow) -> bool {
     matches!(row, CopiedRow::Key(row) if row.session().is_some())
 }
 
-pub(crate) fn has_expired(site: Site<'_>, row: &CopiedRow) -> bool {
-    matches!(row, CopiedRow::Acl(row) if row.has_expired(site.wall_ms))
+pub(crate) fn has_expired(context: ServerContext<'_>, row: &CopiedRow) -> bool {
+    matches!(row, CopiedRow::Acl(row) if row.has_expired(context.wall_ms))
 }
 
 pub(crate) fn has_hidden_secret(row: &CopiedRow) -> bool {
@@ -662,14 +664,14 @@ pub(crate) fn has_hidden_secret(row: &CopiedRow) -> bool {
 
 /// Fills in the hidden secret of a source's token from the local copy of that token. Returns `None`
 /// if the secret is not hidden, or if there is no local copy of the same token.
-pub(crate) fn with_secret(site: Site<'_>, row: &CopiedRow) -> Option<CopiedRow> {
+pub(crate) fn with_secret(context: ServerContext<'_>, row: &CopiedRow) -> Option<CopiedRow> {
     if !has_hidden_secret(row) {
         return None;
     }
     let CopiedRow::Acl(row) = row else {
         return None;
     };
-    let held = site.view.acl().get(AclKind::Token, &row.id)?;
+    let held = context.view.acl().get(AclKind::Token, &row.id)?;
     let mut row = AclRow::clone(row);
     let (Details::Token(token), Some(held)) = (&mut row.details, held.token()) else {
         return None;

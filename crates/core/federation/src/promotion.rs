@@ -11,20 +11,24 @@ use tribune_state::copies::{
     Claim, CopyDetail, CopyProgress, CopyQuery, CopyScope, EpochIndex, Lineage, Ownership, PartEnd,
     RowChange, SourceChanges,
 };
-use tribune_state::{Command, Rights};
+use tribune_state::{Command, Permissions};
 
 use crate::differences::{self, Sides};
 use crate::parts::Parts;
 use crate::plan::CopyPlan;
-use crate::standing::{answered, new_claim, related_peers, supersedes};
-use crate::{CopyError, Peer, Silence, Site, rolling_upgrade};
+use crate::status::{answered, new_claim, related_peers, supersedes};
+use crate::{CopyError, NoStatus, Peer, ServerContext, rolling_upgrade};
 
 /// Reports the obstacles to promoting this datacenter, based on what its peers say about
 /// themselves. [`compare`] adds the obstacles that their rows reveal. `copy_error` is the error
 /// that keeps this datacenter from copying from the primary, if there is one.
-pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> Promotion {
-    let name = site.name();
-    let previous = site.primary();
+pub fn check(
+    context: ServerContext<'_>,
+    peers: &[Peer],
+    copy_error: Option<&CopyError>,
+) -> Promotion {
+    let name = context.name();
+    let previous = context.primary();
     let mut report = Promotion {
         datacenter: name.to_owned(),
         previous: previous.to_owned(),
@@ -33,30 +37,30 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
     report.missing.datacenter = name.to_owned();
 
     for peer in peers {
-        match peer.standing {
+        match peer.status {
             Ok(_) => {}
-            Err(Silence::Unanswered) => report.unanswered.push(peer.name.clone()),
-            Err(Silence::EarlierVersion) => report.obstacles.push(format!(
+            Err(NoStatus::Unanswered) => report.unanswered.push(peer.name.clone()),
+            Err(NoStatus::EarlierVersion) => report.obstacles.push(format!(
                 "{} runs an earlier version, which does not follow by itself: upgrade it first",
                 peer.name
             )),
         }
     }
-    if site.is_primary() {
+    if context.is_primary() {
         return report;
     }
 
-    if site.settings.has_acl && site.has_only_some_tokens() {
-        report.obstacles.push(lacks_tokens(site));
+    if context.settings.has_acl && context.has_only_some_tokens() {
+        report.obstacles.push(lacks_tokens(context));
     }
     for (scope, rows, setting) in [
         (CopyScope::Access, "tokens", "acl.enabled"),
         (CopyScope::Entries, "mesh entries", "connect.enabled"),
     ] {
-        let mut others = answered(peers).filter(|(_, standing)| standing.primary == previous);
-        let user = others.find(|(_, standing)| standing.scopes.contains(&scope));
+        let mut others = answered(peers).filter(|(_, status)| status.primary == previous);
+        let user = others.find(|(_, status)| status.scopes.contains(&scope));
         if let Some((user, _)) = user
-            && !site.owned_scopes().any(|owned| owned == scope)
+            && !context.owned_scopes().any(|owned| owned == scope)
         {
             report.obstacles.push(format!(
                 "{user} uses {rows}, but {setting} is off in {name}"
@@ -64,12 +68,12 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
         }
     }
 
-    let is_planned = is_planned(site, peers);
-    if let Some(obstacle) = unfinished_first_copy(site, is_planned) {
+    let is_planned = is_planned(context, peers);
+    if let Some(obstacle) = unfinished_first_copy(context, is_planned) {
         report.obstacles.push(obstacle);
     }
-    for scope in site.owned_scopes() {
-        let Some(summary) = differences::summary(site.view, &scope, true) else {
+    for scope in context.owned_scopes() {
+        let Some(summary) = differences::summary(context.view, &scope, true) else {
             continue;
         };
         let obstacle = if is_planned {
@@ -84,14 +88,14 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
         report
             .obstacles
             .push(format!("{name} cannot copy from {previous}: {error}"));
-        if error.is_about_token() && site.settings.has_acl {
+        if error.is_about_token() && context.settings.has_acl {
             report.obstacles.push(format!(
                 "{previous} cannot copy with the token of {name}, so it needs its own \
                  acl.tokens.replication"
             ));
         }
     }
-    if report.obstacles.is_empty() && is_planned && is_comparing(site) {
+    if report.obstacles.is_empty() && is_planned && is_comparing(context) {
         report.obstacles.push(format!(
             "{name} is comparing its rows with {previous}: try again"
         ));
@@ -101,18 +105,21 @@ pub fn check(site: Site<'_>, peers: &[Peer], copy_error: Option<&CopyError>) -> 
 
 /// Returns an obstacle if this datacenter has never copied some of the primary's rows together
 /// with their lineage.
-fn unfinished_first_copy(site: Site<'_>, is_planned: bool) -> Option<String> {
-    let name = site.name();
-    let previous = site.primary();
-    let copies = site.view.copies();
-    if site.owned_scopes().all(|scope| copies.has_learned(&scope)) {
+fn unfinished_first_copy(context: ServerContext<'_>, is_planned: bool) -> Option<String> {
+    let name = context.name();
+    let previous = context.primary();
+    let copies = context.view.copies();
+    if context
+        .owned_scopes()
+        .all(|scope| copies.has_learned(&scope))
+    {
         return None;
     }
 
-    let was_copied_without_lineage = site
+    let was_copied_without_lineage = context
         .owned_scopes()
         .filter(|scope| !copies.has_learned(scope))
-        .all(|scope| !rolling_upgrade::origins(site.view, &scope, previous).is_empty());
+        .all(|scope| !rolling_upgrade::origins(context.view, &scope, previous).is_empty());
     if was_copied_without_lineage && !is_planned {
         return Some(format!(
             "{name} has copied from {previous} only with a version before 0.5, so it cannot \
@@ -125,50 +132,50 @@ fn unfinished_first_copy(site: Site<'_>, is_planned: bool) -> Option<String> {
 }
 
 /// Returns true while this datacenter does not yet know which of its rows differ from its primary.
-pub fn is_comparing(site: Site<'_>) -> bool {
-    let mut streams = site
+pub fn is_comparing(context: ServerContext<'_>) -> bool {
+    let mut streams = context
         .owned_scopes()
-        .filter_map(|scope| site.view.copies().streams().get(&scope));
+        .filter_map(|scope| context.view.copies().streams().get(&scope));
     streams.any(|stream| stream.cursor.is_none())
 }
 
 /// Returns the message which explains why this datacenter has only some of the tokens.
-pub(crate) fn lacks_tokens(site: Site<'_>) -> String {
-    let when = if site.lacks_tokens() {
+pub(crate) fn lacks_tokens(context: ServerContext<'_>) -> String {
+    let when = if context.lacks_tokens() {
         "is off"
     } else {
         "was off at its last copy"
     };
     format!(
         "{} has only the tokens that were used there, because acl.enable_token_replication {when}",
-        site.name()
+        context.name()
     )
 }
 
 /// Returns true if the primary has changed since the checks in `report` were made.
-pub fn is_outdated(site: Site<'_>, report: &Promotion) -> bool {
-    site.primary() != report.previous
+pub fn is_outdated(context: ServerContext<'_>, report: &Promotion) -> bool {
+    context.primary() != report.previous
 }
 
 /// Returns true if the promotion is a planned move: the primary answers, and can hand over.
-pub fn is_planned(site: Site<'_>, peers: &[Peer]) -> bool {
-    answered(peers).any(|(name, standing)| name == site.primary() && standing.primary == name)
+pub fn is_planned(context: ServerContext<'_>, peers: &[Peer]) -> bool {
+    answered(peers).any(|(name, status)| name == context.primary() && status.primary == name)
 }
 
 /// Returns the peers that may have newer rows than this datacenter. In a planned move there are
 /// none to check, because the primary that hands over has the newest rows.
-pub fn rivals(site: Site<'_>, peers: &[Peer]) -> Vec<String> {
-    if site.is_primary() || is_planned(site, peers) {
+pub fn peers_with_newer_rows(context: ServerContext<'_>, peers: &[Peer]) -> Vec<String> {
+    if context.is_primary() || is_planned(context, peers) {
         return Vec::new();
     }
-    related_peers(site, peers)
+    related_peers(context, peers)
         .map(|(name, _)| name.to_owned())
         .collect()
 }
 
 /// Returns the query that fetches the rows which a peer has and this datacenter lacks.
-pub fn query(site: Site<'_>, scope: &CopyScope, peer: &str) -> CopyQuery {
-    let stream = site.view.copies().streams().get(scope);
+pub fn query(context: ServerContext<'_>, scope: &CopyScope, peer: &str) -> CopyQuery {
+    let stream = context.view.copies().streams().get(scope);
     let stream = stream.filter(|stream| stream.settings.source == peer && !stream.is_foreign);
     let after = stream.and_then(|stream| stream.cursor);
     let detail = if after.is_some() {
@@ -188,27 +195,27 @@ pub fn query(site: Site<'_>, scope: &CopyScope, peer: &str) -> CopyQuery {
 /// # Errors
 /// Fails if the answer hides the secrets of tokens.
 pub fn compare(
-    site: Site<'_>,
-    rights: &Rights,
+    context: ServerContext<'_>,
+    permissions: &Permissions,
     report: &mut Promotion,
     (peer, scope): (&str, &CopyScope),
     answer: &SourceChanges,
 ) -> Result<(), CopyError> {
     let before = report.missing.count;
-    let changes = CopyPlan::new(site, scope, peer, answer)?.rows;
+    let changes = CopyPlan::new(context, scope, peer, answer)?.rows;
     for change in &changes {
         let (id, state, source) = match change {
             // Rows that a secondary wrote itself never belonged to the primary, so they are
             // skipped.
             RowChange::Put(row, version)
-                if !answer.head.is_own(version.changed) || peer == site.primary() =>
+                if !answer.head.is_own(version.changed) || peer == context.primary() =>
             {
                 (row.id(), "written since", Some(row))
             }
             RowChange::Delete(id) => (id.clone(), "deleted since", None),
             _ => continue,
         };
-        let held = site.view.copied_row(&id).map(|held| held.row);
+        let held = context.view.copied_row(&id).map(|held| held.row);
         let sides = Sides {
             id: &id,
             state,
@@ -216,10 +223,13 @@ pub fn compare(
             copy: held.as_ref(),
             source,
         };
-        differences::add(&mut report.missing, site.view, rights, sides);
+        differences::add(&mut report.missing, context.view, permissions, sides);
     }
 
-    let obstacle = format!("{} lags behind {peer}: promote {peer} instead", site.name());
+    let obstacle = format!(
+        "{} lags behind {peer}: promote {peer} instead",
+        context.name()
+    );
     if report.missing.count > before && !report.obstacles.contains(&obstacle) {
         report.obstacles.push(obstacle);
     }
@@ -231,14 +241,14 @@ pub fn compare(
 /// # Errors
 /// Fails if the answer hides the secrets of tokens.
 pub fn catch_up(
-    site: Site<'_>,
+    context: ServerContext<'_>,
     (peer, query): (&str, &CopyQuery),
     answer: &SourceChanges,
 ) -> Result<Vec<Command>, CopyError> {
     if !answer.has_news {
         return Ok(Vec::new());
     }
-    let Some(stream) = site.view.copies().streams().get(&query.scope) else {
+    let Some(stream) = context.view.copies().streams().get(&query.scope) else {
         return Ok(Vec::new());
     };
     if stream
@@ -248,13 +258,13 @@ pub fn catch_up(
         return Ok(Vec::new());
     }
 
-    let mut plan = CopyPlan::new(site, &query.scope, peer, answer)?;
+    let mut plan = CopyPlan::new(context, &query.scope, peer, answer)?;
     if plan.learned.is_none() {
         return Ok(Vec::new());
     }
     // A primary has no conflicts, so this datacenter keeps its own rows. The peer reports the
     // differences once it follows the new primary.
-    plan.spare_own_rows(site);
+    plan.spare_own_rows(context);
     // The peer must keep any row that is skipped here. So if there is one, this datacenter must
     // not claim to have seen the peer's writes.
     let learned = if plan.skips_writes {
@@ -267,7 +277,7 @@ pub fn catch_up(
         learned,
         upstream: Vec::new(),
     };
-    let mut parts = Parts::new(site, &query.scope);
+    let mut parts = Parts::new(context, &query.scope);
     parts.add(plan.rows, PartEnd::Finish(progress));
     Ok(parts.commands)
 }
@@ -283,26 +293,26 @@ fn has_reached(cursor: EpochIndex, query: &CopyQuery, target: EpochIndex) -> boo
 
 /// Returns the claim that promotes this datacenter. Returns `None` if it is already the primary,
 /// and all related peers that have answered follow it.
-pub fn claim(site: Site<'_>, peers: &[Peer]) -> Option<Claim> {
-    let is_followed = site.is_primary()
-        && related_peers(site, peers).all(|(_, standing)| standing.primary == site.name());
+pub fn claim(context: ServerContext<'_>, peers: &[Peer]) -> Option<Claim> {
+    let is_followed = context.is_primary()
+        && related_peers(context, peers).all(|(_, status)| status.primary == context.name());
     if is_followed {
         return None;
     }
-    Some(new_claim(site, peers))
+    Some(new_claim(context, peers))
 }
 
 /// Returns the write with which this datacenter follows a promotion, or `None` if the claim does
 /// not supersede what it knows. The promoted datacenter itself first collects the last changes,
 /// unless it already owns the rows.
-pub fn follow(site: Site<'_>, claim: &Claim) -> Option<Command> {
-    if !supersedes(site, claim) {
+pub fn follow(context: ServerContext<'_>, claim: &Claim) -> Option<Command> {
+    if !supersedes(context, claim) {
         return None;
     }
 
-    let is_taking_over = claim.primary == site.name() && !site.is_primary();
+    let is_taking_over = claim.primary == context.name() && !context.is_primary();
     let primary = if is_taking_over {
-        site.primary().to_owned()
+        context.primary().to_owned()
     } else {
         claim.primary.clone()
     };
@@ -310,23 +320,23 @@ pub fn follow(site: Site<'_>, claim: &Claim) -> Option<Command> {
         primary,
         claim: Some(claim.clone()),
         is_taking_over,
-        ..site.ownership()
+        ..context.ownership()
     };
-    ownership.was_primary |= site.is_primary();
+    ownership.was_primary |= context.is_primary();
     // If `primary_datacenter` already names the promoted datacenter, the setting was made after
     // this promotion.
-    if site.claim().is_none() && claim.primary == ownership.configured {
+    if context.claim().is_none() && claim.primary == ownership.configured {
         ownership.configured_in = claim.term;
     }
-    Some(site.arrange(ownership))
+    Some(context.reconcile(ownership))
 }
 
 /// Returns the write that makes this datacenter the primary immediately.
-pub fn take_over(site: Site<'_>, claim: Option<Claim>) -> Command {
-    let primary = site.name().to_owned();
-    let earlier = site.ownership();
+pub fn take_over(context: ServerContext<'_>, claim: Option<Claim>) -> Command {
+    let primary = context.name().to_owned();
+    let earlier = context.ownership();
     let claim = claim.or(earlier.claim.clone());
-    site.arrange(Ownership {
+    context.reconcile(Ownership {
         primary,
         claim,
         is_taking_over: false,

@@ -16,7 +16,7 @@ use tribune_state::{Command, Index, Key, View};
 
 use crate::parts::batches;
 use crate::plan::{has_expired, has_hidden_secret, is_locked, with_secret};
-use crate::{CopyError, Site};
+use crate::{CopyError, ServerContext};
 
 /// All rows of a source that records no lineage.
 #[derive(Clone, Debug, Default)]
@@ -74,14 +74,14 @@ struct Change {
 /// Fails if the commands would replace rows that did not come from this source, or if the answer
 /// hides the secrets of tokens.
 pub fn plan(
-    site: Site<'_>,
+    context: ServerContext<'_>,
     scope: &CopyScope,
     source: &str,
     answer: &EarlierRows,
 ) -> Result<Vec<Command>, CopyError> {
-    let changes = changes(site, scope, answer)?;
-    let is_known = is_origin(site.view, scope, source, &answer.origins);
-    let is_restored = answer.is_restored && !origins(site.view, scope, source).is_empty();
+    let changes = changes(context, scope, answer)?;
+    let is_known = is_origin(context.view, scope, source, &answer.origins);
+    let is_restored = answer.is_restored && !origins(context.view, scope, source).is_empty();
     if !is_known && !is_restored {
         let lost_rows = changes
             .iter()
@@ -94,23 +94,23 @@ pub fn plan(
     }
 
     Ok(match scope {
-        CopyScope::Access | CopyScope::Policies => access_commands(site, changes),
-        CopyScope::Entries => entry_commands(site, changes),
+        CopyScope::Access | CopyScope::Policies => access_commands(context, changes),
+        CopyScope::Entries => entry_commands(context, changes),
         CopyScope::Keys(prefix) => {
             let mut commands = Vec::new();
             if !is_known && let Some(origin) = answer.origins.first() {
-                commands.push(record_origin(site, source, prefix, origin));
+                commands.push(record_origin(context, source, prefix, origin));
             }
-            commands.extend(key_commands(site, prefix, changes));
+            commands.extend(key_commands(context, prefix, changes));
             commands
         }
     })
 }
 
 /// Returns the write that records from which cluster the keys under `prefix` are copied.
-fn record_origin(site: Site<'_>, source: &str, prefix: &Key, origin: &str) -> Command {
+fn record_origin(context: ServerContext<'_>, source: &str, prefix: &Key, origin: &str) -> Command {
     let key = origin_key(source, prefix);
-    let index = site
+    let index = context
         .view
         .kv()
         .get(&key)
@@ -125,31 +125,31 @@ fn record_origin(site: Site<'_>, source: &str, prefix: &Key, origin: &str) -> Co
 
 /// Compares all local rows of a scope with the source's rows, and returns those that differ.
 fn changes(
-    site: Site<'_>,
+    context: ServerContext<'_>,
     scope: &CopyScope,
     answer: &EarlierRows,
 ) -> Result<Vec<Change>, CopyError> {
-    let mut pairs = site
+    let mut pairs = context
         .view
         .copied_rows(scope)
         .map(|local| (local.row.id(), (Some(local.row), None)))
         .collect_map();
-    for row in answer.rows.iter().filter(|row| !has_expired(site, row)) {
+    for row in answer.rows.iter().filter(|row| !has_expired(context, row)) {
         let id = row.id();
         let is_hidden = has_hidden_secret(row);
         if let (CopiedRow::Acl(token), RowId::Acl(AclKind::Token, _)) = (row, &id) {
-            let held = site.view.acl().get(AclKind::Token, &token.id);
-            let is_wanted = held.map_or(!site.lacks_tokens(), |held| held.is_global());
+            let held = context.view.acl().get(AclKind::Token, &token.id);
+            let is_wanted = held.map_or(!context.lacks_tokens(), |held| held.is_global());
             if !is_wanted || !token.is_global() {
                 continue;
             }
         }
-        if is_hidden && !site.lacks_tokens() {
+        if is_hidden && !context.lacks_tokens() {
             return Err(CopyError::HiddenSecrets);
         }
         let (_, new) = pairs.entry(id).or_default();
         *new = if is_hidden {
-            with_secret(site, row)
+            with_secret(context, row)
         } else {
             Some(row.clone())
         };
@@ -158,10 +158,12 @@ fn changes(
     let changes = pairs
         .into_iter()
         .map(|(id, (old, new))| Change { id, old, new });
-    Ok(changes.filter(|change| must_apply(site, change)).collect())
+    Ok(changes
+        .filter(|change| must_apply(context, change))
+        .collect())
 }
 
-fn must_apply(site: Site<'_>, change: &Change) -> bool {
+fn must_apply(context: ServerContext<'_>, change: &Change) -> bool {
     let old = change.old.as_ref();
     let new = change.new.as_ref();
     if old.is_some_and(is_locked) || new.is_some_and(is_locked) {
@@ -172,7 +174,7 @@ fn must_apply(site: Site<'_>, change: &Change) -> bool {
         // A leader that runs an earlier version keeps the local `initial_management` token. So that
         // token is not deleted here, but in the first copy with lineage.
         (Some(CopiedRow::Acl(old)), None) => {
-            let initial = site.settings.initial_management.expose();
+            let initial = context.settings.initial_management.expose();
             old.token()
                 .is_none_or(|token| token.secret.expose() != initial)
         }
@@ -189,7 +191,7 @@ fn loses_local_row(change: &Change) -> bool {
     }
 }
 
-fn access_commands(site: Site<'_>, changes: Vec<Change>) -> Vec<Command> {
+fn access_commands(context: ServerContext<'_>, changes: Vec<Change>) -> Vec<Command> {
     let changes = changes
         .into_iter()
         .filter_map(|change| match (change.id, change.new) {
@@ -207,7 +209,7 @@ fn access_commands(site: Site<'_>, changes: Vec<Change>) -> Vec<Command> {
         CopyChange::Delete(..) => (true, true, None),
     });
     let mut batches = batches(changes);
-    if batches.is_empty() && !site.view.has_acl_copies() {
+    if batches.is_empty() && !context.view.has_acl_copies() {
         batches.push(Vec::new());
     }
     batches
@@ -218,14 +220,14 @@ fn access_commands(site: Site<'_>, changes: Vec<Change>) -> Vec<Command> {
 
 /// Returns the command for the first batch of changed configuration entries. Later batches cannot
 /// be planned yet, because each command needs the index that the previous one leaves.
-fn entry_commands(site: Site<'_>, changes: Vec<Change>) -> Vec<Command> {
+fn entry_commands(context: ServerContext<'_>, changes: Vec<Change>) -> Vec<Command> {
     let batches = batches(changes.into_iter().map(|change| (change.id, change.new)));
     let Some(first_batch) = batches.into_iter().next() else {
         return Vec::new();
     };
 
     let mut command = EntryCommand {
-        checked_at: site.view.entries().indexes.all,
+        checked_at: context.view.entries().indexes.all,
         ..EntryCommand::default()
     };
     for change in first_batch {
@@ -238,7 +240,7 @@ fn entry_commands(site: Site<'_>, changes: Vec<Change>) -> Vec<Command> {
     vec![Command::Entries(Box::new(command))]
 }
 
-fn key_commands(site: Site<'_>, prefix: &Key, changes: Vec<Change>) -> Vec<Command> {
+fn key_commands(context: ServerContext<'_>, prefix: &Key, changes: Vec<Change>) -> Vec<Command> {
     let edits = changes.into_iter().filter_map(|change| {
         let old = key_row(change.old);
         let new = key_row(change.new);
@@ -263,7 +265,7 @@ fn key_commands(site: Site<'_>, prefix: &Key, changes: Vec<Change>) -> Vec<Comma
             }
         }
     }
-    let commands = |edits| push::commands(site.random, prefix.clone(), edits, None);
+    let commands = |edits| push::commands(context.random, prefix.clone(), edits, None);
     pushes
         .into_iter()
         .flat_map(commands)

@@ -5,10 +5,10 @@ use tribune_mesh_rules::write::{self, EntryWrite};
 use tribune_state::acl::{AclCommand, Details};
 use tribune_state::config_entry::{EntryCommand, EntryKey};
 use tribune_state::copies::{ConflictKind, CopyCommand, RowId, refuse_copied_keys};
-use tribune_state::{Caller, Command, Origin, Outcome, Refusal, Rights, View};
+use tribune_state::{Caller, Command, Origin, Outcome, Permissions, Refusal, View};
 
-use crate::Site;
-use crate::site::command;
+use crate::ServerContext;
+use crate::context::command;
 
 /// A write is forwarded to at most this many datacenters, each of which may redirect it to the
 /// next.
@@ -30,34 +30,36 @@ pub enum Route {
 /// If a server of a secondary creates a token, for a login or a new node, this function changes
 /// the command so that the token is local.
 pub fn route(
-    site: Site<'_>,
+    context: ServerContext<'_>,
     command: &mut Command,
     caller: &Caller,
     is_own: &dyn Fn(&RowId) -> bool,
 ) -> Route {
     let refuse = |message: String| Route::Refuse(Outcome::Refused(Refusal::Invalid(message)));
     let Command::Acl(command) = command else {
-        let refusal = site
+        let refusal = context
             .settings
             .key_sources
             .iter()
             .find_map(|(prefix, source)| {
-                refuse_copied_keys(site.view.kv(), command, prefix, source, is_own)
+                refuse_copied_keys(context.view.kv(), command, prefix, source, is_own)
             });
         return refusal.map_or(Route::Here, Route::Refuse);
     };
     match command {
-        _ if site.is_primary() => Route::Here,
-        AclCommand::Bootstrap { .. } if site.primary() != site.settings.primary => refuse(format!(
-            "cannot bootstrap here: {} has become the primary datacenter, and owns the tokens",
-            site.primary()
-        )),
+        _ if context.is_primary() => Route::Here,
+        AclCommand::Bootstrap { .. } if context.primary() != context.settings.primary => {
+            refuse(format!(
+                "cannot bootstrap here: {} has become the primary datacenter, and owns the tokens",
+                context.primary()
+            ))
+        }
         // Operators expect a secondary to get its tokens from the primary, so they never bootstrap
         // it. If bootstrapping were allowed, the first anonymous caller could do it.
         AclCommand::Bootstrap { .. } => refuse(format!(
             "cannot bootstrap while primary_datacenter is {:?}: bootstrap that datacenter, and set \
              acl.tokens.replication here",
-            site.primary()
+            context.primary()
         )),
         AclCommand::Create(row) | AclCommand::BuiltIn(row) if *caller == Caller::Server => {
             if let Details::Token(token) = &mut row.details {
@@ -65,10 +67,10 @@ pub fn route(
             }
             Route::Here
         }
-        _ if site.has_own_tokens() || !site.settings.has_acl => Route::Here,
+        _ if context.has_own_tokens() || !context.settings.has_acl => Route::Here,
         AclCommand::Delete(kind, id) if is_own(&RowId::acl(*kind, id)) => Route::PrimaryAndHere,
-        command if command.is_global(site.view.acl()) => Route::Primary,
-        AclCommand::Create(row) if row.token().is_some() && site.lacks_tokens() => {
+        command if command.is_global(context.view.acl()) => Route::Primary,
+        AclCommand::Create(row) if row.token().is_some() && context.lacks_tokens() => {
             refuse("Local tokens are disabled: set acl.enable_token_replication".to_owned())
         }
         _ => Route::Here,
@@ -104,31 +106,37 @@ pub enum EntryRoute {
 /// Decides where a write of configuration entries goes. `is_own` returns true for an entry that
 /// the primary never had.
 pub fn entry_route(
-    site: Site<'_>,
+    context: ServerContext<'_>,
     write: &EntryWrite,
     is_own: &dyn Fn(&RowId) -> bool,
 ) -> EntryRoute {
-    if site.is_primary() {
+    if context.is_primary() {
         return EntryRoute::Here;
     }
-    let Some(id) = entry_deleted_from(site, write) else {
+    let Some(id) = entry_deleted_from(context, write) else {
         return EntryRoute::Primary;
     };
     if is_own(&id) {
         return EntryRoute::PrimaryAndHere;
     }
-    match site.view.copies().conflict(&id) {
+    match context.view.copies().conflict(&id) {
         Some(conflict) if conflict.kind == ConflictKind::Differs => EntryRoute::PrimaryThenHere,
         _ => EntryRoute::Primary,
     }
 }
 
 /// For a write that only deletes, returns the local entry that it would shrink or remove.
-fn entry_deleted_from(site: Site<'_>, write: &EntryWrite) -> Option<RowId> {
+fn entry_deleted_from(context: ServerContext<'_>, write: &EntryWrite) -> Option<RowId> {
     if !write.only_deletes() {
         return None;
     }
-    let command = write::plan(site.view.entries(), &Rights::All, site.name(), write).ok()??;
+    let command = write::plan(
+        context.view.entries(),
+        &Permissions::All,
+        context.name(),
+        write,
+    )
+    .ok()??;
     let key = match command.put.first() {
         Some(row) => row.key(),
         None => command.delete.into_iter().next()?,

@@ -15,14 +15,14 @@ use tribune_state::copies::{
     Conflict, ConflictKind, CopiedRow, CopyCommand, CopyScope, Era, PartEnd, RowChange, RowId,
     SourceHead, VersionedRow,
 };
-use tribune_state::{Command, Rights};
+use tribune_state::{Command, Permissions};
 
-use crate::Site;
+use crate::ServerContext;
+use crate::context::command;
 use crate::differences::{kind_and_name, may_be_promoted_early, need};
 use crate::logins::awaits_primary;
 use crate::parts::{Parts, batches};
 use crate::plan::with_kept_name;
-use crate::site::command;
 
 /// The name that selects every conflicting row in a settlement.
 const ALL_ROWS: &str = "*";
@@ -81,12 +81,12 @@ pub enum SettleError {
 /// deleted row would return without being named. Also fails if a skipped revocation was named
 /// explicitly, or if nothing but skipped revocations was selected.
 pub fn choose(
-    site: Site<'_>,
-    rights: &Rights,
+    context: ServerContext<'_>,
+    permissions: &Permissions,
     settlement: &Settlement,
 ) -> Result<BTreeSet<RowId>, SettleError> {
-    rights.require(Resource::Operator.write(""))?;
-    let copies = site.view.copies();
+    permissions.require(Resource::Operator.write(""))?;
+    let copies = context.view.copies();
     let names = &settlement.names;
     let mut chosen = BTreeSet::new();
     let mut unknown: SortedSet<&String> = names.iter().collect();
@@ -96,21 +96,21 @@ pub fn choose(
     let mut skipped = None;
 
     for (scope, stream) in copies.streams() {
-        let is_unrelated = takes_unnamed && may_be_promoted_early(site.view, scope);
+        let is_unrelated = takes_unnamed && may_be_promoted_early(context.view, scope);
         for (id, conflict) in copies.conflicts(scope) {
             // The operator may refer to a row as `kind/name`, or by its name alone.
-            let row_label = label(site, id, conflict);
-            let (_, row_name) = kind_and_name(site.view, id, conflict);
+            let row_label = label(context, id, conflict);
+            let (_, row_name) = kind_and_name(context.view, id, conflict);
             let is_named = names.contains(&row_label) || names.contains(&row_name);
             if !is_for_all && !is_named {
                 continue;
             }
             if let Some(need) = need(id, Access::Write) {
-                rights.require(need)?;
+                permissions.require(need)?;
             }
 
             if settlement.keep == Side::Source && awaits_primary(copies, conflict) {
-                let refusal = SettleError::Revoked(label(site, id, conflict));
+                let refusal = SettleError::Revoked(label(context, id, conflict));
                 if is_named {
                     return Err(refusal);
                 }
@@ -118,9 +118,9 @@ pub fn choose(
                 continue;
             }
             let is_deleted =
-                conflict.kind == ConflictKind::Replaced && site.view.copied_row(id).is_none();
+                conflict.kind == ConflictKind::Replaced && context.view.copied_row(id).is_none();
             if takes_unnamed && is_deleted {
-                return Err(SettleError::Deleted(label(site, id, conflict)));
+                return Err(SettleError::Deleted(label(context, id, conflict)));
             }
             if is_unrelated {
                 return Err(SettleError::Unrelated(stream.settings.source.clone()));
@@ -144,16 +144,19 @@ pub fn choose(
 ///
 /// # Errors
 /// Fails if a linked policy or role differs from the source, and is not chosen.
-pub fn check_links(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), SettleError> {
-    for (id, conflict) in conflicts(site, &CopyScope::Access, chosen) {
-        let Some(CopiedRow::Acl(row)) = kept(site, id, conflict).map(|kept| kept.row) else {
+pub fn check_links(
+    context: ServerContext<'_>,
+    chosen: &BTreeSet<RowId>,
+) -> Result<(), SettleError> {
+    for (id, conflict) in conflicts(context, &CopyScope::Access, chosen) {
+        let Some(CopiedRow::Acl(row)) = kept(context, id, conflict).map(|kept| kept.row) else {
             continue;
         };
-        let missing = unchosen_links(site, row.grants(), chosen);
+        let missing = unchosen_links(context, row.grants(), chosen);
         if !missing.is_empty() {
             let missing: Vec<_> = missing.into_iter().collect();
             return Err(SettleError::Linked(
-                label(site, id, conflict),
+                label(context, id, conflict),
                 missing.join(" "),
             ));
         }
@@ -163,7 +166,11 @@ pub fn check_links(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), Settl
 
 /// Returns the labels of the policies and roles that differ from the source but are not chosen,
 /// among those that `grants` link to directly or through another such row.
-fn unchosen_links(site: Site<'_>, grants: &[Grant], chosen: &BTreeSet<RowId>) -> BTreeSet<String> {
+fn unchosen_links(
+    context: ServerContext<'_>,
+    grants: &[Grant],
+    chosen: &BTreeSet<RowId>,
+) -> BTreeSet<String> {
     let mut labels = BTreeSet::new();
     let mut pending = grants.to_vec();
     while let Some(grant) = pending.pop() {
@@ -171,14 +178,14 @@ fn unchosen_links(site: Site<'_>, grants: &[Grant], chosen: &BTreeSet<RowId>) ->
             continue;
         };
         let linked_id = RowId::acl(*kind, id);
-        let Some(conflict) = site.view.copies().conflict(&linked_id) else {
+        let Some(conflict) = context.view.copies().conflict(&linked_id) else {
             continue;
         };
         if conflict.kind == ConflictKind::Replaced || chosen.contains(&linked_id) {
             continue;
         }
-        let is_new = labels.insert(label(site, &linked_id, conflict));
-        if is_new && let Some(linked) = site.view.acl().linked(&grant) {
+        let is_new = labels.insert(label(context, &linked_id, conflict));
+        if is_new && let Some(linked) = context.view.acl().linked(&grant) {
             pending.extend_from_slice(linked.grants());
         }
     }
@@ -190,11 +197,11 @@ fn unchosen_links(site: Site<'_>, grants: &[Grant], chosen: &BTreeSet<RowId>) ->
 /// # Errors
 /// Fails if the peer has seen more, because one of those writes may have replaced a chosen row.
 pub fn check_peer(
-    site: Site<'_>,
+    context: ServerContext<'_>,
     (scope, chosen): (&CopyScope, &BTreeSet<RowId>),
     (peer, head): (&str, &SourceHead),
 ) -> Result<(), SettleError> {
-    let copies = site.view.copies();
+    let copies = context.view.copies();
     let seen = copies.seen(scope);
     if !head.lineage.is_related_to(&seen) {
         return Ok(());
@@ -212,7 +219,7 @@ pub fn check_peer(
         }
         // The peer's own writes count only if the peer was the owner of a chosen row.
         let era = Era::of(epoch);
-        if !head.has_era(era) || has_row_from_era(site, scope, chosen, era) {
+        if !head.has_era(era) || has_row_from_era(context, scope, chosen, era) {
             return Err(SettleError::Behind(peer.to_owned()));
         }
     }
@@ -220,9 +227,14 @@ pub fn check_peer(
 }
 
 /// Returns true if the copy's version of any chosen row was written in `era`.
-fn has_row_from_era(site: Site<'_>, scope: &CopyScope, chosen: &BTreeSet<RowId>, era: Era) -> bool {
-    conflicts(site, scope, chosen)
-        .filter_map(|(id, conflict)| kept(site, id, conflict))
+fn has_row_from_era(
+    context: ServerContext<'_>,
+    scope: &CopyScope,
+    chosen: &BTreeSet<RowId>,
+    era: Era,
+) -> bool {
+    conflicts(context, scope, chosen)
+        .filter_map(|(id, conflict)| kept(context, id, conflict))
         .any(|row| row.version.changed.era() == era)
 }
 
@@ -232,12 +244,12 @@ fn has_row_from_era(site: Site<'_>, scope: &CopyScope, chosen: &BTreeSet<RowId>,
 /// # Errors
 /// Fails if the source has seen one, because the source or an operator has since replaced that row.
 pub fn check_source(
-    site: Site<'_>,
+    context: ServerContext<'_>,
     (scope, chosen): (&CopyScope, &BTreeSet<RowId>),
     (source, head): (&str, &SourceHead),
 ) -> Result<(), SettleError> {
-    for (id, conflict) in conflicts(site, scope, chosen) {
-        let Some(write) = kept(site, id, conflict).map(|row| row.version.changed) else {
+    for (id, conflict) in conflicts(context, scope, chosen) {
+        let Some(write) = kept(context, id, conflict).map(|row| row.version.changed) else {
             continue;
         };
         // A restore can add permissions to a token without changing its version. The two sides
@@ -250,7 +262,7 @@ pub fn check_source(
         if !is_same && !head.is_own(write) && head.lineage.knows(id, write) {
             return Err(SettleError::Superseded(
                 source.to_owned(),
-                label(site, id, conflict),
+                label(context, id, conflict),
             ));
         }
     }
@@ -261,13 +273,16 @@ pub fn check_source(
 ///
 /// # Errors
 /// Fails if a chosen row exists only here, and a conflicting row that is not chosen links to it.
-pub fn check_users(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), SettleError> {
-    let copies = site.view.copies();
+pub fn check_users(
+    context: ServerContext<'_>,
+    chosen: &BTreeSet<RowId>,
+) -> Result<(), SettleError> {
+    let copies = context.view.copies();
     for (id, conflict) in copies
         .conflicts(&CopyScope::Access)
         .filter(|(id, _)| !chosen.contains(id))
     {
-        let Some(CopiedRow::Acl(row)) = kept(site, id, conflict).map(|kept| kept.row) else {
+        let Some(CopiedRow::Acl(row)) = kept(context, id, conflict).map(|kept| kept.row) else {
             continue;
         };
         for grant in row.grants() {
@@ -282,8 +297,8 @@ pub fn check_users(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), Settl
                 && let Some(dropped) = copies.conflict(&linked)
                 && dropped.kind == ConflictKind::OnlyHere
             {
-                let user = label(site, id, conflict);
-                return Err(SettleError::InUse(label(site, &linked, dropped), user));
+                let user = label(context, id, conflict);
+                return Err(SettleError::InUse(label(context, &linked, dropped), user));
             }
         }
     }
@@ -291,24 +306,29 @@ pub fn check_users(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), Settl
 }
 
 /// Returns the copy's version of a conflicting row, or `None` if the copy has deleted the row.
-fn kept(site: Site<'_>, id: &RowId, conflict: &Conflict) -> Option<VersionedRow> {
+fn kept(context: ServerContext<'_>, id: &RowId, conflict: &Conflict) -> Option<VersionedRow> {
     match conflict.kind {
         ConflictKind::Replaced => conflict.other.clone(),
-        _ => site.view.copied_row(id),
+        _ => context.view.copied_row(id),
     }
 }
 
-fn label(site: Site<'_>, id: &RowId, conflict: &Conflict) -> String {
-    let (kind, name) = kind_and_name(site.view, id, conflict);
+fn label(context: ServerContext<'_>, id: &RowId, conflict: &Conflict) -> String {
+    let (kind, name) = kind_and_name(context.view, id, conflict);
     format!("{kind}/{name}")
 }
 
 /// Returns the writes that make the source of a scope adopt the copy's version of the chosen rows.
 /// The caller sends them with the operator's token.
-pub fn for_source(site: Site<'_>, scope: &CopyScope, chosen: &BTreeSet<RowId>) -> Vec<Command> {
-    let mut rows: Vec<_> = conflicts(site, scope, chosen)
+pub fn for_source(
+    context: ServerContext<'_>,
+    scope: &CopyScope,
+    chosen: &BTreeSet<RowId>,
+) -> Vec<Command> {
+    let mut rows: Vec<_> = conflicts(context, scope, chosen)
         .map(|(id, conflict)| {
-            let row = kept(site, id, conflict).map(|kept| with_free_name(site, &kept.row, chosen));
+            let row =
+                kept(context, id, conflict).map(|kept| with_free_name(context, &kept.row, chosen));
             (id.clone(), row)
         })
         .collect();
@@ -337,14 +357,18 @@ fn adopt_command(batch: Vec<(RowId, Option<CopiedRow>)>) -> Command {
 
 /// Renames a policy or role if another row has taken its name, so that it can be stored again and
 /// its tokens work. Any other row is returned unchanged.
-fn with_free_name(site: Site<'_>, row: &CopiedRow, chosen: &BTreeSet<RowId>) -> CopiedRow {
+fn with_free_name(
+    context: ServerContext<'_>,
+    row: &CopiedRow,
+    chosen: &BTreeSet<RowId>,
+) -> CopiedRow {
     let CopiedRow::Acl(lost) = row else {
         return row.clone();
     };
     if lost.token().is_some() {
         return row.clone();
     }
-    let name_holder = site.view.acl().rival(lost);
+    let name_holder = context.view.acl().conflicting_row(lost);
     if name_holder.is_none_or(|holder| chosen.contains(&RowId::acl(holder.kind(), &holder.id))) {
         return row.clone();
     }
@@ -355,10 +379,13 @@ fn with_free_name(site: Site<'_>, row: &CopiedRow, chosen: &BTreeSet<RowId>) -> 
 ///
 /// # Errors
 /// Fails if the source would refuse an ordinary write of one of the chosen entries.
-pub fn check_entries(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), SettleError> {
-    let mut entries = site.view.entries().clone();
+pub fn check_entries(
+    context: ServerContext<'_>,
+    chosen: &BTreeSet<RowId>,
+) -> Result<(), SettleError> {
+    let mut entries = context.view.entries().clone();
     let mut adopted = Vec::new();
-    for (id, conflict) in site.view.copies().conflicts(&CopyScope::Entries) {
+    for (id, conflict) in context.view.copies().conflicts(&CopyScope::Entries) {
         let RowId::Entry(key) = id else { continue };
         // The source ends up with the copy's version of a chosen row, and with its own version of
         // any other row. `conflict.other` is the copy's version only in a `Replaced` conflict.
@@ -376,7 +403,7 @@ pub fn check_entries(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), Set
     }
 
     for (id, key) in adopted {
-        check_graph(&entries, site.primary(), &key.kind, &key.name)
+        check_graph(&entries, context.primary(), &key.kind, &key.name)
             .map_err(|error| SettleError::Invalid(id.clone(), error.to_string()))?;
     }
     Ok(())
@@ -386,15 +413,15 @@ pub fn check_entries(site: Site<'_>, chosen: &BTreeSet<RowId>) -> Result<(), Set
 /// writes come after those for the source, and most conflicts are only cleared when the source's
 /// changes arrive.
 pub fn for_copy(
-    site: Site<'_>,
+    context: ServerContext<'_>,
     scope: &CopyScope,
     chosen: &BTreeSet<RowId>,
     keep: Side,
 ) -> Vec<Command> {
     let mut changes = Vec::new();
-    for (id, conflict) in conflicts(site, scope, chosen) {
+    for (id, conflict) in conflicts(context, scope, chosen) {
         // A token may have been revoked since it was chosen.
-        if awaits_primary(site.view.copies(), conflict) {
+        if awaits_primary(context.view.copies(), conflict) {
             continue;
         }
         match (conflict.kind, keep, &conflict.other) {
@@ -407,7 +434,7 @@ pub fn for_copy(
         }
         changes.push(RowChange::Conflict(id.clone(), None));
     }
-    let mut parts = Parts::new(site, scope);
+    let mut parts = Parts::new(context, scope);
     if !changes.is_empty() {
         parts.add(changes, PartEnd::Apply);
     }
@@ -415,11 +442,12 @@ pub fn for_copy(
 }
 
 fn conflicts<'a>(
-    site: Site<'a>,
+    context: ServerContext<'a>,
     scope: &'a CopyScope,
     chosen: &'a BTreeSet<RowId>,
 ) -> impl Iterator<Item = (&'a RowId, &'a Conflict)> {
-    site.view
+    context
+        .view
         .copies()
         .conflicts(scope)
         .filter(|(id, _)| chosen.contains(id))

@@ -7,8 +7,8 @@ use tribune_state::acl::{AclCommand, AclKind, AclRow, CopyChange, Grant};
 use tribune_state::copies::{CopyCommand, CopyScope, RowId, SourceChanges};
 use tribune_state::{Caller, Command};
 
-use crate::Site;
-use crate::site::command;
+use crate::ServerContext;
+use crate::context::command;
 
 /// The next step in looking up an unknown token.
 #[derive(Debug)]
@@ -24,21 +24,21 @@ pub enum Lookup {
 }
 
 /// Returns true if a request must wait until its token has been looked up in the primary.
-pub fn is_needed(site: Site<'_>, caller: &Caller) -> bool {
-    matches!(caller, Caller::Token(secret) if site.view.acl().token(secret).is_none())
-        && !site.is_primary()
-        && !site.has_own_tokens()
+pub fn is_needed(context: ServerContext<'_>, caller: &Caller) -> bool {
+    matches!(caller, Caller::Token(secret) if context.view.acl().token(secret).is_none())
+        && !context.is_primary()
+        && !context.has_own_tokens()
 }
 
 /// Decides the next step, given the primary's answer about the caller's token.
-pub fn step(site: Site<'_>, answer: &SourceChanges) -> Lookup {
-    let copies = site.view.copies();
+pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
+    let copies = context.view.copies();
     let Some(token) = answer.rows.first() else {
         return Lookup::Done;
     };
     // Just after the start or an upgrade, the leader is about to add the stream.
     let Some(stream) = copies.streams().get(&CopyScope::Access) else {
-        return if site.is_primary() {
+        return if context.is_primary() {
             Lookup::Done
         } else {
             Lookup::Wait
@@ -46,7 +46,8 @@ pub fn step(site: Site<'_>, answer: &SourceChanges) -> Lookup {
     };
     let id = token.row.id();
     let position = answer.head.position;
-    if site.view.copied_row(&id).is_some() || copies.conflict(&id).is_some() || stream.is_foreign {
+    if context.view.copied_row(&id).is_some() || copies.conflict(&id).is_some() || stream.is_foreign
+    {
         return Lookup::Done;
     }
     let Some(cursor) = stream
@@ -59,7 +60,7 @@ pub fn step(site: Site<'_>, answer: &SourceChanges) -> Lookup {
     if changed.epoch == cursor.epoch && changed.index > cursor.index {
         return Lookup::Wait;
     }
-    if !stream.settings.lacks_tokens || is_local_here(site, &id) {
+    if !stream.settings.lacks_tokens || is_local_here(context, &id) {
         return Lookup::Done;
     }
     if cursor.index > position.index {
@@ -68,21 +69,21 @@ pub fn step(site: Site<'_>, answer: &SourceChanges) -> Lookup {
     Lookup::Store(command(CopyCommand::Token(token.clone(), position)))
 }
 
-fn is_local_here(site: Site<'_>, id: &RowId) -> bool {
+fn is_local_here(context: ServerContext<'_>, id: &RowId) -> bool {
     let RowId::Acl(kind, id) = id else {
         return false;
     };
-    site.view.acl().get(*kind, id).is_some()
+    context.view.acl().get(*kind, id).is_some()
 }
 
 /// Decides the next step for a token from a primary that records no lineage. The token is not
 /// stored until all its policies and roles are here, because a missing one may deny something.
-pub fn earlier_step(site: Site<'_>, token: &AclRow) -> Lookup {
-    let tables = site.view.acl();
+pub fn earlier_step(context: ServerContext<'_>, token: &AclRow) -> Lookup {
+    let tables = context.view.acl();
     let is_missing =
         |grant: &Grant| matches!(grant, Grant::Link { .. }) && tables.linked(grant).is_none();
     let is_free = tables.get(AclKind::Token, &token.id).is_none();
-    if !token.is_global() || !is_free || !site.view.has_acl_copies() {
+    if !token.is_global() || !is_free || !context.view.has_acl_copies() {
         Lookup::Done
     } else if token.grants().iter().any(is_missing) {
         Lookup::Wait

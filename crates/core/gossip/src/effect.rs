@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::member::{Member, MemberEvent, NodeName};
 use crate::wire::WireError;
-use crate::wire::query::{Asker, KeyAnswer, KeyRequest};
+use crate::wire::query::{KeyAnswer, KeyRequest, QueryOrigin};
 
 /// An action that the caller of `Pool::step` must carry out, or a fact for it to report. Effects
 /// must be handled in the order in which they are returned.
@@ -36,7 +36,7 @@ pub enum Effect {
     /// This node has sent its user event, with the given Lamport time.
     EventSent(u64),
     /// A member, which may be this node itself, asks to list or change this node's gossip keys.
-    KeyRequest(Asker, KeyRequest),
+    KeyRequest(QueryOrigin, KeyRequest),
     /// A member's answer to `Input::AskKeys`. The same answer may arrive more than once.
     KeyAnswer {
         id: u32,

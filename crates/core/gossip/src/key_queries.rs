@@ -15,7 +15,9 @@ use crate::effect::Effect;
 use crate::keyring::{KeyAction, Keyring};
 use crate::state::State;
 use crate::wire::message::Message;
-use crate::wire::query::{Asker, KeyAnswer, KeyRequest, QueryMessage, QueryResponse, relayed};
+use crate::wire::query::{
+    KeyAnswer, KeyRequest, QueryMessage, QueryOrigin, QueryResponse, relayed,
+};
 
 /// The maximum number of members that relay a copy of an answer to the sender of a request.
 /// Source: Consul 2.1 documentation, `keyring`.
@@ -25,7 +27,7 @@ pub const RELAY_FACTOR_MAX: u8 = 5;
 /// incoming and outgoing messages must be encrypted.
 pub(crate) fn ask(state: &mut State, id: u32, request: KeyRequest, relay_factor: u8) {
     let time = state.members.queries.clock.now();
-    let asker = Asker {
+    let asker = QueryOrigin {
         time,
         id,
         address: Some(state.local.address),
@@ -61,7 +63,7 @@ fn may_pass_on(keyring: &Keyring, action: KeyAction) -> bool {
 }
 
 /// Sends the answer to a key request to its sender, both directly and through random relays.
-pub(crate) fn answer(state: &mut State, asker: Asker, answer: KeyAnswer) {
+pub(crate) fn answer(state: &mut State, asker: QueryOrigin, answer: KeyAnswer) {
     let from = state.local.name.clone();
     if asker.address == Some(state.local.address) {
         return state.effects.push(Effect::KeyAnswer {

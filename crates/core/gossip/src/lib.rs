@@ -51,5 +51,5 @@ pub use self::wire::consul_event::{CONSUL_EVENT_PREFIX, ConsulEvent};
 pub use self::wire::coordinate::Coordinate;
 pub use self::wire::envelope::{GossipKey, LABEL_BYTES_MAX, STREAM_BYTES_MAX};
 pub use self::wire::message::Versions;
-pub use self::wire::query::{Asker, KEY_QUERY_TIME_MAX, KeyAnswer, KeyRequest};
+pub use self::wire::query::{KEY_QUERY_TIME_MAX, KeyAnswer, KeyRequest, QueryOrigin};
 pub use self::wire::stream::MessageEnd;

@@ -19,7 +19,7 @@ use crate::tags::Tags;
 use crate::timers::Timer;
 use crate::wire::coordinate::Coordinate;
 use crate::wire::message::Message;
-use crate::wire::query::{Asker, KeyAnswer, KeyRequest};
+use crate::wire::query::{KeyAnswer, KeyRequest, QueryOrigin};
 use crate::wire::serf::LeaveIntent;
 use crate::wire::{WireError, message, packet};
 use crate::{dissemination, exchanges, key_queries, leave, liveness, members, messages, probes};
@@ -94,7 +94,7 @@ pub enum Input {
         relay_factor: u8,
     },
     /// Answers [`Effect::KeyRequest`].
-    AnswerKeys(Asker, KeyAnswer),
+    AnswerKeys(QueryOrigin, KeyAnswer),
 }
 
 impl Pool {

@@ -54,7 +54,7 @@ pub(crate) struct Local {
     /// The address of another live node that holds this node's name. The pool ignores this node for
     /// as long as that node is alive.
     pub name_holder: Option<SocketAddr>,
-    pub absence: Option<Absence>,
+    pub absence: Option<FeignedFailure>,
 }
 
 impl State {
@@ -156,7 +156,7 @@ impl Local {
 /// A short period in which this node makes Consul's agents believe that it has failed. The node
 /// does not refute accusations during that time.
 #[derive(Debug)]
-pub(crate) struct Absence {
+pub(crate) struct FeignedFailure {
     /// The tags that this node announces when the absence ends.
     pub tags: Tags,
     /// How many more times this node reports its own failure before the absence ends.

@@ -5,9 +5,9 @@
 
 use tribune_state::connect::{CaRoot, PublicCaRoot, Trust};
 
-use crate::CaSite;
+use crate::CaContext;
+use crate::context::made_at_s;
 use crate::datacenters::{self, PrimaryReport, WanDatacenters};
-use crate::site::made_at_s;
 
 /// The prefix of the subject name in a secondary datacenter's intermediate certificate.
 pub const INTERMEDIATE_NAME_START: &str = "sec-";
@@ -32,11 +32,11 @@ pub struct LaggingDatacenters(pub Vec<String>);
 /// Fails if the chain has to be shortened, and would then no longer reach the root that another
 /// datacenter last confirmed.
 pub fn plan_rotation(
-    site: CaSite<'_>,
+    context: CaContext<'_>,
     wan: &WanDatacenters,
     cross_signature: String,
 ) -> Result<String, LaggingDatacenters> {
-    let own = Trust::of_own_roots(site.view.connect());
+    let own = Trust::of_own_roots(context.view.connect());
     let mut chain = vec![cross_signature];
     chain.extend(own.chain.iter().cloned());
     // Drop the signatures by retired roots from the end of the chain, since nobody trusts
@@ -44,7 +44,7 @@ pub fn plan_rotation(
     while chain.len() > 1
         && chain
             .last()
-            .is_some_and(|pem| issuer(site, pem, &own).is_none())
+            .is_some_and(|pem| issuer(context, pem, &own).is_none())
     {
         chain.pop();
     }
@@ -53,12 +53,12 @@ pub fn plan_rotation(
     // certificate may not sign a CA, so the new chain cannot continue through it.
     let is_promoted = own
         .active()
-        .is_some_and(|root| is_from_promotion(site, root));
+        .is_some_and(|root| is_from_promotion(context, root));
     let length_max = if is_promoted { 1 } else { CROSS_SIGNATURES_MAX };
     let is_cut_short = chain.len() > length_max;
     chain.truncate(length_max);
-    if is_cut_short && site.owns_mesh_roots() {
-        let lagging = unreached_datacenters(site, wan, &chain, &own);
+    if is_cut_short && context.owns_mesh_roots() {
+        let lagging = unreached_datacenters(context, wan, &chain, &own);
         if !lagging.is_empty() {
             return Err(LaggingDatacenters(lagging));
         }
@@ -68,14 +68,14 @@ pub fn plan_rotation(
 
 /// Returns the datacenters that have not confirmed any of the roots to which `chain` leads.
 fn unreached_datacenters(
-    site: CaSite<'_>,
+    context: CaContext<'_>,
     wan: &WanDatacenters,
     chain: &[String],
     trust: &Trust,
 ) -> Vec<String> {
-    let issuers = chain.iter().filter_map(|pem| issuer(site, pem, trust));
+    let issuers = chain.iter().filter_map(|pem| issuer(context, pem, trust));
     let reached: Vec<&String> = issuers.map(|root| &root.id).collect();
-    let mut unreached = datacenters::known(site, wan);
+    let mut unreached = datacenters::known(context, wan);
     unreached.retain(|_, confirmed| confirmed.as_ref().is_none_or(|id| !reached.contains(&id)));
     unreached.into_keys().collect()
 }
@@ -87,14 +87,14 @@ fn unreached_datacenters(
 /// Fails if a promotion may have created the primary's active root, and another datacenter has not
 /// confirmed that root yet.
 pub fn check_new_key(
-    site: CaSite<'_>,
+    context: CaContext<'_>,
     received: PrimaryReport<'_>,
 ) -> Result<(), LaggingDatacenters> {
-    let our_trust = site.view.trust();
+    let our_trust = context.view.trust();
     let primary_root = our_trust
         .active()
         .filter(|root| received.report.active.as_ref() == Some(&root.id));
-    let leads_to_earlier_roots = primary_root.is_some_and(|root| !is_from_promotion(site, root));
+    let leads_to_earlier_roots = primary_root.is_some_and(|root| !is_from_promotion(context, root));
     let lagging = received.report.lagging_except(received.secondary);
     if leads_to_earlier_roots || lagging.is_empty() {
         return Ok(());
@@ -106,32 +106,38 @@ pub fn check_new_key(
 /// a new intermediate certificate. `is_awaited` is true if another datacenter may not have the
 /// primary's active root yet.
 pub fn reusable_chain(
-    site: CaSite<'_>,
+    context: CaContext<'_>,
     primary_trust: &Trust,
     is_awaited: bool,
 ) -> Option<Vec<String>> {
-    let own_root = site.view.connect().active()?;
+    let own_root = context.view.connect().active()?;
     let primary_root = primary_trust.active()?;
-    let chain = signing_chain(site);
-    let signer = chain.first().filter(|pem| can_sign(site, own_root, pem))?;
-    let our_trust = site.view.trust();
+    let chain = signing_chain(context);
+    let signer = chain
+        .first()
+        .filter(|pem| can_sign(context, own_root, pem))?;
+    let our_trust = context.view.trust();
     let has_primary_root = our_trust
         .active()
         .is_some_and(|root| root.id == primary_root.id);
-    if has_primary_root && site.is_issued_by(signer, primary_root) {
-        return Some(chain_for_intermediate(site, signer.clone(), primary_trust));
+    if has_primary_root && context.is_issued_by(signer, primary_root) {
+        return Some(chain_for_intermediate(
+            context,
+            signer.clone(),
+            primary_trust,
+        ));
     }
 
     // A certificate issued under a root from a promotion does not chain to any earlier root, so the
     // secondary keeps its old chain until every datacenter has had time to learn the promoted root.
-    let age_s = site
+    let age_s = context
         .now_s
         .saturating_sub(made_at_s(primary_root.not_before_s));
-    let is_new = age_s < (site.service_life / 2).as_secs().cast_signed();
-    let must_wait = is_from_promotion(site, primary_root) && (is_new || is_awaited);
+    let is_new = age_s < (context.service_life / 2).as_secs().cast_signed();
+    let must_wait = is_from_promotion(context, primary_root) && (is_new || is_awaited);
     let is_trusted = chain
         .iter()
-        .any(|pem| issuer(site, pem, primary_trust).is_some());
+        .any(|pem| issuer(context, pem, primary_trust).is_some());
     if must_wait && is_trusted {
         Some(chain)
     } else {
@@ -142,27 +148,27 @@ pub fn reusable_chain(
 /// Returns true if the secondary's intermediate comes from the primary's active root, but is not
 /// valid yet. This happens if the primary's clock was ahead when it signed. The secondary keeps
 /// such an intermediate only until it gets a valid one.
-pub fn has_early_signer(site: CaSite<'_>, primary_trust: &Trust) -> bool {
+pub fn has_early_signer(context: CaContext<'_>, primary_trust: &Trust) -> bool {
     let Some(primary_root) = primary_trust.active() else {
         return false;
     };
-    let chain = signing_chain(site);
+    let chain = signing_chain(context);
     chain
         .first()
-        .is_some_and(|pem| site.is_issued_by(pem, primary_root) && site.is_early(pem))
+        .is_some_and(|pem| context.is_issued_by(pem, primary_root) && context.is_early(pem))
 }
 
 /// Returns the full chain of a secondary datacenter whose intermediate, `signer`, was issued by the
 /// primary's active root.
 pub fn chain_for_intermediate(
-    site: CaSite<'_>,
+    context: CaContext<'_>,
     signer: String,
     primary_trust: &Trust,
 ) -> Vec<String> {
     let mut chain = vec![signer];
     let is_promoted = primary_trust
         .active()
-        .is_some_and(|root| is_from_promotion(site, root));
+        .is_some_and(|root| is_from_promotion(context, root));
     if !is_promoted {
         chain.extend(primary_trust.chain.iter().cloned());
     }
@@ -170,20 +176,20 @@ pub fn chain_for_intermediate(
 }
 
 /// Returns the id of the nearest trusted root to which a new service certificate chains.
-pub(crate) fn signing_root(site: CaSite<'_>) -> Option<String> {
-    let trust = site.view.trust();
-    let nearest = signing_chain(site)
+pub(crate) fn signing_root(context: CaContext<'_>) -> Option<String> {
+    let trust = context.view.trust();
+    let nearest = signing_chain(context)
         .iter()
-        .find_map(|pem| issuer(site, pem, &trust));
+        .find_map(|pem| issuer(context, pem, &trust));
     nearest.or(trust.active()).map(|root| root.id.clone())
 }
 
 /// Returns the CA certificate with which this datacenter signs service certificates, followed by
 /// the certificates above it.
-fn signing_chain(site: CaSite<'_>) -> Vec<String> {
-    let mut chain = site.view.trust().chain;
-    if site.view.mesh_ca().primary.is_none()
-        && let Some(own_root) = site.view.connect().active()
+fn signing_chain(context: CaContext<'_>) -> Vec<String> {
+    let mut chain = context.view.trust().chain;
+    if context.view.mesh_ca().primary.is_none()
+        && let Some(own_root) = context.view.connect().active()
     {
         chain.insert(0, own_root.root_cert.clone());
     }
@@ -192,27 +198,27 @@ fn signing_chain(site: CaSite<'_>) -> Vec<String> {
 
 /// Returns the trusted root that issued a certificate. Issuers are matched by name, and the roots
 /// that an operator supplies may all have the same name, so the active root is tried first.
-fn issuer<'a>(site: CaSite<'_>, pem: &str, trust: &'a Trust) -> Option<&'a PublicCaRoot> {
+fn issuer<'a>(context: CaContext<'_>, pem: &str, trust: &'a Trust) -> Option<&'a PublicCaRoot> {
     let mut roots = trust
         .active()
         .into_iter()
         .chain(trust.roots.iter().map(|root| &**root));
-    roots.find(|root| site.is_issued_by(pem, root))
+    roots.find(|root| context.is_issued_by(pem, root))
 }
 
 /// Returns true for a root that a promotion created from a secondary's intermediate. The former
 /// intermediate serves as the root's cross-signature, although it may sign only leaf certificates.
-fn is_from_promotion(site: CaSite<'_>, root: &PublicCaRoot) -> bool {
-    let facts = site.reader.read(&root.root_cert);
+fn is_from_promotion(context: CaContext<'_>, root: &PublicCaRoot) -> bool {
+    let facts = context.reader.read(&root.root_cert);
     facts.is_some_and(|facts| facts.subject.starts_with(INTERMEDIATE_NAME_START))
 }
 
 /// Returns true if the certificate `pem` belongs to the key of `own_root`, and is still in the
 /// first half of its lifetime.
-fn can_sign(site: CaSite<'_>, own_root: &CaRoot, pem: &str) -> bool {
-    let Some(facts) = site.reader.read(pem) else {
+fn can_sign(context: CaContext<'_>, own_root: &CaRoot, pem: &str) -> bool {
+    let Some(facts) = context.reader.read(pem) else {
         return false;
     };
-    site.reader.is_of_key(own_root, pem)
-        && !site.is_past_half_life(facts.not_before_s, facts.not_after_s)
+    context.reader.is_of_key(own_root, pem)
+        && !context.is_past_half_life(facts.not_before_s, facts.not_after_s)
 }

@@ -7,7 +7,7 @@ use tribune_ordering::CollectOrdered as _;
 use tribune_state::Command;
 use tribune_state::connect::{Confirmations, LeafKind, LedgerChange, Trust};
 
-use crate::{CaSite, change_ledger, holds};
+use crate::{CaContext, change_ledger, holds};
 
 /// The names of the other datacenters in the WAN pool.
 #[derive(Clone, Debug, Default)]
@@ -34,14 +34,14 @@ pub struct RootReport {
 }
 
 impl RootReport {
-    pub fn of(site: CaSite<'_>) -> RootReport {
-        if !site.has_mesh {
+    pub fn of(context: CaContext<'_>) -> RootReport {
+        if !context.has_mesh {
             return RootReport::default();
         }
         RootReport {
-            needed: holds::needed_roots(site, LeafKind::Service),
-            datacenters: site.ledger().datacenters.clone(),
-            ..RootReport::of_trust(&site.view.trust())
+            needed: holds::needed_roots(context, LeafKind::Service),
+            datacenters: context.ledger().datacenters.clone(),
+            ..RootReport::of_trust(&context.view.trust())
         }
     }
 
@@ -82,8 +82,8 @@ impl RootReport {
 
 /// Returns every datacenter in the CA's ledger or the WAN pool, with the root that it has
 /// confirmed, if any.
-pub fn known(site: CaSite<'_>, wan: &WanDatacenters) -> Confirmations {
-    let mut known = site.ledger().datacenters.clone();
+pub fn known(context: CaContext<'_>, wan: &WanDatacenters) -> Confirmations {
+    let mut known = context.ledger().datacenters.clone();
     for name in &wan.all {
         known.entry(name.clone()).or_default();
     }
@@ -103,14 +103,14 @@ pub struct Enrollment {
 impl Enrollment {
     /// Returns the commands that add missing datacenters to the ledger. A failed datacenter is
     /// added like any other, but one that an operator removed is added again only if it is alive.
-    pub fn step(&mut self, site: CaSite<'_>, wan: &WanDatacenters) -> Vec<Command> {
-        if !site.has_ledger() || !site.has_mesh {
+    pub fn step(&mut self, context: CaContext<'_>, wan: &WanDatacenters) -> Vec<Command> {
+        if !context.has_ledger() || !context.has_mesh {
             return Vec::new();
         }
         self.enrolled.retain(|name| wan.all.contains(name));
         let mut commands = Vec::new();
         for name in &wan.all {
-            if site.ledger().datacenters.contains_key(name) {
+            if context.ledger().datacenters.contains_key(name) {
                 self.enrolled.insert(name.clone());
             } else if wan.alive.contains(name) || !self.enrolled.contains(name) {
                 commands.push(put(name, None));
@@ -122,14 +122,14 @@ impl Enrollment {
 
 /// Returns the commands with which the primary records which datacenters have learned its active
 /// root.
-pub fn writes_to_confirm(site: CaSite<'_>, reports: &Reports) -> Vec<Command> {
-    if !site.has_ledger() || !site.owns_mesh_roots() {
+pub fn writes_to_confirm(context: CaContext<'_>, reports: &Reports) -> Vec<Command> {
+    if !context.has_ledger() || !context.owns_mesh_roots() {
         return Vec::new();
     }
-    let own_report = RootReport::of(site);
+    let own_report = RootReport::of(context);
     let mut commands = Vec::new();
     for (name, report) in reports {
-        let is_recorded = site.ledger().datacenters.get(name) == Some(&own_report.active);
+        let is_recorded = context.ledger().datacenters.get(name) == Some(&own_report.active);
         if !is_recorded && !report.lags_behind(&own_report) {
             commands.push(put(name, own_report.active.clone()));
         }
@@ -148,18 +148,18 @@ pub struct PrimaryReport<'a> {
 /// Returns the commands that copy the primary's list of datacenters into a secondary's ledger. The
 /// secondary needs that list if it is ever promoted to primary.
 pub fn writes_to_copy(
-    site: CaSite<'_>,
+    context: CaContext<'_>,
     wan: &WanDatacenters,
     received: PrimaryReport<'_>,
 ) -> Vec<Command> {
-    if !site.has_ledger() {
+    if !context.has_ledger() {
         return Vec::new();
     }
     let mut wanted = received.report.datacenters.clone();
     wanted.remove(received.secondary);
     wanted.insert(received.primary.to_owned(), received.report.active.clone());
 
-    let recorded = &site.ledger().datacenters;
+    let recorded = &context.ledger().datacenters;
     let mut commands = Vec::new();
     for name in recorded.keys() {
         if !wanted.contains_key(name) && !wan.all.contains(name) {

@@ -13,8 +13,8 @@ use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::Command;
 use tribune_state::connect::{LeafKind, LedgerChange, RootUse};
 
-use crate::site::made_at_s;
-use crate::{CaSite, chains, change_ledger};
+use crate::context::made_at_s;
+use crate::{CaContext, chains, change_ledger};
 
 /// The longest step of a hold's countdown. The leader records its progress after each step, so an
 /// election loses no more progress than this.
@@ -32,20 +32,20 @@ const FULL_HOLD_LIVES: u64 = 2;
 
 /// Returns the command that must be applied before the server signs a certificate of this kind, or
 /// `None` if the root is already held for long enough.
-pub fn before_signing(site: CaSite<'_>, kind: LeafKind) -> Option<Command> {
-    if !site.has_ledger() {
+pub fn before_signing(context: CaContext<'_>, kind: LeafKind) -> Option<Command> {
+    if !context.has_ledger() {
         return None;
     }
     let root_id = match kind {
-        LeafKind::Service => chains::signing_root(site)?,
-        LeafKind::Agent => site.view.connect().active()?.id.clone(),
+        LeafKind::Service => chains::signing_root(context)?,
+        LeafKind::Agent => context.view.connect().active()?.id.clone(),
     };
     let root_use = RootUse { root_id, kind };
-    let needed_ms = life_ms(site, kind).saturating_mul(SIGNING_HOLD_HALF_LIVES) / 2;
-    let hold_ms = match site.ledger().holds_ms.get(&root_use) {
+    let needed_ms = life_ms(context, kind).saturating_mul(SIGNING_HOLD_HALF_LIVES) / 2;
+    let hold_ms = match context.ledger().holds_ms.get(&root_use) {
         Some(held_ms) if *held_ms >= needed_ms => return None,
-        Some(_) => full_hold_ms(site, kind),
-        None => first_hold_ms(site, kind),
+        Some(_) => full_hold_ms(context, kind),
+        None => first_hold_ms(context, kind),
     };
     Some(change_ledger(LedgerChange::Extend { root_use, hold_ms }))
 }
@@ -66,18 +66,18 @@ struct Reading {
 
 impl Countdown {
     /// Returns the commands that extend or lower holds now. `now` comes from the monotonic clock.
-    pub fn step(&mut self, site: CaSite<'_>, now: Duration) -> Vec<Command> {
-        if !site.has_ledger() {
+    pub fn step(&mut self, context: CaContext<'_>, now: Duration) -> Vec<Command> {
+        if !context.has_ledger() {
             return Vec::new();
         }
-        let holds_ms = &site.ledger().holds_ms;
-        let current = current_uses(site);
+        let holds_ms = &context.ledger().holds_ms;
+        let current = current_uses(context);
         let mut changes = Vec::new();
 
         // A root that is still trusted but no longer signs gets its first hold, if it has none yet.
-        for root_use in trusted_uses(site) {
+        for root_use in trusted_uses(context) {
             if !current.contains(&root_use) && !holds_ms.contains_key(&root_use) {
-                let hold_ms = first_hold_ms(site, root_use.kind);
+                let hold_ms = first_hold_ms(context, root_use.kind);
                 changes.push(LedgerChange::Extend { root_use, hold_ms });
             }
         }
@@ -91,7 +91,7 @@ impl Countdown {
         for (root_use, &hold_ms) in holds_ms {
             let root_use = root_use.clone();
             let floor_ms = if current.contains(&root_use) {
-                full_hold_ms(site, root_use.kind)
+                full_hold_ms(context, root_use.kind)
             } else {
                 0
             };
@@ -135,12 +135,12 @@ impl Countdown {
 }
 
 /// Returns the ids of the roots on which this datacenter's certificates of one kind may depend.
-pub(crate) fn needed_roots(site: CaSite<'_>, kind: LeafKind) -> BTreeSet<String> {
-    let holds_ms = &site.ledger().holds_ms;
-    let mut needed = current_uses(site);
+pub(crate) fn needed_roots(context: CaContext<'_>, kind: LeafKind) -> BTreeSet<String> {
+    let holds_ms = &context.ledger().holds_ms;
+    let mut needed = current_uses(context);
     // A trusted root without a hold counts as needed, because nothing is known about what
     // it signed.
-    let trusted = trusted_uses(site).into_iter();
+    let trusted = trusted_uses(context).into_iter();
     needed.extend(trusted.filter(|root_use| !holds_ms.contains_key(root_use)));
     let running = holds_ms.iter().filter(|(_, hold_ms)| **hold_ms > 0);
     needed.extend(running.map(|(root_use, _)| root_use.clone()));
@@ -150,29 +150,29 @@ pub(crate) fn needed_roots(site: CaSite<'_>, kind: LeafKind) -> BTreeSet<String>
 
 /// Returns the roots on which newly signed certificates depend. The holds on these roots are not
 /// counted down below their full value.
-fn current_uses(site: CaSite<'_>) -> SortedSet<RootUse> {
-    let own_root_id = site.view.connect().active().map(|root| root.id.clone());
+fn current_uses(context: CaContext<'_>) -> SortedSet<RootUse> {
+    let own_root_id = context.view.connect().active().map(|root| root.id.clone());
     let mut uses: SortedSet<RootUse> = uses_of(own_root_id, LeafKind::Agent).collect();
-    if site.has_mesh {
-        let active = site.view.trust().active().map(|root| root.id.clone());
+    if context.has_mesh {
+        let active = context.view.trust().active().map(|root| root.id.clone());
         uses.extend(uses_of(active, LeafKind::Service));
-        uses.extend(uses_of(chains::signing_root(site), LeafKind::Service));
+        uses.extend(uses_of(chains::signing_root(context), LeafKind::Service));
     }
     uses
 }
 
 /// Returns all roots that are trusted now: the datacenter's own for agent certificates, and the
 /// mesh's for service certificates.
-fn trusted_uses(site: CaSite<'_>) -> SortedSet<RootUse> {
-    let own_root_ids = site
+fn trusted_uses(context: CaContext<'_>) -> SortedSet<RootUse> {
+    let own_root_ids = context
         .view
         .connect()
         .roots()
         .iter()
         .map(|root| root.id.clone());
     let mut uses: SortedSet<RootUse> = uses_of(own_root_ids, LeafKind::Agent).collect();
-    if site.has_mesh {
-        let mesh_root_ids = site
+    if context.has_mesh {
+        let mesh_root_ids = context
             .view
             .trust()
             .roots
@@ -195,30 +195,30 @@ fn uses_of(
 /// Returns the initial hold for a root that is not in the ledger yet. An earlier version, or the
 /// cluster that saved a backup, may have signed certificates under that root. All that it has
 /// recorded about them is when the last one expires, so the hold lasts at least until then.
-fn first_hold_ms(site: CaSite<'_>, kind: LeafKind) -> u64 {
+fn first_hold_ms(context: CaContext<'_>, kind: LeafKind) -> u64 {
     // If the wall clock shows a time before the active root was created, the clock is behind, so
     // use the root's creation time instead.
-    let active = site.view.connect().active();
-    let now_s = active.map_or(site.now_s, |root| {
-        site.now_s.max(made_at_s(root.not_before_s))
+    let active = context.view.connect().active();
+    let now_s = active.map_or(context.now_s, |root| {
+        context.now_s.max(made_at_s(root.not_before_s))
     });
-    let left_s = site
+    let left_s = context
         .view
         .mesh_ca()
         .earlier_leaves_end_s
         .saturating_sub(now_s);
     let left_ms = u64::try_from(left_s).unwrap_or(0).saturating_mul(1000);
-    left_ms.max(full_hold_ms(site, kind))
+    left_ms.max(full_hold_ms(context, kind))
 }
 
-fn full_hold_ms(site: CaSite<'_>, kind: LeafKind) -> u64 {
-    life_ms(site, kind).saturating_mul(FULL_HOLD_LIVES)
+fn full_hold_ms(context: CaContext<'_>, kind: LeafKind) -> u64 {
+    life_ms(context, kind).saturating_mul(FULL_HOLD_LIVES)
 }
 
-fn life_ms(site: CaSite<'_>, kind: LeafKind) -> u64 {
+fn life_ms(context: CaContext<'_>, kind: LeafKind) -> u64 {
     let life = match kind {
-        LeafKind::Service => site.service_life,
-        LeafKind::Agent => site.agent_life,
+        LeafKind::Service => context.service_life,
+        LeafKind::Agent => context.agent_life,
     };
     u64::try_from(life.as_millis()).unwrap_or(u64::MAX)
 }

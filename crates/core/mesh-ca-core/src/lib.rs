@@ -8,11 +8,11 @@
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
 
 pub mod chains;
+mod context;
 pub mod datacenters;
 pub mod holds;
 pub mod promotion;
 pub mod renewal;
 pub mod retirement;
-mod site;
 
-pub use self::site::{CaSite, CertificateFacts, CertificateReader, change_ledger};
+pub use self::context::{CaContext, CertificateFacts, CertificateReader, change_ledger};

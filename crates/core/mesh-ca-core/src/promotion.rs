@@ -6,7 +6,7 @@
 
 use tribune_state::connect::{SettingValue, SharedSettings};
 
-use crate::CaSite;
+use crate::CaContext;
 
 /// Describes the root that a datacenter must create when it is promoted to primary.
 #[derive(Debug, PartialEq, Eq)]
@@ -20,13 +20,13 @@ pub struct Successor {
 
 /// Returns the root that this datacenter must create after its promotion, or `None` if it still
 /// signs with a root of its own that the mesh trusts.
-pub fn successor(site: CaSite<'_>) -> Option<Successor> {
-    let own_root = site.view.connect().active()?;
-    let our_trust = site.view.mesh_ca().primary.as_ref()?;
+pub fn successor(context: CaContext<'_>) -> Option<Successor> {
+    let own_root = context.view.connect().active()?;
+    let our_trust = context.view.mesh_ca().primary.as_ref()?;
     let signer = our_trust
         .chain
         .first()
-        .filter(|pem| site.reader.is_of_key(own_root, pem));
+        .filter(|pem| context.reader.is_of_key(own_root, pem));
     let is_trusted = our_trust.roots.iter().any(|root| root.id == own_root.id);
     // A former primary that is promoted again before it has received an intermediate keeps
     // its root.
@@ -39,7 +39,7 @@ pub fn successor(site: CaSite<'_>) -> Option<Successor> {
             cross_signed: String::new(),
         });
     };
-    let name = site.reader.read(signer).map(|facts| facts.subject);
+    let name = context.reader.read(signer).map(|facts| facts.subject);
     Some(Successor {
         name,
         cross_signed: our_trust.chain.concat(),

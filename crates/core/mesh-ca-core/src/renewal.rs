@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tribune_state::connect::CaRoot;
 
-use crate::CaSite;
-use crate::site::made_at_s;
+use crate::CaContext;
+use crate::context::made_at_s;
 
 /// The longest time between two checks of the roots. Even with long-lived certificates, the leader
 /// notices a new datacenter within this time.
@@ -20,8 +20,8 @@ const OVERDUE_TIME_MAX: Duration = Duration::from_hours(7 * 24);
 const OVERDUE_PARTS_OF_LIFE: u32 = 20;
 
 /// Returns how long the leader waits between two checks of the roots.
-pub fn interval(site: CaSite<'_>) -> Duration {
-    INTERVAL_MAX.min(shorter_life(site) / CHECKS_PER_LIFE)
+pub fn interval(context: CaContext<'_>) -> Duration {
+    INTERVAL_MAX.min(shorter_life(context) / CHECKS_PER_LIFE)
 }
 
 /// Watches the age of the active root. A new leader starts with the default value.
@@ -37,10 +37,10 @@ impl RootRenewal {
     /// Normally, the wall clock and the cluster's running time must both show that half of
     /// the root's lifetime has passed. A wall clock that is ahead would create a root that
     /// is not valid yet.
-    pub fn is_due(&mut self, site: CaSite<'_>, now: Duration) -> bool {
-        let active = site.view.connect().active();
+    pub fn is_due(&mut self, context: CaContext<'_>, now: Duration) -> bool {
+        let active = context.view.connect().active();
         let Some(root) =
-            active.filter(|root| site.is_past_half_life(root.not_before_s, root.not_after_s))
+            active.filter(|root| context.is_past_half_life(root.not_before_s, root.not_after_s))
         else {
             self.overdue_since = None;
             return false;
@@ -49,7 +49,7 @@ impl RootRenewal {
 
         let overdue_since = *self.overdue_since.get_or_insert(now);
         let overdue_time = now.saturating_sub(overdue_since);
-        let is_due = running_age(site, root) >= life / 2
+        let is_due = running_age(context, root) >= life / 2
             || overdue_time >= OVERDUE_TIME_MAX.min(life / OVERDUE_PARTS_OF_LIFE);
         if is_due {
             self.overdue_since = None;
@@ -59,11 +59,11 @@ impl RootRenewal {
 }
 
 /// Returns a lower bound on how long the cluster has been running since it stored this root.
-fn running_age(site: CaSite<'_>, root: &CaRoot) -> Duration {
-    let clock = site.view.system().age_clock.as_ref();
+fn running_age(context: CaContext<'_>, root: &CaRoot) -> Duration {
+    let clock = context.view.system().age_clock.as_ref();
     Duration::from_millis(clock.map_or(0, |clock| clock.age_ms(root.create_index)))
 }
 
-fn shorter_life(site: CaSite<'_>) -> Duration {
-    site.service_life.min(site.agent_life)
+fn shorter_life(context: CaContext<'_>) -> Duration {
+    context.service_life.min(context.agent_life)
 }

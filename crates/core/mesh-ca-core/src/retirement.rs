@@ -11,7 +11,7 @@ use tribune_state::Command;
 use tribune_state::connect::{ConnectCommand, LeafKind};
 
 use crate::datacenters::{self, Reports, RootReport, WanDatacenters};
-use crate::{CaSite, holds};
+use crate::{CaContext, holds};
 
 /// The result of deciding which replaced roots to retire.
 #[derive(Debug)]
@@ -23,13 +23,13 @@ pub struct Retirement {
 
 /// Returns the datacenters that the leader must ask for a report on their roots now. The list is
 /// usually empty.
-pub fn datacenters_to_ask(site: CaSite<'_>, wan: &WanDatacenters) -> Vec<String> {
-    if !site.has_ledger() || !site.owns_mesh_roots() {
+pub fn datacenters_to_ask(context: CaContext<'_>, wan: &WanDatacenters) -> Vec<String> {
+    if !context.has_ledger() || !context.owns_mesh_roots() {
         return Vec::new();
     }
-    let active = site.view.connect().active().map(|root| root.id.clone());
-    let mut known = datacenters::known(site, wan);
-    if unused_here(site).is_empty() {
+    let active = context.view.connect().active().map(|root| root.id.clone());
+    let mut known = datacenters::known(context, wan);
+    if unused_here(context).is_empty() {
         known.retain(|_, confirmed_root| *confirmed_root != active);
     }
     known.into_keys().collect()
@@ -37,20 +37,20 @@ pub fn datacenters_to_ask(site: CaSite<'_>, wan: &WanDatacenters) -> Vec<String>
 
 /// Returns the datacenters that must answer before an old root can be retired. The list is empty
 /// while the primary itself still needs all of its roots.
-pub fn awaited_datacenters(site: CaSite<'_>, wan: &WanDatacenters) -> Vec<String> {
-    if !site.has_ledger() || !site.owns_mesh_roots() || unused_here(site).is_empty() {
+pub fn awaited_datacenters(context: CaContext<'_>, wan: &WanDatacenters) -> Vec<String> {
+    if !context.has_ledger() || !context.owns_mesh_roots() || unused_here(context).is_empty() {
         return Vec::new();
     }
-    datacenters::known(site, wan).into_keys().collect()
+    datacenters::known(context, wan).into_keys().collect()
 }
 
 /// Decides to retire the roots that no datacenter needs. `reports` must have just been received.
-pub fn decide(site: CaSite<'_>, wan: &WanDatacenters, reports: &Reports) -> Retirement {
-    let mut unused = unused_here(site);
+pub fn decide(context: CaContext<'_>, wan: &WanDatacenters, reports: &Reports) -> Retirement {
+    let mut unused = unused_here(context);
     let mut silent = Vec::new();
-    if site.owns_mesh_roots() && !unused.is_empty() {
-        let own = RootReport::of(site);
-        for name in datacenters::known(site, wan).into_keys() {
+    if context.owns_mesh_roots() && !unused.is_empty() {
+        let own = RootReport::of(context);
+        for name in datacenters::known(context, wan).into_keys() {
             match reports.get(&name) {
                 Some(report) => unused.retain(|root| !is_needed(root, report, &own)),
                 None => silent.push(name),
@@ -71,9 +71,9 @@ pub fn decide(site: CaSite<'_>, wan: &WanDatacenters, reports: &Reports) -> Reti
 }
 
 /// Returns the ids of this datacenter's own roots on which none of its certificates depends.
-fn unused_here(site: CaSite<'_>) -> BTreeSet<String> {
-    let needed_by_agents = holds::needed_roots(site, LeafKind::Agent);
-    let roots = site
+fn unused_here(context: CaContext<'_>) -> BTreeSet<String> {
+    let needed_by_agents = holds::needed_roots(context, LeafKind::Agent);
+    let roots = context
         .view
         .connect()
         .roots()
@@ -82,9 +82,9 @@ fn unused_here(site: CaSite<'_>) -> BTreeSet<String> {
     let mut unused = roots
         .filter(|root| !needed_by_agents.contains(root))
         .collect_set();
-    if site.owns_mesh_roots() {
+    if context.owns_mesh_roots() {
         // The primary applies the same rule to its own report as to that of any other datacenter.
-        let own_report = RootReport::of(site);
+        let own_report = RootReport::of(context);
         unused.retain(|root| !is_needed(root, &own_report, &own_report));
     }
     unused

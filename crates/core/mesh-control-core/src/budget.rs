@@ -26,7 +26,7 @@ const SPARE_SHARE_DIVISOR: usize = 256;
 /// Who holds a reservation. As memory runs out, holders are refused in the order of the variants.
 #[derive(Clone, Copy, Debug)]
 pub enum Holder {
-    /// The feed of one service for a client without a sidecar.
+    /// The updater of one service for a client without a sidecar.
     Client,
     /// A connection or a stream, before it is known whether it belongs to a proxy.
     Connection,

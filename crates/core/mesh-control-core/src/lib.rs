@@ -2,7 +2,7 @@
 //! when it renews a certificate, and what it remembers about a proxy. Both `tribune-mesh-control`
 //! and the simulator carry out these decisions. See ADR 30.
 //!
-//! Invariant: this crate has no clock, randomness or IO. Feeds and the roster measure time on a
+//! Invariant: this crate has no clock, randomness or IO. Updaters and the roster measure time on a
 //! monotonic clock. Only the validity of a certificate uses wall-clock time.
 
 #![forbid(unsafe_code)]
@@ -13,9 +13,6 @@ mod calendar;
 mod connection_index;
 pub mod endpoints;
 mod failover;
-mod feed;
-#[cfg(test)]
-mod feed_tests;
 mod planner;
 mod record;
 mod renewal;
@@ -26,13 +23,16 @@ mod shortage_tests;
 mod subscriptions;
 #[cfg(test)]
 mod tests;
+mod updater;
+#[cfg(test)]
+mod updater_tests;
 
 pub use self::budget::{Budget, Holder, OverBudget, Reservation};
 pub use self::calendar::Calendar;
-pub use self::feed::{Effect, FEED_BYTES_MIN, Feed, FeedStatus, Input, Subject};
 pub use self::planner::AgentFacts;
 pub use self::record::ProxyRecord;
 pub use self::renewal::Renewal;
-pub use self::roster::{Admission, Applicant, ConnectionId, Refusal, Roster, RosterChange};
+pub use self::roster::{Admission, ConnectingProxy, ConnectionId, Refusal, Roster, RosterChange};
 pub use self::service_health::FailoverRank;
 pub use self::subscriptions::{ReadError, Reader, Reading, Subscription, SubscriptionId, Topic};
+pub use self::updater::{Effect, Input, ProxyUpdater, Subject, UPDATER_BYTES_MIN, UpdaterStatus};

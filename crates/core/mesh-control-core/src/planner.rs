@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tribune_mesh_model::plan::Plan;
 use tribune_mesh_model::{EntryRow, EntryTables, ProxyKind, Registration, WILDCARD};
 use tribune_mesh_rules::plan::{self, DirectName, PlanInputs};
-use tribune_state::Rights;
+use tribune_state::Permissions;
 use tribune_state::acl::{Access, Resource};
 use tribune_state::config_entry::EntryQuery;
 
@@ -25,7 +25,7 @@ pub struct AgentFacts {
     pub memory_bytes: usize,
 }
 
-/// Computes plans from a feed's subscriptions. Its methods subscribe to the data that they need,
+/// Computes plans from an updater's subscriptions. Its methods subscribe to the data that they need,
 /// and return `None` until all of it has been read.
 pub(crate) struct Planner<'a> {
     pub subscriptions: &'a mut Subscriptions,
@@ -48,7 +48,7 @@ struct Scope {
 }
 
 impl Planner<'_> {
-    pub fn of_proxy(&mut self, proxy: &Registration, rights: &Rights) -> Option<Planned> {
+    pub fn of_proxy(&mut self, proxy: &Registration, permissions: &Permissions) -> Option<Planned> {
         // A terminating gateway holds the certificates of its services, so it needs write access.
         let is_gateway = proxy.kind == ProxyKind::TerminatingGateway;
         let access = if is_gateway {
@@ -56,15 +56,19 @@ impl Planner<'_> {
         } else {
             Access::Read
         };
-        let may_use = |name: &str| rights.allows(Resource::Service.need(access, name));
+        let may_use = |name: &str| permissions.allows(Resource::Service.need(access, name));
         self.plan(proxy, &may_use)
     }
 
     /// Computes a partial plan, which does not depend on the configuration entries of upstreams.
-    pub fn without_upstreams(&mut self, proxy: &Registration, rights: &Rights) -> Option<Planned> {
+    pub fn without_upstreams(
+        &mut self,
+        proxy: &Registration,
+        permissions: &Permissions,
+    ) -> Option<Planned> {
         let mut proxy = proxy.clone();
         proxy.proxy.upstreams.take();
-        let mut planned = self.of_proxy(&proxy, rights)?;
+        let mut planned = self.of_proxy(&proxy, permissions)?;
         planned.plan.make_partial();
         Some(planned)
     }
@@ -76,7 +80,7 @@ impl Planner<'_> {
         &mut self,
         proxy: &Registration,
         services: &[String],
-        rights: &Rights,
+        permissions: &Permissions,
     ) -> Option<Planned> {
         if proxy.kind == ProxyKind::IngressGateway {
             let plan = Plan {
@@ -91,7 +95,7 @@ impl Planner<'_> {
         let mut proxy = proxy.clone();
         proxy.proxy.upstreams = None;
         let is_own = |name: &str| services.iter().any(|service| service == name);
-        let may_use = |name: &str| is_own(name) && rights.allows(Resource::Service.read(name));
+        let may_use = |name: &str| is_own(name) && permissions.allows(Resource::Service.read(name));
         let Planned {
             mut plan,
             mut forbidden,
@@ -146,10 +150,10 @@ impl Planner<'_> {
     }
 
     /// Computes the plan for a client without a sidecar that calls the service `name`.
-    pub fn of_service(&mut self, name: &str, rights: &Rights) -> Option<Plan> {
+    pub fn of_service(&mut self, name: &str, permissions: &Permissions) -> Option<Plan> {
         let services = [DirectName::parse(name).service.to_owned()].into_iter();
         let (chains, forbidden): (Vec<_>, Vec<_>) =
-            services.partition(|service| rights.allows(Resource::Service.read(service)));
+            services.partition(|service| permissions.allows(Resource::Service.read(service)));
         let rows = self.entries(EntryQuery::Related {
             chains,
             destinations: Vec::new(),

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use tribune_mesh_model::Registration;
 
-use crate::FeedStatus;
+use crate::UpdaterStatus;
 
 /// How many tokens are remembered per proxy. One is not enough, because a proxy that is restarted
 /// with a new token runs next to its old process for a while.
@@ -30,12 +30,12 @@ impl ProxyRecord {
         self.tokens.iter().find(|token| token.digest == *digest)
     }
 
-    /// Updates the record from the status of a feed. Returns true if the record has changed.
+    /// Updates the record from the status of an updater. Returns true if the record has changed.
     pub(crate) fn renew(
         &mut self,
         registration: &Registration,
         digest: [u8; 32],
-        status: &FeedStatus,
+        status: &UpdaterStatus,
     ) -> bool {
         let has_new_registration = self.registration != *registration;
         if has_new_registration {

@@ -10,10 +10,10 @@ use tribune_mesh_model::Registration;
 use tribune_mesh_model::stream::{ALIVE_INTERVAL_S, NOTE_HANGS, ProxyState};
 use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_sorted::SortedMap;
-use tribune_state::Rights;
+use tribune_state::Permissions;
 use tribune_state::acl::{Denial, Resource};
 
-use crate::FeedStatus;
+use crate::UpdaterStatus;
 use crate::calendar::Calendar;
 use crate::connection_index::{ConnectionIndex, IndexKeys};
 use crate::record::{ProxyRecord, UsedToken};
@@ -76,7 +76,7 @@ struct Connection {
     token: [u8; 32],
     /// False for a proxy whose version of Tribune does not confirm plans.
     confirms_plans: bool,
-    status: FeedStatus,
+    status: UpdaterStatus,
     /// When the oldest plan that the proxy has not yet confirmed was sent.
     unconfirmed_since_s: Option<u64>,
     /// The proxy's own description of what it cannot use in the last plan that it has confirmed.
@@ -91,11 +91,11 @@ struct Connection {
 
 /// A proxy that asks for its updates.
 #[derive(Debug)]
-pub struct Applicant {
+pub struct ConnectingProxy {
     pub id: String,
     /// None if the agent has no service with that id.
     pub registration: Option<Registration>,
-    pub rights: Result<Rights, Denial>,
+    pub permissions: Result<Permissions, Denial>,
     pub token: [u8; 32],
     /// True if the proxy is reconnecting after an earlier stream.
     pub is_running: bool,
@@ -106,11 +106,11 @@ pub struct Applicant {
 pub struct Admission {
     pub connection: ConnectionId,
     pub registration: Registration,
-    /// The status with which the proxy's feed starts.
-    pub status: FeedStatus,
+    /// The status with which the proxy's updater starts.
+    pub status: UpdaterStatus,
 }
 
-/// What a step of a feed has changed in the roster.
+/// What a step of an updater has changed in the roster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RosterChange {
     Nothing,
@@ -162,14 +162,14 @@ impl Roster {
     /// Fails if there is no such proxy, or the token may not run it.
     pub fn admit(
         &mut self,
-        applicant: Applicant,
+        applicant: ConnectingProxy,
         now_s: u64,
         random: u64,
     ) -> Result<Admission, Refusal> {
-        let Applicant {
+        let ConnectingProxy {
             id,
             registration,
-            rights,
+            permissions,
             token,
             is_running,
             confirms_plans,
@@ -197,8 +197,9 @@ impl Roster {
             ..
         } = used.cloned().unwrap_or_default();
 
-        let permitted = rights
-            .and_then(|rights| rights.require(Resource::Service.write(&registration.service)));
+        let permitted = permissions.and_then(|permissions| {
+            permissions.require(Resource::Service.write(&registration.service))
+        });
         let is_revoked = match permitted {
             Ok(()) => false,
             Err(_) if may_still_serve => true,
@@ -217,7 +218,7 @@ impl Roster {
         };
         self.refused_at_s.remove(&id);
 
-        let status = FeedStatus {
+        let status = UpdaterStatus {
             version: random >> 1,
             is_deregistered,
             is_revoked,
@@ -253,12 +254,12 @@ impl Roster {
         })
     }
 
-    /// Records the status of a connection's feed after a step, and returns what that has changed.
+    /// Records the status of a connection's updater after a step, and returns what that has changed.
     pub fn update(
         &mut self,
         id: ConnectionId,
         proxy: &Registration,
-        status: &FeedStatus,
+        status: &UpdaterStatus,
         now_s: u64,
     ) -> RosterChange {
         let Some(Member {
@@ -285,7 +286,7 @@ impl Roster {
         if !status.is_revoked {
             has_new_record = record.renew(proxy, connection.token, status);
         }
-        let is_only_plan = FeedStatus {
+        let is_only_plan = UpdaterStatus {
             version: status.version,
             ..before
         } == *status;

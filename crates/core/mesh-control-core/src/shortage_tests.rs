@@ -8,14 +8,14 @@ use tribune_api::service::NodeService;
 use tribune_mesh_model::entry::Entry;
 use tribune_mesh_model::plan::Plan;
 use tribune_mesh_model::stream::Update;
-use tribune_state::Rights;
+use tribune_state::Permissions;
 use tribune_state::config_entry::EntryQuery;
 
 use super::*;
 
 /// The sidecar of db, which calls api, at an agent with a budget of 1 MiB.
 struct Proxy {
-    feed: Feed,
+    updater: ProxyUpdater,
     memory: Reservation,
     is_running: bool,
     topics: BTreeMap<SubscriptionId, Topic>,
@@ -30,7 +30,7 @@ impl Proxy {
         let service: NodeService = serde_json::from_slice(json.to_string().as_bytes()).unwrap();
         let subject = Subject::Proxy(Box::new(service.try_into().unwrap()));
         Proxy {
-            feed: Feed::new(subject, AgentFacts::default(), FeedStatus::default()),
+            updater: ProxyUpdater::new(subject, AgentFacts::default(), UpdaterStatus::default()),
             memory: Budget::new(1 << 20).reservation(Holder::Proxy),
             is_running,
             topics: BTreeMap::new(),
@@ -38,7 +38,7 @@ impl Proxy {
         }
     }
 
-    /// Answers all reads, until the feed has no more.
+    /// Answers all reads, until the updater has no more.
     fn follow(&mut self, routes: usize, sources: &Value, now_s: u64) -> Result<(), OverBudget> {
         let entries = [
             json!({ "Kind": "proxy-defaults", "Name": "global", "Config": { "protocol": "http" } }),
@@ -48,7 +48,7 @@ impl Proxy {
         let rows = entries.map(|entry| Arc::new(Entry::decode(&entry).unwrap().to_row()));
         let read = |(id, topic): (&SubscriptionId, &Topic)| {
             let reading = match topic {
-                Topic::Rights => Reading::Rights(Rights::All),
+                Topic::Permissions => Reading::Permissions(Permissions::All),
                 Topic::DefaultPolicy => Reading::DefaultPolicy { allows: true },
                 Topic::Entries(EntryQuery::Related { chains, .. }) => {
                     let count = if chains.contains(&"api".to_owned()) {
@@ -69,8 +69,8 @@ impl Proxy {
             .chain([Input::Wake])
             .collect();
         while let Some(input) = inputs.pop() {
-            let mut effects = self.feed.step(input, now_s);
-            self.feed
+            let mut effects = self.updater.step(input, now_s);
+            self.updater
                 .fit(&mut effects, &mut self.memory, self.is_running, now_s)?;
             for effect in effects {
                 match effect {
@@ -116,7 +116,7 @@ fn a_running_proxy_gets_intentions_and_certificates_until_its_routes_fit_again()
         proxy.follow(routes, &web(action), now_s).unwrap();
         assert_eq!(proxy.state(), expected, "at {now_s}");
         assert_eq!(
-            proxy.feed.status().problem.is_some(),
+            proxy.updater.status().problem.is_some(),
             expected.1 != routes + 1
         );
         assert!(

@@ -1,6 +1,6 @@
-//! The topics that a feed follows in the cluster, and the newest reading of each.
+//! The topics that an updater follows in the cluster, and the newest reading of each.
 //!
-//! Subscriptions are managed by mark and sweep. While a feed computes its plan, it calls `want` for
+//! Subscriptions are managed by mark and sweep. While an updater computes its plan, it calls `want` for
 //! every topic that it needs, which starts the missing subscriptions. Afterwards, `sweep` stops the
 //! subscriptions that were not wanted.
 
@@ -11,7 +11,7 @@ use tribune_mesh_model::plan::Source;
 use tribune_mesh_model::stream::{Certificate, Instances};
 use tribune_mesh_model::{EntryRow, ProxyKind};
 use tribune_sorted::SortedMap;
-use tribune_state::Rights;
+use tribune_state::Permissions;
 use tribune_state::config_entry::EntryQuery;
 
 use crate::{Effect, FailoverRank};
@@ -35,7 +35,7 @@ pub enum Reader {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Topic {
-    Rights,
+    Permissions,
     Entries(EntryQuery),
     /// The services that `*` stands for in the configuration entry of this kind of gateway.
     Wildcard(ProxyKind),
@@ -52,7 +52,7 @@ pub enum Topic {
 /// The answer for the [`Topic`] of the same name.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reading {
-    Rights(Rights),
+    Permissions(Permissions),
     Entries(Vec<Arc<EntryRow>>),
     Wildcard(Vec<String>),
     DefaultPolicy {
@@ -162,7 +162,7 @@ impl Subscriptions {
             // If the proxy's token itself is denied, the plan still stays current, because the
             // agent then reads with its own token.
             let is_revocation =
-                error.is_denial && *reader == Reader::Proxy && *topic == Topic::Rights;
+                error.is_denial && *reader == Reader::Proxy && *topic == Topic::Permissions;
             if !topic.is_forwarded() && !is_revocation {
                 return Some(error);
             }
@@ -174,7 +174,7 @@ impl Subscriptions {
 impl Slot {
     pub fn store(&mut self, reading: Reading) {
         self.reading_bytes = match &reading {
-            // On a client agent, each feed has its own copy of the rows.
+            // On a client agent, each updater has its own copy of the rows.
             Reading::Entries(rows) => rows
                 .iter()
                 .map(|row| size_of::<EntryRow>() + row.bytes())
@@ -184,7 +184,7 @@ impl Slot {
                 4 * (certificate.chain.len() + certificate.roots.len())
             }
             Reading::Instances { instances, .. } => 4 * instances.rows.len(),
-            Reading::Rights(_) | Reading::DefaultPolicy { .. } | Reading::TrustDomain(_) => 0,
+            Reading::Permissions(_) | Reading::DefaultPolicy { .. } | Reading::TrustDomain(_) => 0,
         };
         self.reading = Some(reading);
     }

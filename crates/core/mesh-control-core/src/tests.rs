@@ -1,9 +1,9 @@
-//! Who may connect, and what the roster says of a proxy. The simulator's world `mesh` tests feeds.
+//! Who may connect, and what the roster says of a proxy. The simulator's world `mesh` tests updaters.
 
 use serde_json::json;
 use tribune_api::service::NodeService;
 use tribune_mesh_model::Registration;
-use tribune_state::Rights;
+use tribune_state::Permissions;
 use tribune_state::acl::Denial;
 
 use super::*;
@@ -18,11 +18,11 @@ fn sidecar_of(service: &str) -> Registration {
     service.try_into().unwrap()
 }
 
-fn applicant() -> Applicant {
-    Applicant {
+fn applicant() -> ConnectingProxy {
+    ConnectingProxy {
         id: "proxy".into(),
         registration: Some(sidecar_of("db")),
-        rights: Ok(Rights::All),
+        permissions: Ok(Permissions::All),
         token: [1; 32],
         is_running: true,
         confirms_plans: true,
@@ -30,14 +30,14 @@ fn applicant() -> Applicant {
 }
 
 /// The proxy has been sent one plan and a certificate at the time 0.
-fn with_proxy() -> (Roster, ConnectionId, FeedStatus) {
+fn with_proxy() -> (Roster, ConnectionId, UpdaterStatus) {
     let mut roster = Roster::default();
     let Admission {
         connection,
         registration,
         status,
     } = roster.admit(applicant(), 0, 14).unwrap();
-    let status = FeedStatus {
+    let status = UpdaterStatus {
         version: status.version + 1,
         certificate_end_s: END_S,
         ..status
@@ -49,8 +49,8 @@ fn with_proxy() -> (Roster, ConnectionId, FeedStatus) {
 #[test]
 fn a_deleted_token_gets_only_back_what_it_had() {
     let saved = serde_json::to_vec(&with_proxy().0.records()).unwrap();
-    let deleted = || Applicant {
-        rights: Err(Denial::UnknownToken),
+    let deleted = || ConnectingProxy {
+        permissions: Err(Denial::UnknownToken),
         ..applicant()
     };
     let admit = |applicant, now_s| {
@@ -62,21 +62,21 @@ fn a_deleted_token_gets_only_back_what_it_had() {
     assert_eq!(admit(deleted(), END_S - 1), Ok(true));
     for (applicant, now_s) in [
         (
-            Applicant {
+            ConnectingProxy {
                 token: [2; 32],
                 ..deleted()
             },
             0,
         ),
         (
-            Applicant {
+            ConnectingProxy {
                 is_running: false,
                 ..deleted()
             },
             0,
         ),
         (
-            Applicant {
+            ConnectingProxy {
                 registration: Some(sidecar_of("bank")),
                 ..deleted()
             },
@@ -92,8 +92,8 @@ fn a_deleted_token_gets_only_back_what_it_had() {
 
 #[test]
 fn a_deleted_token_ends_once_its_certificate_has_expired_and_its_proxy_has_stayed_away() {
-    let deleted = || Applicant {
-        rights: Err(Denial::UnknownToken),
+    let deleted = || ConnectingProxy {
+        permissions: Err(Denial::UnknownToken),
         ..applicant()
     };
     for (absence_s, is_admitted) in [(599, true), (600, false)] {
@@ -105,7 +105,7 @@ fn a_deleted_token_ends_once_its_certificate_has_expired_and_its_proxy_has_staye
         // A successor with another token does not keep the deleted one alive.
         roster
             .admit(
-                Applicant {
+                ConnectingProxy {
                     token: [2; 32],
                     ..applicant()
                 },
@@ -125,8 +125,8 @@ fn a_deleted_token_ends_once_its_certificate_has_expired_and_its_proxy_has_staye
 #[test]
 fn a_clock_that_is_set_does_not_shorten_the_time_in_which_a_proxy_may_return() {
     const YEAR_S: i64 = 365 * 86_400;
-    let deleted = || Applicant {
-        rights: Err(Denial::UnknownToken),
+    let deleted = || ConnectingProxy {
+        permissions: Err(Denial::UnknownToken),
         ..applicant()
     };
     for (absence_s, is_admitted) in [(599, true), (600, false)] {
@@ -141,13 +141,13 @@ fn a_clock_that_is_set_does_not_shorten_the_time_in_which_a_proxy_may_return() {
 #[test]
 fn only_a_running_proxy_connects_without_its_registration() {
     let mut roster = with_proxy().0;
-    let gone = || Applicant {
+    let gone = || ConnectingProxy {
         registration: None,
         ..applicant()
     };
     assert!(roster.admit(gone(), 1, 0).unwrap().status.is_deregistered);
     let new = roster.admit(
-        Applicant {
+        ConnectingProxy {
             is_running: false,
             ..gone()
         },
@@ -205,8 +205,8 @@ fn a_proxy_that_is_silent_or_away_has_an_old_configuration() {
 
 #[test]
 fn a_proxy_whose_token_is_refused_is_named_unless_it_is_connected() {
-    let refused = || Applicant {
-        rights: Err(Denial::UnknownToken),
+    let refused = || ConnectingProxy {
+        permissions: Err(Denial::UnknownToken),
         token: [2; 32],
         ..applicant()
     };
@@ -306,7 +306,7 @@ fn a_plan_that_is_confirmed_in_time_changes_no_facts() {
 
 #[test]
 fn a_plan_that_comes_with_anything_else_changes_the_facts() {
-    let plan = FeedStatus {
+    let plan = UpdaterStatus {
         version: 99,
         ..with_proxy().2
     };
@@ -320,21 +320,21 @@ fn a_plan_that_comes_with_anything_else_changes_the_facts() {
         ),
         (
             sidecar_of("db"),
-            FeedStatus {
+            UpdaterStatus {
                 is_revoked: true,
                 ..plan.clone()
             },
         ),
         (
             sidecar_of("db"),
-            FeedStatus {
+            UpdaterStatus {
                 forbidden: vec!["bank".into()],
                 ..plan.clone()
             },
         ),
         (
             sidecar_of("db"),
-            FeedStatus {
+            UpdaterStatus {
                 certificate_end_s: END_S + 1,
                 ..plan.clone()
             },

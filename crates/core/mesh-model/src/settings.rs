@@ -13,7 +13,7 @@ use tribune_api::schema::is_same_field;
 use tribune_balancer_core::limits::{IpNet, LimitError, Limits, parse_network};
 
 use crate::Protocol;
-use crate::codec::{self, Decoder, Field, Keyword, Mark, Opaque, Word as _, objects};
+use crate::codec::{self, Decoder, Field, FieldFlag, Keyword, Opaque, Word as _, objects};
 use crate::entry::{MeshGateway, OpaqueMap, PassiveHealthCheck, ProxyDefaults, UpstreamLimits};
 
 /// A `Config` field as raw JSON, before it is decoded.
@@ -191,9 +191,9 @@ impl Findings {
     /// are out of range. `path` is the prefix of the recorded field paths.
     pub fn add_marked(&mut self, root: &dyn Field, path: &str) {
         self.without_effect
-            .append(&mut codec::marked_paths(root, path, Mark::NoEffect));
+            .append(&mut codec::marked_paths(root, path, FieldFlag::NoEffect));
         self.only_for_envoy
-            .append(&mut codec::marked_paths(root, path, Mark::OnlyEnvoy));
+            .append(&mut codec::marked_paths(root, path, FieldFlag::OnlyEnvoy));
         self.adjusted.append(&mut crate::adjusted::find(root, path));
     }
 

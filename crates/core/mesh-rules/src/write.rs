@@ -15,7 +15,7 @@ use tribune_sorted::SortedMap;
 use tribune_state::acl::{Access, Denial};
 use tribune_state::config_entry::{EntryCommand, EntryKey};
 use tribune_state::copies::IntentionId;
-use tribune_state::{Rights, Secret};
+use tribune_state::{Permissions, Secret};
 
 use crate::chain::{self, ChainError, ChainRequest};
 use crate::validation::{InvalidEntry, require, validate};
@@ -134,7 +134,7 @@ impl From<Denial> for WriteError {
 /// Fails if a permission is missing, or if the write would leave the entries invalid.
 pub fn plan(
     entries: &EntryTables,
-    rights: &Rights,
+    permissions: &Permissions,
     datacenter: &str,
     write: &EntryWrite,
 ) -> Result<Option<EntryCommand>, WriteError> {
@@ -142,23 +142,23 @@ pub fn plan(
         EntryWrite::Put { json, cas } => {
             let entry = Entry::parse(json.expose())?;
             (
-                authorize(entries, rights, entry.kind(), entry.name())?,
+                authorize(entries, permissions, entry.kind(), entry.name())?,
                 Some(entry),
                 *cas,
             )
         }
         EntryWrite::Delete { kind, name, cas } => {
-            (authorize(entries, rights, kind, name)?, None, *cas)
+            (authorize(entries, permissions, kind, name)?, None, *cas)
         }
         EntryWrite::Intention(write, json) => {
             let sent = ApiIntention::parse(json)?;
             let destination = destination(entries, *write, &sent)?;
-            let key = authorize(entries, rights, kind::INTENTIONS, &destination)?;
+            let key = authorize(entries, permissions, kind::INTENTIONS, &destination)?;
             let entry = intention::write::changed(entries, *write, &destination, sent)?;
             (key, entry, None)
         }
         EntryWrite::Addresses(service, addresses) => {
-            authorize(entries, rights, kind::MANUAL_ADDRESSES, service)?;
+            authorize(entries, permissions, kind::MANUAL_ADDRESSES, service)?;
             let command = assign(entries, service, addresses);
             applied(entries, &command)?;
             return Ok(Some(command));
@@ -212,18 +212,18 @@ pub fn plan(
     Ok(Some(command))
 }
 
-/// Checks that `rights` allow writing an entry, and returns the entry's key. Entry names are not
+/// Checks that `permissions` allow writing an entry, and returns the entry's key. Entry names are not
 /// case-sensitive, so the permission is needed both for `name` and for the stored spelling.
 fn authorize(
     entries: &EntryTables,
-    rights: &Rights,
+    permissions: &Permissions,
     kind: &str,
     name: &str,
 ) -> Result<EntryKey, Denial> {
     let stored_name = entries.get(kind, name).map_or(name, |old| &old.name);
     for spelling in [name, stored_name] {
         if let Some(need) = kind::need(kind, spelling, Access::Write) {
-            rights.require(need)?;
+            permissions.require(need)?;
         }
     }
     Ok(EntryKey::new(kind, name))

@@ -77,7 +77,7 @@ pub(crate) struct WantedCluster {
 
 /// What a server without data knows while it looks for its cluster.
 #[derive(Debug)]
-pub(crate) struct Formation<'a> {
+pub(crate) struct ClusterDiscovery<'a> {
     /// The name of this server.
     pub own: &'a NodeName,
     /// The agents in the pool.
@@ -91,7 +91,7 @@ pub(crate) struct Formation<'a> {
     pub now: Duration,
 }
 
-impl Formation<'_> {
+impl ClusterDiscovery<'_> {
     fn others(&self) -> impl Iterator<Item = &PoolMember> {
         others(self.pool, self.own)
     }
@@ -339,8 +339,8 @@ mod tests {
         own_name: &'a NodeName,
         pool: &'a PoolMembers,
         now: Duration,
-    ) -> Formation<'a> {
-        Formation {
+    ) -> ClusterDiscovery<'a> {
+        ClusterDiscovery {
             own: own_name,
             pool,
             joins: false,
@@ -474,7 +474,7 @@ mod tests {
         // The packets of one agent came before any agent of `retry_join` has answered.
         let pool = pool(&[("other", of(2), PoolStatus::Alive)]);
         for (now, is_joining) in [(START, true), (JOIN_TIME_MAX, false)] {
-            let formation = Formation {
+            let formation = ClusterDiscovery {
                 joins: true,
                 ..formation(&own_name, &pool, now)
             };
@@ -585,7 +585,7 @@ mod tests {
         ] {
             let pool = pool(&servers);
             let remembered = remembered.map(Uuid::from_u128);
-            let formation = Formation {
+            let formation = ClusterDiscovery {
                 remembered,
                 ..formation(&own_name, &pool, START)
             };

@@ -65,7 +65,7 @@ pub struct ConsulServer {
 
 /// Whether the live Consul servers in the pool could elect a leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Rivals {
+pub enum ConsulQuorum {
     #[default]
     None,
     /// One Consul server is alive, and it needs others for a quorum.
@@ -74,27 +74,29 @@ pub enum Rivals {
     Electable,
 }
 
-impl Rivals {
+impl ConsulQuorum {
     /// Assesses the Consul servers among `programs`, which has one item for each live member.
-    pub(crate) fn among(programs: impl Iterator<Item = Program>) -> Rivals {
-        programs.fold(Rivals::None, Rivals::with)
+    pub(crate) fn among(programs: impl Iterator<Item = Program>) -> ConsulQuorum {
+        programs.fold(ConsulQuorum::None, ConsulQuorum::with)
     }
 
-    fn with(self, program: Program) -> Rivals {
+    fn with(self, program: Program) -> ConsulQuorum {
         match (self, program) {
             (_, Program::Tribune | Program::ConsulClient) => self,
-            (Rivals::None, Program::ConsulServer { leads_alone: false }) => Rivals::WithoutQuorum,
-            (_, Program::ConsulServer { .. }) => Rivals::Electable,
+            (ConsulQuorum::None, Program::ConsulServer { leads_alone: false }) => {
+                ConsulQuorum::WithoutQuorum
+            }
+            (_, Program::ConsulServer { .. }) => ConsulQuorum::Electable,
         }
     }
 }
 
 /// A summary of which programs the members of a pool run: Consul, or some version of Tribune.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Census {
+pub struct PoolCensus {
     /// The Consul servers that have not left the pool, sorted by name.
     pub consul_servers: Vec<ConsulServer>,
-    pub rivals: Rivals,
+    pub consul_quorum: ConsulQuorum,
     /// The gossip addresses of Consul's living client agents.
     pub consul_clients: Vec<SocketAddr>,
     /// The addresses of live Tribune agents whose older version recognises a server only by the tag
@@ -104,9 +106,9 @@ pub struct Census {
     pub tribune_agents: Vec<String>,
 }
 
-impl Census {
-    pub fn of(members: &Members, datacenter: &str) -> Census {
-        let mut census = Census::default();
+impl PoolCensus {
+    pub fn of(members: &Members, datacenter: &str) -> PoolCensus {
+        let mut census = PoolCensus::default();
         for member in members.values().filter(|member| is_of(member, datacenter)) {
             let program = Program::of(member);
             let status = status(member);
@@ -124,7 +126,7 @@ impl Census {
             if !is_alive {
                 continue;
             }
-            census.rivals = census.rivals.with(program);
+            census.consul_quorum = census.consul_quorum.with(program);
             if program == Program::ConsulClient {
                 census.consul_clients.push(member.address);
             } else if program == Program::Tribune && member.tags.get(TRIBUNE_ROLE).is_none() {
@@ -143,20 +145,21 @@ impl Census {
 
 /// Decides whether a cluster accepts writes, answers reads, and serves Consul's agents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Duty {
+pub struct ServingPolicy {
     /// The mode of the cluster, or `None` if it has always served and never had a mode set.
     pub mode: Option<Mode>,
-    pub rivals: Rivals,
+    pub consul_quorum: ConsulQuorum,
 }
 
-impl Duty {
+impl ServingPolicy {
     pub fn accepts_writes(self) -> bool {
-        matches!(self.mode, None | Some(Mode::Serving)) && self.rivals != Rivals::Electable
+        matches!(self.mode, None | Some(Mode::Serving))
+            && self.consul_quorum != ConsulQuorum::Electable
     }
 
     /// True if Consul's servers may have newer data, and may give this cluster's locks to others.
     pub fn is_superseded(self) -> bool {
-        self.mode == Some(Mode::Withdrawn) || self.rivals == Rivals::Electable
+        self.mode == Some(Mode::Withdrawn) || self.consul_quorum == ConsulQuorum::Electable
     }
 
     /// True after a migration from Consul. Any Consul servers at the old addresses must now stay
@@ -169,10 +172,10 @@ impl Duty {
     /// are about to.
     pub fn answers_consul_agents(self) -> bool {
         match self.mode {
-            None => self.rivals == Rivals::None,
+            None => self.consul_quorum == ConsulQuorum::None,
             // After a migration, one old Consul server that comes back without a quorum must not
             // leave all agents without servers.
-            Some(Mode::Serving | Mode::Standby) => self.rivals != Rivals::Electable,
+            Some(Mode::Serving | Mode::Standby) => self.consul_quorum != ConsulQuorum::Electable,
             Some(Mode::Withdrawn) => false,
         }
     }
@@ -217,12 +220,12 @@ pub struct Candidate {
 
 impl Candidate {
     /// True if this server should have the tag `role=consul`. The census must cover the whole pool.
-    pub fn offers_itself(self, census: &Census) -> bool {
-        let duty = Duty {
+    pub fn offers_itself(self, census: &PoolCensus) -> bool {
+        let policy = ServingPolicy {
             mode: self.mode,
-            rivals: census.rivals,
+            consul_quorum: census.consul_quorum,
         };
-        if !duty.answers_consul_agents() {
+        if !policy.answers_consul_agents() {
             return false;
         }
         let has_earlier_agents = !census.earlier_agents.is_empty();
@@ -315,16 +318,26 @@ mod tests {
             (&[(SINGLE, Alive)], false),
             (&[(SINGLE, Failed)], true),
         ] {
-            let rivals = Census::of(&pool(members), "dc1").rivals;
+            let consul_quorum = PoolCensus::of(&pool(members), "dc1").consul_quorum;
             for mode in [None, Some(Serving)] {
                 assert_eq!(
-                    Duty { mode, rivals }.accepts_writes(),
+                    ServingPolicy {
+                        mode,
+                        consul_quorum
+                    }
+                    .accepts_writes(),
                     expected,
                     "{members:?}"
                 );
             }
             for mode in [Some(Standby), Some(Withdrawn)] {
-                assert!(!Duty { mode, rivals }.accepts_writes());
+                assert!(
+                    !ServingPolicy {
+                        mode,
+                        consul_quorum
+                    }
+                    .accepts_writes()
+                );
             }
         }
     }
@@ -362,7 +375,7 @@ mod tests {
                 [false, false],
             ),
         ] {
-            let census = Census::of(&pool(members), "dc1");
+            let census = PoolCensus::of(&pool(members), "dc1");
             let offers = [false, true].map(|is_current| {
                 Candidate {
                     mode,

@@ -18,7 +18,7 @@ const SERVERS_MAX: usize = 256;
 
 /// If the accepted process is still heard this long after another one with its Raft id introduced
 /// itself, both are running. The last messages of a process that has exited arrive sooner.
-const RIVAL_AFTER: Duration = Duration::from_secs(1);
+const DUPLICATE_AFTER: Duration = Duration::from_secs(1);
 
 /// The process of each server, by Raft id.
 #[derive(Debug, Default)]
@@ -33,12 +33,12 @@ struct Process {
     address: String,
     heard_at: Duration,
     /// Another process with the same Raft id, and when it introduced itself.
-    rival: Option<(Duration, Hello)>,
+    duplicate: Option<(Duration, Hello)>,
 }
 
 /// The decision about a second process that introduced itself with the Raft id of an accepted one.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Rival {
+pub(crate) enum DuplicateVerdict {
     /// The earlier process is gone: the server has moved.
     Moved(Hello),
     /// Both processes are running, with copies of one data directory. The string is the address of
@@ -54,7 +54,7 @@ impl Processes {
             Some(known) if known.id == process => known.heard_at = now,
             // While a second process waits, its messages are ignored even if the first one is gone,
             // because `decide` has yet to report its new address.
-            Some(known) if now < known.heard_at + GONE_AFTER || known.rival.is_some() => {
+            Some(known) if now < known.heard_at + GONE_AFTER || known.duplicate.is_some() => {
                 return false;
             }
             _ => self.accept(server, process, "", now),
@@ -92,7 +92,7 @@ impl Processes {
                 }
                 let is_restart = known.address.is_empty() || known.address == address;
                 if !is_restart {
-                    known.rival = Some((now, hello.clone()));
+                    known.duplicate = Some((now, hello.clone()));
                     return false;
                 }
             }
@@ -116,27 +116,27 @@ impl Processes {
                 id,
                 address,
                 heard_at: now,
-                rival: None,
+                duplicate: None,
             },
         );
     }
 
     /// Decides for each waiting process whether its server has moved or was copied. A process keeps
     /// waiting while that is not clear yet.
-    pub fn decide(&mut self, now: Duration) -> Vec<Rival> {
+    pub fn decide(&mut self, now: Duration) -> Vec<DuplicateVerdict> {
         let mut decided = Vec::new();
         for known in self.accepted.values_mut() {
-            let Some((since, hello)) = &known.rival else {
+            let Some((since, hello)) = &known.duplicate else {
                 continue;
             };
             if now >= known.heard_at + GONE_AFTER {
-                decided.push(Rival::Moved(hello.clone()));
-            } else if known.heard_at >= *since + RIVAL_AFTER {
-                decided.push(Rival::Copy(hello.clone(), known.address.clone()));
+                decided.push(DuplicateVerdict::Moved(hello.clone()));
+            } else if known.heard_at >= *since + DUPLICATE_AFTER {
+                decided.push(DuplicateVerdict::Copy(hello.clone(), known.address.clone()));
             } else {
                 continue;
             }
-            known.rival = None;
+            known.duplicate = None;
         }
         decided
     }
@@ -190,11 +190,14 @@ mod tests {
         assert!(!processes.introduce(&hello(6, "b"), true, START));
         assert!(!processes.hear(1, 6, START));
         // The rest of what the earlier process sent.
-        assert!(processes.hear(1, 5, START + RIVAL_AFTER / 2));
-        let later = START + RIVAL_AFTER / 2 + GONE_AFTER;
+        assert!(processes.hear(1, 5, START + DUPLICATE_AFTER / 2));
+        let later = START + DUPLICATE_AFTER / 2 + GONE_AFTER;
         assert!(!processes.hear(1, 6, later), "its address would be lost");
         assert_eq!(processes.decide(later - Duration::from_millis(1)), []);
-        assert_eq!(processes.decide(later), [Rival::Moved(hello(6, "b"))]);
+        assert_eq!(
+            processes.decide(later),
+            [DuplicateVerdict::Moved(hello(6, "b"))]
+        );
         assert!(processes.introduce(&hello(6, "b"), true, later));
         assert!(processes.hear(1, 6, later));
     }
@@ -207,8 +210,8 @@ mod tests {
             let now = START + Duration::from_millis(100 * tenths);
             assert!(processes.hear(1, 5, now));
             assert!(!processes.hear(1, 6, now));
-            let expected =
-                (now == START + RIVAL_AFTER).then(|| Rival::Copy(hello(6, "b"), "a".to_owned()));
+            let expected = (now == START + DUPLICATE_AFTER)
+                .then(|| DuplicateVerdict::Copy(hello(6, "b"), "a".to_owned()));
             assert_eq!(processes.decide(now), Vec::from_iter(expected));
         }
     }

@@ -20,7 +20,8 @@ use tribune_state::system::{
 };
 use tribune_state::txn::{TxnCommand, TxnOp, Verb};
 use tribune_state::{
-    Body, Command, Index, Key, NodeName, Outcome, Query, Rights, Secret, SessionId, Source, Stamp,
+    Body, Command, Index, Key, NodeName, Outcome, Permissions, Query, Secret, SessionId, Source,
+    Stamp,
 };
 use tribune_storage::{HardState, LogEntry, LogEvent, Obstacle};
 
@@ -164,7 +165,7 @@ impl Rig {
 
     fn value(&self, key: &str) -> Option<String> {
         let query = Query::Kv(KvQuery::Get(Key::from(key)));
-        match self.replica.view().answer(&query, &Rights::All).body {
+        match self.replica.view().answer(&query, &Permissions::All).body {
             Body::Kv(tribune_state::kv::KvBody::Rows(rows)) => rows
                 .first()
                 .map(|row| String::from_utf8_lossy(row.value()).into_owned()),
@@ -174,7 +175,7 @@ impl Rig {
 
     fn sessions(&self) -> usize {
         let query = Query::Session(SessionQuery::List);
-        match self.replica.view().answer(&query, &Rights::All).body {
+        match self.replica.view().answer(&query, &Permissions::All).body {
             Body::Session(rows) => rows.len(),
             _ => 0,
         }

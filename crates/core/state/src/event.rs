@@ -69,7 +69,7 @@ pub enum Event {
     /// An ACL object, such as a token or a policy, changed.
     Acl {
         /// False if the object is new, in which case all existing tokens keep their permissions.
-        changes_rights: bool,
+        changes_permissions: bool,
     },
     /// The feed's journal of recent changes was cleared, or half of it was overwritten. Readers of
     /// the feed must advance their positions before the journal drops them.

@@ -52,7 +52,7 @@ pub mod view;
 pub mod watch;
 mod write_results;
 
-pub use self::acl::{Caller, Rights};
+pub use self::acl::{Caller, Permissions};
 pub use self::command::Command;
 pub use self::entry::Entry;
 pub use self::event::Event;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::Deserialize;
 use tribune_api::listing::HealthCounts;
 
-use crate::acl::{self, Resource, Rights, RowFilter};
+use crate::acl::{self, Permissions, Resource, RowFilter};
 use crate::codec::{self, Header, Record};
 use crate::config_entry::{self, gateways};
 use crate::copies::{self, CopyScope, CopyTables, RowFamily, RowId, VersionedRow};
@@ -50,9 +50,9 @@ impl View {
     }
 
     /// Answers a query from this state.
-    pub fn answer(&self, query: &Query, rights: &Rights) -> Answer {
-        let filter = &RowFilter::new(rights);
-        let (index, body) = self.index_and_body(query, rights, filter);
+    pub fn answer(&self, query: &Query, permissions: &Permissions) -> Answer {
+        let filter = &RowFilter::new(permissions);
+        let (index, body) = self.index_and_body(query, permissions, filter);
         let index_min = self.tables.index_min();
         let index = index.max(index_min);
         let index_without_wait = match query {
@@ -73,7 +73,7 @@ impl View {
     fn index_and_body(
         &self,
         query: &Query,
-        rights: &Rights,
+        permissions: &Permissions,
         filter: &RowFilter<'_>,
     ) -> (Index, Body) {
         let tables = &*self.tables;
@@ -94,7 +94,10 @@ impl View {
                     .max(gateways::index(tables, query));
                 (index, Body::Catalog(catalog::body(tables, query, filter)))
             }
-            Query::Txn(query) => (Index(1), Body::Txn(self.answer_txn(query, rights, filter))),
+            Query::Txn(query) => (
+                Index(1),
+                Body::Txn(self.answer_txn(query, permissions, filter)),
+            ),
             Query::ConnectRoots => (
                 tables.connect.index,
                 Body::ConnectRoots(tables.connect.public_roots()),
@@ -104,7 +107,7 @@ impl View {
                 rows.retain(|row| filter.shows(Resource::Node, &row.node));
                 (index, Body::Coordinate(rows))
             }
-            Query::Acl(query) => acl::answer(&tables.acl, query, rights),
+            Query::Acl(query) => acl::answer(&tables.acl, query, permissions),
             Query::Autopilot => (
                 tables.system.index,
                 Body::Autopilot(tables.settings.autopilot.clone()),
@@ -136,7 +139,7 @@ impl View {
                 let index = source.index(tables).max(tables.index_min());
                 (index, Body::ListIndex(index))
             }
-            Query::Feed(query) => match feed::answer(self, query, rights) {
+            Query::Feed(query) => match feed::answer(self, query, permissions) {
                 Some((index, batch)) => (index, Body::Feed(Box::new(batch))),
                 None => (self.index(), too_costly),
             },
@@ -146,12 +149,12 @@ impl View {
                 (index, Body::Push(rows))
             }
             Query::Prepared(read) => {
-                let rows = prepared_query::answer(&tables.prepared, read, rights, filter);
+                let rows = prepared_query::answer(&tables.prepared, read, permissions, filter);
                 (tables.prepared.index, Body::Prepared(rows))
             }
             Query::Entries(query) => config_entry::answer(tables, query, filter),
             Query::Trust => (tables.connect.index, Body::Trust(self.trust())),
-            Query::Copies(query) => copies::answer(self, query, rights),
+            Query::Copies(query) => copies::answer(self, query, permissions),
             Query::SignOnMethods => (
                 tables.acl.index(),
                 Body::SignOnMethods(tables.acl.sign_on_methods()),
@@ -172,7 +175,7 @@ impl View {
     fn answer_txn(
         &self,
         query: &txn::TxnQuery,
-        rights: &Rights,
+        permissions: &Permissions,
         filter: &RowFilter<'_>,
     ) -> Box<txn::TxnOutcome> {
         let Ok(ops) = codec::decode_ops(&query.ops) else {
@@ -183,7 +186,7 @@ impl View {
                 ..txn::TxnOutcome::default()
             });
         };
-        let refused = acl::refused_ops(&self.tables.catalog, rights, &ops);
+        let refused = acl::refused_ops(&self.tables.catalog, permissions, &ops);
         let mut outcome = refused.unwrap_or_else(|| Box::new(txn::read(&self.tables, &ops)));
         filter.filter_results(&mut outcome);
         outcome
@@ -191,12 +194,14 @@ impl View {
 
     /// Returns only the rows of the answer to a query. For catalog reads this is faster than
     /// `answer`, because it does not compute the indexes.
-    pub fn body(&self, query: &Query, rights: &Rights) -> Body {
+    pub fn body(&self, query: &Query, permissions: &Permissions) -> Body {
         match query {
-            Query::Catalog(query) => {
-                Body::Catalog(catalog::body(&self.tables, query, &RowFilter::new(rights)))
-            }
-            query => self.answer(query, rights).body,
+            Query::Catalog(query) => Body::Catalog(catalog::body(
+                &self.tables,
+                query,
+                &RowFilter::new(permissions),
+            )),
+            query => self.answer(query, permissions).body,
         }
     }
 
@@ -520,7 +525,7 @@ mod tests {
 
     fn txn_error_count(ops: Vec<u8>) -> usize {
         let query = Query::Txn(txn::TxnQuery { ops });
-        let Body::Txn(outcome) = Store::default().view().body(&query, &Rights::All) else {
+        let Body::Txn(outcome) = Store::default().view().body(&query, &Permissions::All) else {
             panic!("a transaction is answered with its outcome");
         };
         outcome.errors.len()

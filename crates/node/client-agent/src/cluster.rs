@@ -17,12 +17,12 @@ use tribune_cluster::{
     Pending, PendingResult, Read, Signal, SignalOutcome, Status, Upkeep, Write,
 };
 use tribune_replica::ENTRY_BYTES_MAX;
-use tribune_replica::consul_members::Rivals;
+use tribune_replica::consul_members::ConsulQuorum;
 use tribune_replica::requests::{Priority, RateLimit, check_datacenter};
 use tribune_rpc::agent_message;
 use tribune_rpc::agent_message::{AgentWork, ExportStep, Reply};
 use tribune_state::acl::{AclCommand, AclKind};
-use tribune_state::{Caller, Command, Outcome, Query, Rights, Source};
+use tribune_state::{Caller, Command, Outcome, Permissions, Query, Source};
 
 use super::ClientAgent;
 use super::link::{ServerLink, lock};
@@ -218,7 +218,7 @@ impl Cluster for ClientAgent {
             }
             if matches!(command, Command::Acl(AclCommand::Delete(AclKind::Token, _))) {
                 // The caller may have deleted its own token, so drop its cached permissions.
-                self.store.lock().copies.rights.forget(&write.caller);
+                self.store.lock().cache.permissions.forget(&write.caller);
             }
             outcome
         })
@@ -235,8 +235,12 @@ impl Cluster for ClientAgent {
         })
     }
 
-    fn rights(&self, caller: Caller, consistency: Consistency) -> PendingResult<'_, Rights> {
-        Box::pin(async move { self.store.rights(&caller, consistency).await })
+    fn permissions(
+        &self,
+        caller: Caller,
+        consistency: Consistency,
+    ) -> PendingResult<'_, Permissions> {
+        Box::pin(async move { self.store.permissions(&caller, consistency).await })
     }
 
     fn login(&self, login: Login) -> PendingResult<'_, LoginOutcome> {
@@ -296,7 +300,7 @@ impl ClusterStatus for ClientAgent {
     }
 
     fn is_superseded(&self) -> bool {
-        self.link.dialer.own_cluster.borrow().rivals == Rivals::Electable
+        self.link.dialer.own_cluster.borrow().consul_quorum == ConsulQuorum::Electable
     }
 
     fn status(&self) -> Status {
@@ -321,8 +325,8 @@ impl ClusterStatus for ClientAgent {
     }
 
     fn server_silence(&self) -> Option<Duration> {
-        let moment = self.link.moment();
-        Some(moment.now.saturating_sub(moment.heard.at))
+        let context = self.link.context();
+        Some(context.now.saturating_sub(context.heard.at))
     }
 
     fn contact(&self) -> Contact {
@@ -332,7 +336,7 @@ impl ClusterStatus for ClientAgent {
 
 impl Upkeep for ClientAgent {
     fn memory_use(&self) -> Vec<MemoryUse> {
-        let answers = self.store.lock().copies.answers.bytes();
+        let answers = self.store.lock().cache.answers.bytes();
         let requests = self.link.state().requests.bytes();
         vec![
             ("views", "caches", self.store.views_bytes()),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
-use tribune_agent_core::copies::{MemoryCopy, RETRY_TIME};
+use tribune_agent_core::cache::{CachedDnsAnswer, RETRY_TIME};
 use tribune_agent_core::views::TokenId;
 use tribune_base::task::boxed;
 use tribune_cluster::{ClusterError, Consistency, Memory, Read, Wait};
@@ -31,11 +31,11 @@ impl AgentMemory {
         }
     }
 
-    fn find(&self, query: &Query) -> Option<MemoryCopy> {
+    fn find(&self, query: &Query) -> Option<CachedDnsAnswer> {
         let caller = (&self.caller, &self.token);
         self.reader
             .store
-            .step(|state, moment| state.dns.find(&mut state.copies, moment, query, caller))
+            .step(|state, context| state.dns.find(&mut state.cache, context, query, caller))
     }
 
     /// Starts the task that keeps the answer to a query current.
@@ -50,14 +50,16 @@ impl Memory for AgentMemory {
     fn answer(&self, query: &Query) -> Option<Body> {
         let store = &self.reader.store;
         match self.find(query) {
-            Some(MemoryCopy::View(found)) => Some(store.answer(&found, query, &self.caller)?.body),
-            Some(MemoryCopy::Followed(body, _)) => Some(Body::clone(&body)),
+            Some(CachedDnsAnswer::View(found)) => {
+                Some(store.answer(&found, query, &self.caller)?.body)
+            }
+            Some(CachedDnsAnswer::Followed(body, _)) => Some(Body::clone(&body)),
             None => {
-                store.step(|state, moment| {
+                store.step(|state, context| {
                     let key = (query.clone(), self.caller.clone());
                     state
                         .dns
-                        .note_miss(&mut state.copies, moment.now, key, |wait_max| {
+                        .note_miss(&mut state.cache, context.now, key, |wait_max| {
                             self.start_following(query, wait_max)
                         });
                 });
@@ -70,15 +72,15 @@ impl Memory for AgentMemory {
         let list_services = self
             .reader
             .store
-            .step(|state, moment| state.copies.known_services(moment, &self.caller));
+            .step(|state, context| state.cache.known_services(context, &self.caller));
         // Building the list is slow, so it happens after the store is unlocked.
         list_services()
     }
 
     fn index(&self, query: &Query) -> Option<Index> {
         match self.find(query)? {
-            MemoryCopy::View(found) => Some(Index(found.version)),
-            MemoryCopy::Followed(_, at) => at.as_nanos().try_into().ok().map(Index),
+            CachedDnsAnswer::View(found) => Some(Index(found.version)),
+            CachedDnsAnswer::Followed(_, at) => at.as_nanos().try_into().ok().map(Index),
         }
     }
 }
@@ -99,13 +101,18 @@ async fn follow(reader: Arc<Reader>, key: (Query, Caller), max: Duration) {
             ..Read::stale(caller)
         };
         let result = reader.read(query.clone(), read).await;
-        let rights = store.rights(caller, Consistency::Stale).await.ok();
+        let permissions = store.permissions(caller, Consistency::Stale).await.ok();
         let is_denied = matches!(result, Err(ClusterError::Denied(_)));
         let rows = result.as_ref().ok().map(|shared| shared.answer().clone());
-        next = store.step(|state, moment| {
-            state
-                .dns
-                .update(&state.copies, moment.now, &key, rows, is_denied, rights)
+        next = store.step(|state, context| {
+            state.dns.update(
+                &state.cache,
+                context.now,
+                &key,
+                rows,
+                is_denied,
+                permissions,
+            )
         });
         if result.is_err() {
             sleep(RETRY_TIME).await;

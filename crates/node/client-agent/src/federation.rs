@@ -24,7 +24,7 @@ use tribune_rpc::PortAccess;
 use tribune_state::Caller;
 use tribune_state::acl::Resolver;
 
-use crate::{ClientAgent, ClientAgentConfig, DownPolicy, Remote, RightsCache, ViewsConfig};
+use crate::{ClientAgent, ClientAgentConfig, DownPolicy, PermissionCache, Remote, ViewsConfig};
 
 pub struct FederationConfig {
     /// This agent's own datacenter.
@@ -207,7 +207,11 @@ impl Federation {
             server_wait: config.server_wait,
             access: config.access.clone(),
             metrics: Registry::new(),
-            rights: RightsCache::new(config.resolver.clone(), Duration::ZERO, DownPolicy::Deny),
+            permissions: PermissionCache::new(
+                config.resolver.clone(),
+                Duration::ZERO,
+                DownPolicy::Deny,
+            ),
             views: ViewsConfig::default(),
         };
         let through = if config.is_server {

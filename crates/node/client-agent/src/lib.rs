@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-pub use tribune_agent_core::copies::{DownPolicy, RightsCache};
+pub use tribune_agent_core::cache::{DownPolicy, PermissionCache};
 use tribune_base::entropy::random_u64;
 use tribune_base::task::{BoxFuture, Task, boxed};
 use tribune_cluster::feed::Feeds;
@@ -46,7 +46,7 @@ pub use self::link::{CLUSTER_NOT_READY, NoCertificate};
 use self::link::{Dialer, ServerLink};
 use self::reads::Reader;
 pub use self::servers::{PoolChanges, follow_pool};
-use self::store::CopyStore;
+use self::store::CacheStore;
 pub use self::store::ViewsConfig;
 
 /// The configuration of a client agent.
@@ -60,7 +60,7 @@ pub struct ClientAgentConfig {
     /// Proves to servers that this agent may use their port.
     pub access: Arc<PortAccess>,
     pub metrics: Registry,
-    pub rights: RightsCache,
+    pub permissions: PermissionCache,
     pub views: ViewsConfig,
 }
 
@@ -68,7 +68,7 @@ pub struct ClientAgentConfig {
 #[derive(Clone)]
 pub struct ClientAgent {
     link: Arc<ServerLink>,
-    store: Arc<CopyStore>,
+    store: Arc<CacheStore>,
     reader: Arc<Reader>,
     feeds: Feeds,
 }
@@ -103,7 +103,7 @@ impl ClientAgent {
             server_wait,
             access,
             metrics,
-            rights,
+            permissions,
             views,
         } = config;
         let greeting = Greeting {
@@ -120,7 +120,7 @@ impl ClientAgent {
             remote,
         };
         let link = Arc::new(ServerLink::new(dialer, server_wait, &metrics));
-        let store = Arc::new(CopyStore::open(link.clone(), views, rights));
+        let store = Arc::new(CacheStore::open(link.clone(), views, permissions));
         let reader = Arc::new(Reader {
             link: link.clone(),
             store: store.clone(),
@@ -239,7 +239,7 @@ fn register_gauges(reader: &Arc<Reader>, registry: &Registry) {
                 value: count_as_f64(count),
             });
         };
-        add_gauge("client.views", store.lock().copies.views.topics().count());
+        add_gauge("client.views", store.lock().cache.views.topics().count());
         if store.config.is_keeper {
             add_gauge("keeper.services", Keeper { store, keepers }.held_count());
         }

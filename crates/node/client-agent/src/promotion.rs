@@ -99,14 +99,14 @@ async fn poll_primaries(
             if is_silent {
                 Err(ClusterError::NoLeader)
             } else {
-                let call = ServerCall::Copies(Box::new(CopyCall::Standing));
+                let call = ServerCall::Copies(Box::new(CopyCall::FederationStatus));
                 cluster.call(call, Caller::Anonymous).await
             }
         }
     });
     let primaries = all.await.into_iter().map(|(name, outcome)| match outcome {
-        Ok(CallOutcome::Copies(CopyOutcome::Standing(Some(standing)))) => {
-            (name, Some(standing.primary))
+        Ok(CallOutcome::Copies(CopyOutcome::FederationStatus(Some(status)))) => {
+            (name, Some(status.primary))
         }
         _ => (name, None),
     });

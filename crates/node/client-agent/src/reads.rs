@@ -7,10 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
-use tribune_agent_core::client_agent::RequestKind;
-use tribune_agent_core::copies::{
+use tribune_agent_core::cache::{
     ClientRead, ReadInput, ReadMode, ReadStep, Refusal, RememberedAnswer, WaitStep,
 };
+use tribune_agent_core::client_agent::RequestKind;
 use tribune_agent_core::views::Confirmation;
 use tribune_base::clock::whole_ms;
 use tribune_base::entropy::random_u64;
@@ -26,14 +26,14 @@ use tribune_state::{Answer, Caller, Query, Source};
 
 use super::keepers::Keepers;
 use super::link::{ReadResult, ReceivedRows, Remote, ServerLink};
-use super::store::CopyStore;
+use super::store::CacheStore;
 
 type RowsResult = Result<Arc<ReceivedRows>, ClusterError>;
 
 /// Answers each read from a server, from a local copy, or from a keeper.
 pub(super) struct Reader {
     pub link: Arc<ServerLink>,
-    pub store: Arc<CopyStore>,
+    pub store: Arc<CacheStore>,
     pub keepers: Arc<Keepers>,
     /// Cancelled when the agent is about to stop, to end all blocking queries.
     pub ending: CancellationToken,
@@ -91,7 +91,7 @@ impl Reader {
         };
         if let Err(ClusterError::Denied(denial)) = &answer {
             self.store
-                .step(|state, _| state.copies.deny(key, &caller, denial));
+                .step(|state, _| state.cache.deny(key, &caller, denial));
         }
         answer
     }
@@ -150,11 +150,11 @@ impl Reader {
             .await?;
         let at = answer.answer().at;
         let batch = batch_of(answer)?;
-        self.store.step(|state, moment| {
+        self.store.step(|state, context| {
             state
-                .copies
+                .cache
                 .views
-                .confirm(moment.heard, (&query, caller), &batch, at)
+                .confirm(context.heard, (&query, caller), &batch, at)
         });
         Ok(())
     }
@@ -191,11 +191,11 @@ impl Reading<'_> {
             tokio::task::yield_now().await;
         }
         loop {
-            let moment = self.reader.link.moment();
+            let context = self.reader.link.context();
             let mut view = {
                 // One lock covers the decision and the subscription, so no change is missed.
                 let mut state = store.lock();
-                match self.core.wait(&mut state.copies, &moment, index) {
+                match self.core.wait(&mut state.cache, &context, index) {
                     WaitStep::OnView(topic) => state.waiting.entry(topic).or_default().subscribe(),
                     WaitStep::OnServer => break,
                     WaitStep::Done => return None,
@@ -234,7 +234,8 @@ impl Reading<'_> {
         let mut input = ReadInput::Start;
         let mut failure = NoLeader;
         let rows = loop {
-            let step = store.step(|state, moment| self.core.step(&mut state.copies, moment, input));
+            let step =
+                store.step(|state, context| self.core.step(&mut state.cache, context, input));
             input = match step {
                 ReadStep::FromView(view, None) => match store.shared_answer(&view, query, caller) {
                     Some(answer) => return Ok(answer),
@@ -244,10 +245,12 @@ impl Reading<'_> {
                     Some(answer) => return Ok(stale_answer(answer, age)),
                     None => ReadInput::ViewUnusable,
                 },
-                ReadStep::FromKeeper(list, rights, age) => match list.answer(query, &rights) {
-                    Some(answer) => return Ok(stale_answer(answer, age)),
-                    None => ReadInput::KeeperList(None),
-                },
+                ReadStep::FromKeeper(list, permissions, age) => {
+                    match list.answer(query, &permissions) {
+                        Some(answer) => return Ok(stale_answer(answer, age)),
+                        None => ReadInput::KeeperList(None),
+                    }
+                }
                 ReadStep::FromLastAnswer(rows, age) => {
                     return Arc::new(ReceivedRows::new(rows, stale_contact(age)))
                         .decode()
@@ -276,13 +279,13 @@ impl Reading<'_> {
                     }
                 }
                 ReadStep::AskKeepers(service) => {
-                    let now = reader.link.moment().now;
+                    let now = reader.link.context().now;
                     ReadInput::KeeperList(Box::pin(keepers.list(now, &service)).await)
                 }
-                ReadStep::ResolveRights => {
-                    match Box::pin(store.rights(caller, Consistency::Stale)).await {
-                        Err(NoLeader) => ReadInput::Rights(None),
-                        rights => ReadInput::Rights(Some(rights?)),
+                ReadStep::ResolvePermissions => {
+                    match Box::pin(store.permissions(caller, Consistency::Stale)).await {
+                        Err(NoLeader) => ReadInput::Permissions(None),
+                        permissions => ReadInput::Permissions(Some(permissions?)),
                     }
                 }
                 ReadStep::Refuse(Refusal::NeedsServer) => return Err(failure),
@@ -301,23 +304,26 @@ impl Reading<'_> {
         if matches!(self.query, Query::Feed(_)) {
             return Ok(answer);
         }
-        let confirmed = store.step(|state, moment| {
+        let confirmed = store.step(|state, context| {
             self.core
-                .note_answer(&mut state.copies, moment, &answer.answer().body);
+                .note_answer(&mut state.cache, context, &answer.answer().body);
             let age = Duration::from_millis(rows.contact.last_contact_ms);
             Confirmation {
-                at: moment.now,
+                at: context.now,
                 age,
             }
         });
-        if let Ok(rights) = store.rights(&self.read.caller, Consistency::Stale).await {
+        if let Ok(permissions) = store
+            .permissions(&self.read.caller, Consistency::Stale)
+            .await
+        {
             let last = RememberedAnswer {
                 rows: rows.bytes.clone(),
                 confirmed,
-                rights,
+                permissions,
                 version: None,
             };
-            store.lock().copies.answers.put(self.key.clone(), last);
+            store.lock().cache.answers.put(self.key.clone(), last);
         }
         Ok(answer)
     }

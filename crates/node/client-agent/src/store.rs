@@ -1,4 +1,4 @@
-//! Drives the [`Copies`] of a client agent: runs the streams of its views, wakes those who wait for
+//! Drives the [`ClientCache`] of a client agent: runs the streams of its views, wakes those who wait for
 //! them, renews permissions, and saves the views to a file, which is only a cache.
 //!
 //! Invariant: while the copies are locked, nobody builds an answer or locks the link.
@@ -11,7 +11,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
-use tribune_agent_core::copies::{Copies, DnsMemory, Moment, RightsCache, RightsStep};
+use tribune_agent_core::cache::{
+    CacheContext, ClientCache, DnsMemory, PermissionCache, PermissionStep,
+};
 use tribune_agent_core::views::{Found, StreamId, VIEWS_BYTES_MAX, ViewEffect, Views};
 use tribune_base::clock::wall_ms;
 use tribune_base::task::{boxed, spawn_blocking};
@@ -22,7 +24,7 @@ use tribune_state::acl::Resolver;
 use tribune_state::cache::Cache;
 use tribune_state::codec::{encode_answer, encode_query, encoded_bytes};
 use tribune_state::feed::FeedTopic;
-use tribune_state::{Answer, Caller, Query, Rights};
+use tribune_state::{Answer, Caller, Permissions, Query};
 
 use super::link::{ServerLink, lock};
 use super::view_stream;
@@ -67,7 +69,7 @@ impl Default for ViewsConfig {
 }
 
 /// Holds the local copies of a client agent, and carries out the effects that they request.
-pub(super) struct CopyStore {
+pub(super) struct CacheStore {
     pub link: Arc<ServerLink>,
     pub config: ViewsConfig,
     /// Compiles ACL rules into permissions, without the lock on `state`.
@@ -79,7 +81,7 @@ pub(super) struct CopyStore {
 
 #[derive(Default)]
 pub(super) struct StoreState {
-    pub copies: Copies,
+    pub cache: ClientCache,
     pub dns: DnsMemory<AbortOnDropHandle<()>>,
     streams: SortedMap<StreamId, AbortOnDropHandle<()>>,
     /// The blocking queries that wait for each topic. A change drops the sender, which wakes them.
@@ -88,24 +90,28 @@ pub(super) struct StoreState {
     answers: Cache<Query, (u64, Arc<SharedAnswer>), ANSWERS_BYTES_MAX>,
 }
 
-impl CopyStore {
-    pub fn open(link: Arc<ServerLink>, config: ViewsConfig, rights: RightsCache) -> CopyStore {
+impl CacheStore {
+    pub fn open(
+        link: Arc<ServerLink>,
+        config: ViewsConfig,
+        permissions: PermissionCache,
+    ) -> CacheStore {
         let read = |dir: &PathBuf| cache_file::read(&dir.join(FILE), FILE_BYTES_MAX);
         let saved = config.data_dir.as_ref().and_then(read);
         let age_max = config.age_max;
         let views = Views::restore(saved.unwrap_or_default(), wall_ms(), age_max);
-        let resolver = rights.resolver.clone();
-        let copies = Copies {
+        let resolver = permissions.resolver.clone();
+        let cache = ClientCache {
             views,
-            rights,
+            permissions,
             age_max,
-            ..Copies::default()
+            ..ClientCache::default()
         };
         let state = Mutex::new(StoreState {
-            copies,
+            cache,
             ..StoreState::default()
         });
-        CopyStore {
+        CacheStore {
             link,
             config,
             resolver,
@@ -116,7 +122,7 @@ impl CopyStore {
 
     pub fn views_bytes(&self) -> usize {
         let state = self.lock();
-        state.copies.views.bytes() + state.answers.size()
+        state.cache.views.bytes() + state.answers.size()
     }
 
     /// Locks the state for anything that leaves the views unchanged. Changes to views must go
@@ -126,16 +132,19 @@ impl CopyStore {
     }
 
     /// Runs `change` on the locked state, and then carries out the effects that the views request.
-    pub fn step<T>(self: &Arc<Self>, change: impl FnOnce(&mut StoreState, &Moment) -> T) -> T {
-        let moment = self.link.moment();
+    pub fn step<T>(
+        self: &Arc<Self>,
+        change: impl FnOnce(&mut StoreState, &CacheContext) -> T,
+    ) -> T {
+        let context = self.link.context();
         let mut state = self.lock();
-        let result = change(&mut state, &moment);
+        let result = change(&mut state, &context);
         self.carry_out_effects(&mut state);
         result
     }
 
     fn carry_out_effects(self: &Arc<Self>, state: &mut StoreState) {
-        for effect in state.copies.views.take_effects() {
+        for effect in state.cache.views.take_effects() {
             match effect {
                 ViewEffect::Start(id) => {
                     let task = self
@@ -156,12 +165,12 @@ impl CopyStore {
         let answer = found.content.answer(query)?;
         query.unload();
         let key = encode_query(query, caller);
-        if self.lock().copies.is_outdated(&key, found) {
-            let moment = self.link.moment();
+        if self.lock().cache.is_outdated(&key, found) {
+            let context = self.link.context();
             let rows = encode_answer(&answer, usize::MAX);
             self.lock()
-                .copies
-                .replace_answer(&moment, key, caller, found, rows);
+                .cache
+                .replace_answer(&context, key, caller, found, rows);
         }
         Some(answer)
     }
@@ -198,35 +207,41 @@ impl CopyStore {
     }
 
     /// The permissions of a caller. Only a stale request may get cached ones.
-    pub async fn rights(
+    pub async fn permissions(
         self: &Arc<Self>,
         caller: &Caller,
         consistency: Consistency,
-    ) -> Result<Rights, ClusterError> {
+    ) -> Result<Permissions, ClusterError> {
         // Another datacenter has its own ACL settings, and its permissions are never cached.
         if self.link.dialer.remote.is_some() {
             let rules = self.link.request_rules(caller, consistency).await?;
-            return Ok(rules.map_or(Rights::All, |rules| self.resolver.compile(caller, rules)));
+            return Ok(rules.map_or(Permissions::All, |rules| {
+                self.resolver.compile(caller, rules)
+            }));
         }
         if !self.resolver.settings.is_enabled {
-            return Ok(Rights::All);
+            return Ok(Permissions::All);
         }
         if consistency != Consistency::Stale {
             return self.renew(caller, consistency).await;
         }
-        let (step, asked_at) =
-            self.step(|state, moment| (state.copies.rights.resolve(moment, caller), moment.now));
+        let (step, asked_at) = self.step(|state, context| {
+            (
+                state.cache.permissions.resolve(context, caller),
+                context.now,
+            )
+        });
         match step {
-            RightsStep::Use(rights) => Ok(rights),
-            RightsStep::Refuse(denial) => Err(denial.into()),
-            RightsStep::UseAndRenew(rights) => {
+            PermissionStep::Use(permissions) => Ok(permissions),
+            PermissionStep::Refuse(denial) => Err(denial.into()),
+            PermissionStep::UseAndRenew(permissions) => {
                 let store = self.clone();
                 let caller = caller.clone();
                 let renewal = async move { _ = store.renew(&caller, consistency).await };
                 self.link.runtime.spawn(boxed(renewal));
-                Ok(rights)
+                Ok(permissions)
             }
-            RightsStep::AskServer { wait_max, outdated } => {
+            PermissionStep::AskServer { wait_max, outdated } => {
                 let renewal = timeout(
                     wait_max.unwrap_or(Duration::MAX),
                     self.renew(caller, consistency),
@@ -234,8 +249,8 @@ impl CopyStore {
                 match renewal.await.unwrap_or(Err(ClusterError::NoLeader)) {
                     Err(error @ (ClusterError::NoLeader | ClusterError::LeadershipLost)) => self
                         .lock()
-                        .copies
-                        .rights
+                        .cache
+                        .permissions
                         .without_server(asked_at, caller, outdated)
                         .ok_or(error),
                     renewed => renewed,
@@ -249,36 +264,39 @@ impl CopyStore {
         &self,
         caller: &Caller,
         consistency: Consistency,
-    ) -> Result<Rights, ClusterError> {
-        let asked_at = self.link.moment().now;
+    ) -> Result<Permissions, ClusterError> {
+        let asked_at = self.link.context().now;
         let rules = match self.link.request_rules(caller, consistency).await {
             // The server runs an earlier version that has no access control.
             Err(ClusterError::UnknownRequest) => None,
             Err(error @ ClusterError::Denied(_)) => {
-                self.lock().copies.rights.forget(caller);
+                self.lock().cache.permissions.forget(caller);
                 return Err(error);
             }
             rules => rules?,
         };
-        let rights = self.resolver.with_own_default(caller, rules);
-        self.lock().copies.rights.confirm(asked_at, caller, &rights);
-        Ok(rights)
+        let permissions = self.resolver.with_own_default(caller, rules);
+        self.lock()
+            .cache
+            .permissions
+            .confirm(asked_at, caller, &permissions);
+        Ok(permissions)
     }
 
     /// Periodically drops idle views, and saves the remaining ones to the cache file.
     pub async fn maintain(self: &Arc<Self>) {
-        let (mut saved_grants, mut saved_rows) = self.lock().copies.views.revisions();
+        let (mut saved_grants, mut saved_rows) = self.lock().cache.views.revisions();
         let mut saved_at = Duration::ZERO;
         loop {
             sleep(MAINTENANCE_INTERVAL).await;
-            let ((grants, rows), now) = self.step(|state, moment| {
-                if moment.is_connected {
-                    state.copies.views.sweep(moment.now);
+            let ((grants, rows), now) = self.step(|state, context| {
+                if context.is_connected {
+                    state.cache.views.sweep(context.now);
                 }
                 state
                     .waiting
                     .retain(|_, sender| sender.receiver_count() > 0);
-                (state.copies.views.revisions(), moment.now)
+                (state.cache.views.revisions(), context.now)
             });
 
             let interval = if rows == saved_rows {
@@ -301,13 +319,13 @@ impl CopyStore {
             return;
         };
         let _guard = self.saving.lock().await;
-        let Moment {
+        let CacheContext {
             now,
             wall_ms,
             heard,
             ..
-        } = self.link.moment();
-        let saved = self.lock().copies.views.save(now, wall_ms, heard.age(now));
+        } = self.link.context();
+        let saved = self.lock().cache.views.save(now, wall_ms, heard.age(now));
         if !saved.is_empty() || file.exists() {
             let _ = spawn_blocking(move || cache_file::write(&file, &saved)).await;
         }

@@ -16,37 +16,37 @@ use tribune_state::feed::FeedQuery;
 use tribune_state::{Caller, Query};
 
 use super::link::ReceivedAnswer;
-use super::store::{CopyStore, StoreState};
+use super::store::{CacheStore, StoreState};
 
 /// The pause before a stream restarts, so that one that keeps ending cannot keep a server busy.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 const OVERLOAD_PAUSE: Duration = Duration::from_secs(10);
 
 /// Runs a stream, and restarts it for as long as the views need it.
-pub(super) async fn run(store: Arc<CopyStore>, id: StreamId) {
-    while let Some((query, caller)) = store.step(|state, _| state.copies.views.subscription(&id)) {
+pub(super) async fn run(store: Arc<CacheStore>, id: StreamId) {
+    while let Some((query, caller)) = store.step(|state, _| state.cache.views.subscription(&id)) {
         let topic = query.topics.first().cloned();
         let ended = follow(&store, &id, query, &caller).await;
         let is_overloaded = matches!(
             ended,
             Err(ClusterError::Overloaded | ClusterError::TooManyWait)
         );
-        store.step(|StoreState { copies, .. }, moment| {
-            copies.views.lose(&id, moment.heard);
+        store.step(|StoreState { cache, .. }, context| {
+            cache.views.lose(&id, context.heard);
             match ended {
                 Ok(()) | Err(ClusterError::NoLeader | ClusterError::LeadershipLost) => {}
-                Err(_) if is_overloaded => copies.views.delay(&id),
+                Err(_) if is_overloaded => cache.views.delay(&id),
                 // An unknown token loses all its topics, not only the topic of this stream.
                 Err(ClusterError::Denied(denial)) if denial.is_unknown_token() => {
-                    copies.revoke(None, &caller)
+                    cache.revoke(None, &caller)
                 }
-                Err(ClusterError::Denied(_)) => copies.revoke(topic.as_ref(), &caller),
+                Err(ClusterError::Denied(_)) => cache.revoke(topic.as_ref(), &caller),
                 Err(error) => {
                     tracing::debug!(
                         ?topic, %error,
                         "a local view is unavailable: its reads go to the servers"
                     );
-                    copies.views.refuse(moment.now, &id);
+                    cache.views.refuse(context.now, &id);
                 }
             }
         });
@@ -62,7 +62,7 @@ pub(super) async fn run(store: Arc<CopyStore>, id: StreamId) {
 
 /// Applies the batches of one stream to the views, until the stream ends or must start over.
 async fn follow(
-    store: &Arc<CopyStore>,
+    store: &Arc<CacheStore>,
     id: &StreamId,
     query: FeedQuery,
     caller: &Caller,
@@ -75,14 +75,16 @@ async fn follow(
             ReceivedAnswer::Rows(rows) => {
                 let batch = batch_of(rows.decode().await?)?;
                 let at = batch.shared().answer().at;
-                let has_changed_permissions =
-                    store.lock().copies.forget_changed_rights(caller, &batch);
+                let has_changed_permissions = store
+                    .lock()
+                    .cache
+                    .forget_changed_permissions(caller, &batch);
                 // Use the time of the server's last message instead of the current time. On a busy
                 // machine, this task runs long after the batch has arrived.
-                let received_at = store.link.moment().heard.at;
+                let received_at = store.link.context().heard.at;
                 let may_continue = store.step(|state, _| {
                     state
-                        .copies
+                        .cache
                         .views
                         .receive(received_at, id, caller, &batch, at)
                 });
@@ -90,13 +92,13 @@ async fn follow(
                     break;
                 }
                 if has_changed_permissions {
-                    let _ = Box::pin(store.rights(caller, Consistency::Stale)).await;
+                    let _ = Box::pin(store.permissions(caller, Consistency::Stale)).await;
                 }
             }
             ReceivedAnswer::Reply(reply) => {
                 if let Reply::Seal(seal, signature) = &*reply {
                     store.step(|state, _| {
-                        state.copies.views.seal(id, seal.clone(), signature.clone())
+                        state.cache.views.seal(id, seal.clone(), signature.clone())
                     });
                 }
             }

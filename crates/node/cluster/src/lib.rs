@@ -27,7 +27,7 @@ pub use tribune_replica::{
 use tribune_state::acl::{AclSettings, may_ask};
 use tribune_state::listing::KnownService;
 use tribune_state::query::TypedQuery;
-use tribune_state::{Body, Caller, Command, Index, Outcome, Query, Rights, View};
+use tribune_state::{Body, Caller, Command, Index, Outcome, Permissions, Query, View};
 
 use crate::export::Export;
 use crate::feed::Feeds;
@@ -77,7 +77,11 @@ pub trait Cluster: ClusterStatus + Upkeep {
     /// Resolves a caller's permissions, so that the agent can authorise access to its local data.
     ///
     /// For a stale request, a client agent may use permissions that it cached for `acl.token_ttl`.
-    fn rights(&self, caller: Caller, consistency: Consistency) -> PendingResult<'_, Rights>;
+    fn permissions(
+        &self,
+        caller: Caller,
+        consistency: Consistency,
+    ) -> PendingResult<'_, Permissions>;
 
     /// Asks a server to verify a credential from another system, and to issue a token for it.
     fn login(&self, _login: Login) -> PendingResult<'_, LoginOutcome> {
@@ -219,13 +223,13 @@ pub trait Memory: Send + Sync {
     }
 }
 
-impl Memory for (Arc<View>, Rights) {
+impl Memory for (Arc<View>, Permissions) {
     fn answer(&self, query: &Query) -> Option<Body> {
-        let (view, rights) = self;
+        let (view, permissions) = self;
         // The default ACL settings suffice: only the catalog is read this way, and no setting
         // affects it.
-        may_ask(&AclSettings::default(), rights, query).ok()?;
-        Some(view.body(query, rights))
+        may_ask(&AclSettings::default(), permissions, query).ok()?;
+        Some(view.body(query, permissions))
     }
 
     fn index(&self, query: &Query) -> Option<Index> {

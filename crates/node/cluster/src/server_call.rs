@@ -11,7 +11,7 @@ use tribune_api::operator::datacenter::{DatacenterReport, LinkTest};
 use tribune_api::operator::mode::{ModeChange, ModeReport};
 use tribune_api::operator::trends::{ClusterTrend, ServiceTrend};
 use tribune_diagnosis::Audience;
-use tribune_federation::Standing;
+use tribune_federation::FederationStatus;
 use tribune_gossip::KeyAction;
 use tribune_mesh_ca_core::datacenters::RootReport;
 use tribune_mesh_rules::write::EntryWrite;
@@ -130,7 +130,7 @@ pub enum CallOutcome {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum CopyCall {
     /// Asks which datacenter this one considers the primary. This call needs no token.
-    Standing,
+    FederationStatus,
     /// Lists the rows in which this datacenter's copies differ from their sources.
     Differences,
     Settle(Settlement),
@@ -166,7 +166,7 @@ pub enum CopyOutcome {
     Done,
     /// Which datacenter this one considers the primary. `None` until all of its servers record the
     /// lineage of copied rows.
-    Standing(Option<Box<Standing>>),
+    FederationStatus(Option<Box<FederationStatus>>),
     Differences(Differences),
     Promotion(Box<Promotion>),
     Fingerprint(u64),

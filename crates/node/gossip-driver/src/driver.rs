@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep_until};
 use tracing::debug;
 use tribune_base::task::{TaskSet, boxed};
 use tribune_gossip::{
-    Asker, Effect, Input, JoinId, JoinResult, KeyAnswer, KeyRequest, Keyring, MemberEvent, Members,
-    NodeName, Pool, UserEvent,
+    Effect, Input, JoinId, JoinResult, KeyAnswer, KeyRequest, Keyring, MemberEvent, Members,
+    NodeName, Pool, QueryOrigin, UserEvent,
 };
 use tribune_os::net::sockets::{canonical, set_receive_buffer};
 use tribune_replica::datacenters::PoolCoordinates;
@@ -42,7 +42,7 @@ struct KeyQueries {
     /// Where to deliver the answers to each key query that this agent has sent, by query id.
     sent: HashMap<u32, KeyAnswers>,
     /// The queue of key requests that this agent has received and must carry out.
-    received: mpsc::Sender<(Asker, KeyRequest)>,
+    received: mpsc::Sender<(QueryOrigin, KeyRequest)>,
 }
 
 /// A request that another agent has sent over TCP. Sending `None` to `answer` closes the connection
@@ -91,7 +91,7 @@ impl Driver {
         pool: Pool,
         socket: UdpSocket,
         published: Published,
-        key_requests: mpsc::Sender<(Asker, KeyRequest)>,
+        key_requests: mpsc::Sender<(QueryOrigin, KeyRequest)>,
     ) -> io::Result<Self> {
         set_receive_buffer(&socket, RECEIVE_BUFFER_BYTES)?;
         Ok(Self {

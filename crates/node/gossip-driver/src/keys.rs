@@ -16,8 +16,8 @@ use tribune_base::task::{BoxFuture, join_all, spawn_blocking};
 pub use tribune_cluster::server_call::{KeyringRequest, PoolReport};
 use tribune_disk::private_file;
 use tribune_gossip::{
-    Asker, GossipKey, Input, KEY_QUERY_TIME_MAX, KEYS_MAX, KeyAction, KeyAnswer, KeyError,
-    KeyRequest, Keyring, MemberStatus, Members, NodeName,
+    GossipKey, Input, KEY_QUERY_TIME_MAX, KEYS_MAX, KeyAction, KeyAnswer, KeyError, KeyRequest,
+    Keyring, MemberStatus, Members, NodeName, QueryOrigin,
 };
 use tribune_sorted::SortedMap;
 use tribune_state::Secret;
@@ -208,7 +208,7 @@ fn report(is_wan: bool, answers: Answers) -> PoolReport {
 pub(super) async fn serve(
     pool: PoolKeys,
     file: Option<PathBuf>,
-    mut requests: mpsc::Receiver<(Asker, KeyRequest)>,
+    mut requests: mpsc::Receiver<(QueryOrigin, KeyRequest)>,
 ) {
     while let Some((asker, request)) = requests.recv().await {
         let answer = answer(&pool.keyring, file.clone(), request).await;

@@ -140,8 +140,8 @@ impl Driver {
     fn accept(&mut self, message: Message) {
         // Errors from `send` are ignored below, because they only mean that the caller has gone.
         match message {
-            Message::Request(request, rights, answer) => {
-                if let Err(denial) = self.core.authorize(&request, rights) {
+            Message::Request(request, permissions, answer) => {
+                if let Err(denial) = self.core.authorize(&request, permissions) {
                     let _ = answer.send(Err(RequestError::Denied(denial)));
                     return;
                 }

@@ -31,7 +31,7 @@ use tribune_base::task::{TaskSet, ask, boxed};
 use tribune_cluster::Cluster;
 use tribune_disk::FileDisk;
 use tribune_state::ServiceName;
-use tribune_state::acl::{AgentTokens, Rights};
+use tribune_state::acl::{AgentTokens, Permissions};
 use tribune_state::catalog::{CheckRow, ServiceRow};
 use tribune_state::ids::{CheckId, ServiceId};
 
@@ -57,7 +57,11 @@ pub struct Local {
 #[derive(Debug)]
 enum Message {
     /// A request for a change.
-    Request(Request, Rights, oneshot::Sender<Result<(), RequestError>>),
+    Request(
+        Request,
+        Permissions,
+        oneshot::Sender<Result<(), RequestError>>,
+    ),
     Registrations(oneshot::Sender<Vec<Registration>>),
     /// A request for diagnostics about the runs of a service's checks and of the node's checks.
     Runs(ServiceId, oneshot::Sender<BTreeMap<CheckId, WhyRuns>>),
@@ -178,15 +182,19 @@ impl Local {
     /// # Errors
     /// If the request is refused, or the agent is stopping.
     pub async fn request(&self, request: Request) -> Result<(), RequestError> {
-        self.request_with(request, Rights::All).await
+        self.request_with(request, Permissions::All).await
     }
 
     /// Like [`Local::request`], but on behalf of a client with these permissions.
     ///
     /// # Errors
     /// If a permission is missing, the request is refused, or the agent is stopping.
-    pub async fn request_with(&self, request: Request, rights: Rights) -> Result<(), RequestError> {
-        self.send(|answer| Message::Request(request, rights, answer))
+    pub async fn request_with(
+        &self,
+        request: Request,
+        permissions: Permissions,
+    ) -> Result<(), RequestError> {
+        self.send(|answer| Message::Request(request, permissions, answer))
             .await?
     }
 

@@ -10,31 +10,33 @@ use tribune_state::acl::{Resource, RowFilter};
 use tribune_state::config_entry::WILDCARD;
 use tribune_state::session::SessionQuery;
 use tribune_state::txn::TxnOutcome;
-use tribune_state::{Caller, Key, NodeName, Outcome, Rights, Source, level, query};
+use tribune_state::{Caller, Key, NodeName, Outcome, Permissions, Source, level, query};
 
 use super::Server;
 
 /// Resolves a caller's permissions from this server's own state, which may be behind the leader's.
-pub(super) fn known_rights(server: &Server, caller: &Caller) -> Option<Rights> {
+pub(super) fn known_permissions(server: &Server, caller: &Caller) -> Option<Permissions> {
     let shared = &server.shared;
     shared
         .acl()
-        .rights(&shared.view(), caller, || shared.wall_ms())
+        .permissions(&shared.view(), caller, || shared.wall_ms())
         .ok()
 }
 
 /// Resolves a caller's permissions, with the help of the leader if this server may be behind.
-pub(super) async fn rights(
+pub(super) async fn permissions(
     server: &Server,
     caller: Caller,
     consistency: Consistency,
-) -> Result<Rights, ClusterError> {
+) -> Result<Permissions, ClusterError> {
     let role = server.shared.role();
     let is_up_to_date = role.caught_up && !role.is_stuck();
     let has_no_leader = role.leader == 0;
     let may_use_local_state = consistency == Consistency::Stale && (has_no_leader || is_up_to_date);
-    match known_rights(server, &caller) {
-        Some(rights) if may_use_local_state || rights == Rights::All => return Ok(rights),
+    match known_permissions(server, &caller) {
+        Some(permissions) if may_use_local_state || permissions == Permissions::All => {
+            return Ok(permissions);
+        }
         _ => {}
     }
 
@@ -69,11 +71,11 @@ pub(super) async fn check_signal(
     signal: &Signal,
     caller: Caller,
 ) -> Result<bool, ClusterError> {
-    let rights = rights(server, caller, Consistency::Stale).await?;
+    let permissions = permissions(server, caller, Consistency::Stale).await?;
 
     // The permission to renew a session depends on the session's node.
     let mut node = Some(NodeName::default());
-    if let (Signal::SessionRenew(id), Rights::Of(_)) = (signal, &rights) {
+    if let (Signal::SessionRenew(id), Permissions::Of(_)) = (signal, &permissions) {
         node = server
             .shared
             .view()
@@ -92,7 +94,7 @@ pub(super) async fn check_signal(
     }
     let Some(node) = node else { return Ok(false) };
     if let Some(permission) = signal.need(&node) {
-        rights.require(permission)?;
+        permissions.require(permission)?;
     }
     Ok(true)
 }
@@ -103,8 +105,8 @@ pub(super) async fn filter_reports(
     caller: Caller,
     outcome: &mut SignalOutcome,
 ) -> Result<(), ClusterError> {
-    let rights = rights(server, caller, Consistency::Stale).await?;
-    let filter = RowFilter::new(&rights);
+    let permissions = permissions(server, caller, Consistency::Stale).await?;
+    let filter = RowFilter::new(&permissions);
     // Anyone may see the wildcard. It reveals only that there are more pairs of services than the
     // leader counts individually.
     let is_visible = |name: &str| name == WILDCARD || filter.shows(Resource::Service, name);
@@ -132,8 +134,8 @@ pub(super) async fn filter_txn_results(
     caller: Caller,
     mut outcome: Box<TxnOutcome>,
 ) -> Outcome {
-    match server.rights(caller, Consistency::Stale).await {
-        Ok(rights) => RowFilter::new(&rights).filter_results(&mut outcome),
+    match server.permissions(caller, Consistency::Stale).await {
+        Ok(permissions) => RowFilter::new(&permissions).filter_results(&mut outcome),
         // The transaction is already applied, so hide its results instead of reporting an error.
         Err(_) => outcome.results.clear(),
     }

@@ -24,7 +24,7 @@ const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, ClusterError> {
     let shared = &server.shared;
     server
-        .rights(read.caller.clone(), read.consistency)
+        .permissions(read.caller.clone(), read.consistency)
         .await?
         .require(Resource::Acl.write(""))?;
 

@@ -17,7 +17,7 @@ use tribune_cluster::{
     Signal, SignalOutcome, Status, Upkeep, Write,
 };
 use tribune_replica::clusters::ClusterTag;
-use tribune_replica::consul_members::{Duty, Rivals, needs_current_data};
+use tribune_replica::consul_members::{ConsulQuorum, ServingPolicy, needs_current_data};
 use tribune_replica::disk_health::DiskHealth;
 use tribune_replica::requests::{
     Priority, RateVerdict, ReadRequest, ReadStep, RequestLimits, RequestSender, ServerAccess,
@@ -63,7 +63,7 @@ pub struct Server {
     pub(crate) profile: Arc<Profile>,
     pub(crate) metrics: Arc<RequestMetrics>,
     /// True while Consul's servers in the gossip pool could elect a leader. This is a lock-free
-    /// copy of a part of the pool's `Duty`, because reads and DNS queries check it.
+    /// copy of a part of the pool's `ServingPolicy`, because reads and DNS queries check it.
     pub(crate) consul_can_elect: Arc<AtomicBool>,
     /// Each running backup holds one of these permits.
     pub(crate) export_permits: Arc<Semaphore>,
@@ -104,10 +104,14 @@ impl Server {
             return Ok(());
         };
         let now = self.shared.now();
-        let rights = access::known_rights(self, caller);
-        let accessor = rights
-            .filter(|rights| rights.caller().is_some_and(|caller| !caller.is_anonymous()))
-            .map(|rights| rights.accessor().to_owned());
+        let permissions = access::known_permissions(self, caller);
+        let accessor = permissions
+            .filter(|permissions| {
+                permissions
+                    .caller()
+                    .is_some_and(|caller| !caller.is_anonymous())
+            })
+            .map(|permissions| permissions.accessor().to_owned());
         let sender = RequestSender { accessor, address };
         let verdict = limits
             .lock()
@@ -353,9 +357,9 @@ impl Server {
     }
 
     /// Records whether Consul's servers in the gossip pool could elect a leader. Only the task that
-    /// sets the pool's `Duty` may call this, so that the two stay in agreement.
-    pub fn set_rivals(&self, rivals: Rivals) {
-        let can_elect = rivals == Rivals::Electable;
+    /// sets the pool's `ServingPolicy` may call this, so that the two stay in agreement.
+    pub fn set_consul_quorum(&self, consul_quorum: ConsulQuorum) {
+        let can_elect = consul_quorum == ConsulQuorum::Electable;
         let could_elect = self.consul_can_elect.swap(can_elect, Ordering::SeqCst);
         if can_elect && !could_elect {
             self.shared.restart_waiting_queries();
@@ -490,14 +494,14 @@ impl ClusterStatus for Server {
     }
 
     fn is_superseded(&self) -> bool {
-        let rivals = if self.consul_can_elect.load(Ordering::SeqCst) {
-            Rivals::Electable
+        let consul_quorum = if self.consul_can_elect.load(Ordering::SeqCst) {
+            ConsulQuorum::Electable
         } else {
-            Rivals::None
+            ConsulQuorum::None
         };
-        Duty {
+        ServingPolicy {
             mode: self.shared.view().mode(),
-            rivals,
+            consul_quorum,
         }
         .is_superseded()
     }
@@ -627,7 +631,7 @@ mod tests {
             consul_can_elect: Arc::default(),
             export_permits: Arc::new(Semaphore::new(1)),
         };
-        server.set_rivals(Rivals::Electable);
+        server.set_consul_quorum(ConsulQuorum::Electable);
         let cause = server.why_no_leader().await.expect("a cause");
         assert!(cause.contains("no leader answers"), "{cause}");
     }

@@ -15,7 +15,7 @@ use tribune_cluster::{
 };
 use tribune_replica::requests::{ServerAccess as _, current_view};
 use tribune_state::stamp::Origin;
-use tribune_state::{Caller, Command, Outcome, Query, Rights, Source};
+use tribune_state::{Caller, Command, Outcome, Permissions, Query, Source};
 
 use super::copies::writes::{self, WriteSender};
 use super::{Server, access, calls, copies};
@@ -96,8 +96,12 @@ impl Cluster for Server {
         }))
     }
 
-    fn rights(&self, caller: Caller, consistency: Consistency) -> PendingResult<'_, Rights> {
-        Box::pin(access::rights(self, caller, consistency))
+    fn permissions(
+        &self,
+        caller: Caller,
+        consistency: Consistency,
+    ) -> PendingResult<'_, Permissions> {
+        Box::pin(access::permissions(self, caller, consistency))
     }
 
     fn login(&self, login: Login) -> PendingResult<'_, LoginOutcome> {
@@ -129,9 +133,9 @@ impl Cluster for Server {
         match self
             .shared
             .acl()
-            .rights(&view, caller, || self.shared.wall_ms())
+            .permissions(&view, caller, || self.shared.wall_ms())
         {
-            Ok(rights) => Arc::new((view, rights)),
+            Ok(permissions) => Arc::new((view, permissions)),
             Err(_) => Arc::new(NoMemory),
         }
     }

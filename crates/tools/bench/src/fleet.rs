@@ -39,7 +39,7 @@ impl Fleet {
                     "dc1",
                 ),
                 metrics: Registry::new(),
-                rights: Default::default(),
+                permissions: Default::default(),
                 views: Default::default(),
             };
             let (agent, run) = ClientAgent::start(config, cluster.subscribe());

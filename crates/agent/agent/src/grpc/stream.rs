@@ -16,7 +16,7 @@ use tribune_http_api::api::xds::Presence;
 use tribune_http_api::{ApiHandle, access};
 use tribune_http_endpoints::mesh::proxy::default_token;
 use tribune_http_server::params::Params;
-use tribune_mesh_control::feed::ProxyRequest;
+use tribune_mesh_control::updater::ProxyRequest;
 use tribune_mesh_model::stream::XdsClient;
 use tribune_metrics::Counter;
 use tribune_ordering::CollectOrdered as _;

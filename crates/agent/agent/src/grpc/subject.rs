@@ -13,7 +13,7 @@ use tribune_http_api::{Api, HttpError, access};
 use tribune_http_endpoints::mesh::proxy::accept;
 use tribune_mesh_control::ControlError;
 use tribune_mesh_control::direct::{self, Readable};
-use tribune_mesh_control::feed::{self, ProxyRequest, Updates};
+use tribune_mesh_control::updater::{self, ProxyRequest, Updates};
 use tribune_mesh_model::stream::{Report, Update};
 use tribune_pki::{CertificateInfo, built_in};
 use tribune_sorted::SortedMap;
@@ -42,7 +42,7 @@ pub(super) struct Subject {
     /// The state of a client without a sidecar, or `None` if the client is a proxy.
     direct: Option<Direct>,
     /// One feed per service name. A proxy has a single feed, whose key is the proxy's id.
-    feeds: SortedMap<String, Feed>,
+    sources: SortedMap<String, UpdateSource>,
     /// The cached combination of the snapshots of all feeds. Any change resets it to `None`.
     snapshot: Option<Snapshot>,
     started: Instant,
@@ -65,7 +65,7 @@ struct Direct {
     slots: Arc<Semaphore>,
 }
 
-struct Feed {
+struct UpdateSource {
     updates: Updates,
     inputs: Inputs,
     snapshot: Snapshot,
@@ -83,12 +83,12 @@ impl Subject {
         let is_registered = registered.is_some_and(|row| !row.kind.is_empty());
         let is_grpc = node.is_grpc();
         let caller = request.caller.clone();
-        let mut feeds = SortedMap::new();
+        let mut sources = SortedMap::new();
         let mut direct = None;
         if !is_grpc && (node.is_proxy || is_registered) {
             access::refuse_blocked(&api, "/v1/agent/connect/ca/leaf/")?;
-            let updates = feed::of_registered(api.mesh(), node.id.clone(), request).await?;
-            feeds.insert(node.id.clone(), Feed::new(updates, false, None));
+            let updates = updater::of_registered(api.mesh(), node.id.clone(), request).await?;
+            sources.insert(node.id.clone(), UpdateSource::new(updates, false, None));
         } else {
             access::refuse_blocked(&api, "/v1/health/service/")?;
             let mut readable = direct::readable(api.mesh(), caller.clone(), false).await?;
@@ -111,7 +111,7 @@ impl Subject {
             caller,
             id: node.id,
             direct,
-            feeds,
+            sources,
             snapshot: None,
             started: Instant::now(),
             last_problem: String::new(),
@@ -129,8 +129,8 @@ impl Subject {
                 .direct
                 .as_ref()
                 .is_some_and(|direct| direct.lists_services && direct.readable.services.is_none());
-            for feed in self.feeds.values() {
-                all.extend(&feed.snapshot);
+            for source in self.sources.values() {
+                all.extend(&source.snapshot);
             }
             if let Some(direct) = &self.direct {
                 all.keep_clusters(&direct.clusters);
@@ -151,9 +151,9 @@ impl Subject {
     }
 
     pub fn warnings(&self) -> Vec<String> {
-        self.feeds
+        self.sources
             .values()
-            .flat_map(|feed| feed.inputs.warnings())
+            .flat_map(|source| source.inputs.warnings())
             .take(WARNINGS_MAX)
             .collect()
     }
@@ -182,14 +182,14 @@ impl Subject {
             }
             let routed = session
                 .names(ResourceType::Routes)
-                .filter_map(|name| self.feeds.get(name));
+                .filter_map(|name| self.sources.get(name));
             let listed = direct
                 .chosen
                 .iter()
                 .chain(direct.readable.services.iter().flatten());
             clusters.extend(
                 listed
-                    .chain(routed.flat_map(|feed| feed.snapshot.routed_clusters()))
+                    .chain(routed.flat_map(|source| source.snapshot.routed_clusters()))
                     .cloned(),
             );
         }
@@ -207,20 +207,23 @@ impl Subject {
             return Err(Status::new(Code::ResourceExhausted, message));
         }
 
-        if !wanted.iter().eq(self.feeds.keys()) || clusters != direct.clusters {
+        if !wanted.iter().eq(self.sources.keys()) || clusters != direct.clusters {
             direct.clusters = clusters;
             self.snapshot = None;
             // Keep the feeds that are still wanted. This leaves only new services in `wanted`.
-            self.feeds.retain(|name, _| wanted.remove(name));
+            self.sources.retain(|name, _| wanted.remove(name));
             for name in wanted {
                 let Ok(slot) = direct.slots.clone().try_acquire_owned() else {
                     let message =
                         format!("the agent's xDS clients already follow {SERVICES_MAX} services");
                     return Err(Status::new(Code::ResourceExhausted, message));
                 };
-                let updates = feed::of_service(self.api.mesh(), self.caller.clone(), name.clone())?;
-                self.feeds
-                    .insert(name, Feed::new(updates, direct.client.is_grpc, Some(slot)));
+                let updates =
+                    updater::of_service(self.api.mesh(), self.caller.clone(), name.clone())?;
+                self.sources.insert(
+                    name,
+                    UpdateSource::new(updates, direct.client.is_grpc, Some(slot)),
+                );
             }
         }
         Ok(())
@@ -229,9 +232,9 @@ impl Subject {
     /// Waits until the snapshot may have changed. Dropping the future loses no update.
     pub async fn changed(&mut self) -> Result<(), Status> {
         let deadline = self
-            .feeds
+            .sources
             .values()
-            .filter_map(|feed| feed.inputs.deadline())
+            .filter_map(|source| source.inputs.deadline())
             .min();
         let mut expiry = std::pin::pin!(until(deadline.map(|time| self.started + time)));
         poll_fn(|context| {
@@ -255,14 +258,14 @@ impl Subject {
             self.snapshot = None;
         }
         let now = self.started.elapsed();
-        for (name, feed) in &mut self.feeds {
-            let mut has_changed = feed.inputs.expire(now);
-            while let Poll::Ready(update) = feed.updates.poll_recv(context) {
-                let update = update.ok_or_else(|| end_of_updates(&self.api, &feed.updates))?;
+        for (name, source) in &mut self.sources {
+            let mut has_changed = source.inputs.expire(now);
+            while let Poll::Ready(update) = source.updates.poll_recv(context) {
+                let update = update.ok_or_else(|| end_of_updates(&self.api, &source.updates))?;
                 if let Some(life) = certificate_life(&update) {
-                    feed.inputs.set_certificate_life(life);
+                    source.inputs.set_certificate_life(life);
                 }
-                for why in feed.inputs.take(update, now) {
+                for why in source.inputs.take(update, now) {
                     if why == self.last_problem {
                         continue;
                     }
@@ -277,9 +280,9 @@ impl Subject {
             }
             if has_changed {
                 self.snapshot = None;
-                feed.snapshot = match &self.direct {
-                    Some(direct) => tribune_xds::of_service(name, &feed.inputs, &direct.client),
-                    None => tribune_xds::of_proxy(&feed.inputs),
+                source.snapshot = match &self.direct {
+                    Some(direct) => tribune_xds::of_service(name, &source.inputs, &direct.client),
+                    None => tribune_xds::of_proxy(&source.inputs),
                 };
             }
         }
@@ -290,10 +293,10 @@ impl Subject {
     /// everything that it was sent.
     pub fn confirm(&self) {
         if self.is_proxy()
-            && let Some(feed) = self.feeds.get(&self.id)
+            && let Some(source) = self.sources.get(&self.id)
         {
             let roster = &self.api.caches.mesh.roster;
-            roster.confirm(feed.inputs.plan_version(), None);
+            roster.confirm(source.inputs.plan_version(), None);
         }
     }
 
@@ -309,9 +312,9 @@ impl Subject {
     }
 }
 
-impl Feed {
-    fn new(updates: Updates, is_grpc: bool, slot: Option<OwnedSemaphorePermit>) -> Feed {
-        Feed {
+impl UpdateSource {
+    fn new(updates: Updates, is_grpc: bool, slot: Option<OwnedSemaphorePermit>) -> UpdateSource {
+        UpdateSource {
             updates,
             inputs: Inputs::new(is_grpc),
             snapshot: Snapshot::loading(),

@@ -19,7 +19,7 @@ use tribune_client::Error;
 use tribune_config::RuntimeConfig;
 use tribune_http_api::{ApiHandle, Call, FILTERED, INDEX};
 use tribune_local_services::Prober;
-use tribune_watch::{Fetched, PlanError, Runner, Watching};
+use tribune_watch::{ConfiguredWatch, Fetched, PlanError, Runner};
 
 /// The running watches. Dropping this value stops them.
 pub struct Watches {
@@ -40,7 +40,7 @@ impl Watches {
     }
 
     /// Replaces the running watches. Each new watch first calls its handler with the current value.
-    pub async fn replace(&mut self, watchings: Vec<Watching>) {
+    pub async fn replace(&mut self, watchings: Vec<ConfiguredWatch>) {
         self.running.shutdown().await;
         for watching in watchings {
             let handle = self.handle.clone();
@@ -54,17 +54,17 @@ impl Watches {
 ///
 /// # Errors
 /// If a watch is invalid. Validation of the configuration normally reports that earlier.
-pub fn of(config: &RuntimeConfig) -> Result<Vec<Watching>, PlanError> {
+pub fn of(config: &RuntimeConfig) -> Result<Vec<ConfiguredWatch>, PlanError> {
     config
         .watches
         .expose()
         .iter()
-        .map(Watching::parse)
+        .map(ConfiguredWatch::parse)
         .collect()
 }
 
-async fn run(watching: Watching, handle: Arc<ApiHandle>, prober: Arc<dyn Prober>) {
-    let Watching {
+async fn run(watching: ConfiguredWatch, handle: Arc<ApiHandle>, prober: Arc<dyn Prober>) {
+    let ConfiguredWatch {
         plan,
         handler,
         token,

@@ -64,11 +64,11 @@ impl Prober for Remembers {
     }
 }
 
-fn watching(block: Value) -> Watching {
-    Watching::parse(&block).unwrap()
+fn watching(block: Value) -> ConfiguredWatch {
+    ConfiguredWatch::parse(&block).unwrap()
 }
 
-fn called(url: &str) -> Watching {
+fn called(url: &str) -> ConfiguredWatch {
     watching(json!({
         "type": "key", "key": "w", "handler_type": "http",
         "http_handler_config": {"path": url, "header": {"X-Own": ["1"]}},

@@ -228,10 +228,10 @@ fn only_the_recovery_token_manages_an_agent_without_servers() {
     ] {
         let mut config = with_token(client_config(), "agent_recovery", configured);
         config.security.acl_enabled = has_acls;
-        let rights = AgentAccess::open(&config)
+        let permissions = AgentAccess::open(&config)
             .unwrap()
-            .recovery_rights(&sent.into(), "node1");
-        assert_eq!(rights.is_some(), expected, "{case}");
+            .recovery_permissions(&sent.into(), "node1");
+        assert_eq!(permissions.is_some(), expected, "{case}");
     }
 }
 
@@ -239,7 +239,9 @@ fn only_the_recovery_token_manages_an_agent_without_servers() {
 fn the_recovery_token_may_only_manage_this_agent_and_read_nodes() {
     let access =
         AgentAccess::open(&with_token(client_config(), "agent_recovery", "rescue")).unwrap();
-    let rights = access.recovery_rights(&"rescue".into(), "node1").unwrap();
+    let permissions = access
+        .recovery_permissions(&"rescue".into(), "node1")
+        .unwrap();
     for (case, need, expected) in [
         ("manage this agent", Resource::Agent.write("node1"), true),
         ("read any node", Resource::Node.read("node2"), true),
@@ -248,7 +250,7 @@ fn the_recovery_token_may_only_manage_this_agent_and_read_nodes() {
         ("read a key", Resource::Key.read("a"), false),
         ("read tokens", Resource::Acl.read(""), false),
     ] {
-        assert_eq!(rights.allows(need), expected, "{case}");
+        assert_eq!(permissions.allows(need), expected, "{case}");
     }
 }
 

@@ -25,7 +25,7 @@ use tribune_api::json::decode_base64;
 use tribune_api::{duration, metadata};
 use tribune_balancer_core::LoadBalancer;
 use tribune_state::acl::SECRET_BYTES_MAX;
-use tribune_watch::Watching;
+use tribune_watch::ConfiguredWatch;
 
 use super::error::Findings;
 use super::runtime::{
@@ -446,7 +446,7 @@ fn entrance(config: &RuntimeConfig, settings: &Settings) -> Option<LoadBalancer>
 
 fn watches(watches: &[Json], findings: &mut Findings) {
     for (index, watch) in watches.iter().enumerate() {
-        if let Err(complaint) = Watching::parse(watch) {
+        if let Err(complaint) = ConfiguredWatch::parse(watch) {
             findings.rule(format!("watches[{index}]: {complaint}"));
         }
     }

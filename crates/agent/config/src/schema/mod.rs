@@ -17,10 +17,10 @@ use super::value::{Data, Member, Position, Value};
 
 /// Adds the settings of one file to `settings`, and its mistakes to `findings`.
 pub fn read(file: &str, root: &Value, settings: &mut Settings, findings: &mut Findings) {
-    let complaints = Complaints {
+    let complaints = ErrorCollector {
         file: file.into(),
         earlier_unknown_keys: findings.unknown_keys,
-        ..Complaints::default()
+        ..ErrorCollector::default()
     };
     let mut reader = Reader {
         settings,
@@ -30,7 +30,7 @@ pub fn read(file: &str, root: &Value, settings: &mut Settings, findings: &mut Fi
         Data::Object(members) => reader.members("", "", members),
         other => reader.complaints.wrong(root.position, not_a_map("", other)),
     }
-    let Complaints {
+    let ErrorCollector {
         file,
         earlier_unknown_keys,
         unknown,
@@ -54,7 +54,7 @@ pub fn read(file: &str, root: &Value, settings: &mut Settings, findings: &mut Fi
 
 struct Reader<'a> {
     settings: &'a mut Settings,
-    complaints: Complaints,
+    complaints: ErrorCollector,
 }
 
 impl Reader<'_> {
@@ -178,7 +178,7 @@ fn object_to_json(path: &str, object: &Value) -> Json {
 /// Collects the mistakes in one file. Its methods convert values, and record those of the wrong
 /// type.
 #[derive(Default)]
-pub struct Complaints {
+pub struct ErrorCollector {
     file: String,
     /// The number of unknown keys in the files that were read before this one.
     earlier_unknown_keys: usize,
@@ -186,7 +186,7 @@ pub struct Complaints {
     wrong: Vec<String>,
 }
 
-impl Complaints {
+impl ErrorCollector {
     /// The mistakes in order, unknown keys first.
     #[cfg(test)]
     pub fn texts(&self) -> Vec<String> {

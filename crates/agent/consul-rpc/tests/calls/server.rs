@@ -97,7 +97,7 @@ impl TestServer {
         let test = TestServer::start(&hcl).await;
         while test
             .server
-            .rights(Caller::from(ROOT_TOKEN), Consistency::Default)
+            .permissions(Caller::from(ROOT_TOKEN), Consistency::Default)
             .await
             .is_err()
         {

@@ -2,7 +2,7 @@
 
 use tribune_sorted::SortedSet;
 
-use crate::record_sets::Basis;
+use crate::record_sets::AnswerSource;
 use crate::server_answers::Need;
 use crate::wire::Name;
 
@@ -18,5 +18,5 @@ pub struct Findings {
     /// The name outside the domain to which the answer's alias leads.
     pub outside: Option<Name>,
     /// Set if the reply has one answer for each instance of a local service, and nothing else.
-    pub basis: Option<Basis>,
+    pub basis: Option<AnswerSource>,
 }

@@ -26,7 +26,7 @@ use tribune_state::{Index, NodeName, Query, ServiceName};
 pub use self::findings::Findings;
 use crate::addresses::{Host, address_data, address_of, has_address};
 use crate::question::{LocalName, Lookup, address_label, in_datacenter, local_name};
-use crate::record_sets::Basis;
+use crate::record_sets::AnswerSource;
 use crate::request::Request;
 use crate::server_answers::{Need, Scope};
 use crate::source::seconds;
@@ -101,7 +101,7 @@ impl Finder<'_> {
             && !has_followed_alias
             && let Some((query, index)) = finder.service_read
         {
-            findings.basis = Some(Basis {
+            findings.basis = Some(AnswerSource {
                 query,
                 index,
                 instances: finder.instances,

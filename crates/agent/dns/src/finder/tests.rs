@@ -6,7 +6,7 @@ use hickory_proto::op::Message;
 use tribune_fixtures::config;
 use tribune_state::catalog::{CatalogBody, ServiceRead, ServiceRow};
 use tribune_state::prepared_query::execute::Execution;
-use tribune_state::{Body, Rights, Store, View, query};
+use tribune_state::{Body, Permissions, Store, View, query};
 
 use crate::question::in_datacenter;
 use crate::record_sets::RecordSets;
@@ -87,7 +87,7 @@ fn fetch(need: Need, fetched: &mut Fetched) {
                 .unanswered
                 .extend((scope == Scope::All).then(|| "mute".to_owned()));
             let is_silent = scope == Scope::Remote("mute".into());
-            let body = (!is_silent).then(|| west.body(&query, &Rights::All));
+            let body = (!is_silent).then(|| west.body(&query, &Permissions::All));
             fetched.rows.push((scope, *query, body));
         }
         Need::Execution(scope, name) => {
@@ -95,7 +95,7 @@ fn fetch(need: Need, fetched: &mut Fetched) {
                 service: name.as_str().into(),
                 ..ServiceRead::default()
             };
-            let body = west.body(&query::instances(read).query.into(), &Rights::All);
+            let body = west.body(&query::instances(read).query.into(), &Permissions::All);
             let Body::Catalog(CatalogBody::Instances(instances)) = body else {
                 panic!("no rows")
             };

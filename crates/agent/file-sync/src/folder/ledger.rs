@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tribune_agent_core::sync::HeldKeys;
+use tribune_agent_core::file_sync::HeldKeys;
 use tribune_ordering::CollectOrdered as _;
 
 use super::permissions::FileAccess;

@@ -147,9 +147,9 @@ impl Collector {
             "reset" => {
                 // An interrupted snapshot restarts with another reason, so keep the earlier cause.
                 let have_permissions_changed = decode::<Reset>(event)?.reason == "rights"
-                    || self.update.reset == Some(ResetCause::Rights);
+                    || self.update.reset == Some(ResetCause::Permissions);
                 let cause = if have_permissions_changed {
-                    ResetCause::Rights
+                    ResetCause::Permissions
                 } else {
                     ResetCause::Other
                 };

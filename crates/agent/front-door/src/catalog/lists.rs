@@ -55,7 +55,7 @@ pub(super) async fn round(reader: &Reader) -> Result<(), CatalogError> {
     reader.report(sees_nothing.then_some(CatalogError::SeesNothing));
 
     let cause = if services.is_filtered {
-        ResetCause::Rights
+        ResetCause::Permissions
     } else {
         ResetCause::Other
     };

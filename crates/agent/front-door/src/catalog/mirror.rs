@@ -48,7 +48,7 @@ pub(crate) struct Update {
 pub(crate) enum ResetCause {
     /// The token's permissions may have changed, so a missing node may just be hidden, and does not
     /// count as having left.
-    Rights,
+    Permissions,
     Other,
 }
 
@@ -103,7 +103,8 @@ impl Mirror {
                 let CheckServiceNode { node, service, .. } = old.row();
                 self.by_service
                     .remove(&(service.service.clone(), id.clone()));
-                let has_left = reset != Some(ResetCause::Rights) && !self.nodes.contains(&id.node);
+                let has_left =
+                    reset != Some(ResetCause::Permissions) && !self.nodes.contains(&id.node);
                 let left = changed.entry(service.service.clone()).or_default();
                 if has_left {
                     left.insert(node.node.clone());
@@ -235,7 +236,7 @@ mod tests {
             r#"{"web": {"A"}} []"#
         );
         assert_eq!(
-            after([snapshot(ResetCause::Rights, vec![])]),
+            after([snapshot(ResetCause::Permissions, vec![])]),
             r#"{"web": {}} []"#
         );
     }

@@ -51,11 +51,11 @@ impl Lifecycle {
         &self,
         deadline: Instant,
         changes: &mut watch::Receiver<T>,
-        rights_change: impl Future<Output = ()>,
+        permissions_change: impl Future<Output = ()>,
     ) -> bool {
         tokio::select! {
             changed = changes.changed() => changed.is_ok(),
-            () = rights_change => true,
+            () = permissions_change => true,
             () = tokio::time::sleep_until(deadline) => false,
             () = self.ending.cancelled() => false,
         }

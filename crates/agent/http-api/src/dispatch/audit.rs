@@ -203,11 +203,15 @@ impl AuditedRequest {
     }
 
     async fn find_accessor(&mut self) {
-        let rights = timeout(LOOKUP_TIME_MAX, access::rights(&self.api, &self.caller)).await;
-        let accessor = rights
+        let permissions = timeout(
+            LOOKUP_TIME_MAX,
+            access::permissions(&self.api, &self.caller),
+        )
+        .await;
+        let accessor = permissions
             .ok()
             .and_then(Result::ok)
-            .map(|rights| rights.accessor().to_owned());
+            .map(|permissions| permissions.accessor().to_owned());
         self.accessor = accessor.filter(|accessor| !accessor.is_empty());
     }
 }

@@ -27,11 +27,11 @@ pub(super) async fn content(api: &Api, caller: &Caller) -> Result<String, HttpEr
     let permit = api.budgets.no_script_pages.acquire().await;
     let _permit = permit.map_err(|error| HttpError::internal(error.to_string()))?;
     let summary = lookup::ask(api, caller, query::summary()).await?;
-    let rights = access::rights(api, caller).await?;
+    let permissions = access::permissions(api, caller).await?;
     let mut html = String::new();
     nodes(&mut html, &summary.nodes);
     services(&mut html, summary.services, &summary.instances);
-    if rights.allows(Resource::Agent.read(&api.config.node.name)) {
+    if permissions.allows(Resource::Agent.read(&api.config.node.name)) {
         balancers::put(&mut html, &api.monitoring.load_balancers);
     }
     keys(&mut html, &summary.keys);

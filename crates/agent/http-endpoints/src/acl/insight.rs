@@ -14,8 +14,8 @@ use tribune_http_api::{Api, Call, HttpError, json_body, options};
 use tribune_http_server::Reply;
 use tribune_ordering::Order as _;
 use tribune_state::acl::{
-    ANONYMOUS_ID, Access, AclKind, AclQuery, Authorizer, Denial, Grant, Need, Resource, Rights,
-    TokenRules, UsageReport,
+    ANONYMOUS_ID, Access, AclKind, AclQuery, Authorizer, Denial, Grant, Need, Permissions,
+    Resource, TokenRules, UsageReport,
 };
 use tribune_state::{Caller, query};
 
@@ -36,17 +36,17 @@ pub async fn authorize(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             "Refusing to process more than {QUESTIONS_MAX} authorizations at once"
         )));
     }
-    let rights = match api
+    let permissions = match api
         .security
         .access
-        .recovery_rights(&call.caller, &api.config.node.name)
+        .recovery_permissions(&call.caller, &api.config.node.name)
     {
-        Some(rights) => rights,
+        Some(permissions) => permissions,
         None => compiled(&api, own_rules(&api, &call.caller).await?),
     };
     for question in &mut questions {
         let need = need(&question.resource, &question.access, &question.segment)?;
-        question.allow = rights.allows(need);
+        question.allow = permissions.allows(need);
     }
     Ok(Reply::json(&questions, api.layout(&call.params)))
 }
@@ -209,16 +209,16 @@ fn agent_coverage(api: &Api, reports: &[UsageReport]) -> Usage {
 }
 
 fn explanation(api: &Api, rules: TokenRules, need: Need<'_>) -> Explanation {
-    let rights = compiled(api, rules);
+    let permissions = compiled(api, rules);
     Explanation {
-        accessor_id: rights.accessor().to_owned(),
+        accessor_id: permissions.accessor().to_owned(),
         description: String::new(),
-        allow: rights.allows(need),
-        reason: rights.reason(need),
+        allow: permissions.allows(need),
+        reason: permissions.reason(need),
     }
 }
 
-fn compiled(api: &Api, rules: TokenRules) -> Rights {
+fn compiled(api: &Api, rules: TokenRules) -> Permissions {
     api.security
         .access
         .resolver

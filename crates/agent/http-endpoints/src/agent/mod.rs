@@ -304,9 +304,9 @@ pub async fn members(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     } else {
         api.membership.lan.members()
     };
-    let rights = access::rights(&api, &call.caller).await?;
-    rights.count(Resource::Node.read("").and_below());
-    let visible = RowFilter::new(&rights);
+    let permissions = access::permissions(&api, &call.caller).await?;
+    permissions.count(Resource::Node.read("").and_below());
+    let visible = RowFilter::new(&permissions);
     let mut members: Vec<_> = members.iter().map(member).collect();
     members.retain(|member| visible.shows(Resource::Node, &member.name));
     let members: Vec<_> = matching(filter, members, Clone::clone)?;

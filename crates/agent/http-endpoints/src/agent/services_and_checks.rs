@@ -53,17 +53,17 @@ fn local<'a>(api: &'a Api, call: &Call) -> Result<&'a Local, HttpError> {
 
 /// Refreshes the caller's cached permissions if the request has `consistent`, so that a change to
 /// the token takes effect at once instead of after `acl.token_ttl`.
-async fn renew_rights_if_asked(api: &Api, call: &Call) {
+async fn renew_permissions_if_asked(api: &Api, call: &Call) {
     if call.params.has("consistent") {
-        api.mesh().renew_rights(&call.caller).await;
+        api.mesh().renew_permissions(&call.caller).await;
     }
 }
 
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    renew_rights_if_asked(&api, &call).await;
-    let rights = access::rights(&api, &call.caller).await?;
+    renew_permissions_if_asked(&api, &call).await;
+    let permissions = access::permissions(&api, &call.caller).await?;
     let services = local(&api, &call)?.services();
-    let visible = RowFilter::new(&rights);
+    let visible = RowFilter::new(&permissions);
     let services = services
         .into_iter()
         .filter(|(_, row)| visible.uses(Resource::Service, &row.service));
@@ -76,9 +76,9 @@ pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 pub async fn checks(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let rights = access::rights(&api, &call.caller).await?;
+    let permissions = access::permissions(&api, &call.caller).await?;
     let checks = local(&api, &call)?.checks();
-    let visible = RowFilter::new(&rights);
+    let visible = RowFilter::new(&permissions);
     let checks = checks
         .into_iter()
         .filter(|(_, row)| visible.uses_check(row));
@@ -106,27 +106,27 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let id = call.rest_text();
     let limits = &api.config.limits;
     let deadline = Instant::now() + wait_time(&call.params, limits, limits.query_time_max)?;
-    renew_rights_if_asked(&api, &call).await;
+    renew_permissions_if_asked(&api, &call).await;
     let mut changes = local.changed();
     loop {
         changes.mark_unchanged();
-        let rights = access::rights(&api, &call.caller).await?;
+        let permissions = access::permissions(&api, &call.caller).await?;
         let found = local.service(&id);
         let found = found.ok_or_else(|| {
             HttpError::new(StatusCode::NOT_FOUND, messages::unknown_local_service(&id))
         })?;
-        rights.require(Resource::Service.read(&found.service))?;
+        permissions.require(Resource::Service.read(&found.service))?;
         let mut shown = agent_service(&found, &api.config.node.datacenter);
-        let new_defaults = proxy::add_defaults(&api, &call.caller, &rights, &mut shown).await;
+        let new_defaults = proxy::add_defaults(&api, &call.caller, &permissions, &mut shown).await;
         let hash = content_hash(&shown);
         let is_unchanged = hash == call.params.get("hash");
-        let new_rights = Box::pin(access::rights_change(
+        let new_permissions = Box::pin(access::permissions_change(
             api.clone(),
             call.caller.clone(),
-            rights,
+            permissions,
         ));
         let other_change =
-            async { drop(futures_util::future::select(new_rights, new_defaults).await) };
+            async { drop(futures_util::future::select(new_permissions, new_defaults).await) };
         if is_unchanged {
             let has_changed = api
                 .lifecycle
@@ -180,7 +180,7 @@ async fn change(
     local: &Local,
     request: Request,
 ) -> Result<Reply, HttpError> {
-    let rights = access::rights(api, caller).await?;
+    let permissions = access::permissions(api, caller).await?;
     let may_end_sessions = match &request {
         Request::UpdateTtl(update) => update.status == CheckStatus::Critical,
         Request::Maintain { .. } => false,
@@ -189,7 +189,7 @@ async fn change(
     let cause =
         || may_end_sessions.then(|| EndCause::Nodes(vec![api.config.node.name.as_str().into()]));
     let ending = EndingSessions::before(api, notes, caller, cause).await;
-    let changed = local.request_with(request, rights).await;
+    let changed = local.request_with(request, permissions).await;
     ending.name_keys(api).await;
     changed?;
     Ok(Reply::done())
@@ -319,9 +319,9 @@ pub fn enable(call: &Call) -> Result<bool, HttpError> {
 pub async fn health_by_id(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let local = local(&api, &call)?;
     let id = call.rest_text();
-    let rights = access::rights(&api, &call.caller).await?;
+    let permissions = access::permissions(&api, &call.caller).await?;
     if let Some(service) = local.service(&id) {
-        rights.require(Resource::Service.read(&service.service))?;
+        permissions.require(Resource::Service.read(&service.service))?;
         let checks = local.checks_by_service().concerning(&id);
         let found = health(&api, &checks, &service);
         return Ok(print(&api, &call, Ok(&found.aggregated_status), &found));

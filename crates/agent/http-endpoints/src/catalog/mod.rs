@@ -100,11 +100,11 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// Lists the instances through which a service is reached in the mesh.
 pub async fn connect(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // A caller who may not read the service must not learn about its proxies either.
-    let rights = api
+    let permissions = api
         .cluster
-        .rights(call.caller.clone(), Consistency::Stale)
+        .permissions(call.caller.clone(), Consistency::Stale)
         .await?;
-    if !call.rest.is_empty() && !rights.allows(Resource::Service.read(&*call.rest_text())) {
+    if !call.rest.is_empty() && !permissions.allows(Resource::Service.read(&*call.rest_text())) {
         let effective = Some(Options::parse(&call, &api.config)?.read.consistency);
         let nothing = Reply::json(&[(); 0], api.layout(&call.params));
         let meta = Meta {

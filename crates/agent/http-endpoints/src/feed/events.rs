@@ -81,7 +81,7 @@ pub fn bookmark(position: Position, contact: Contact) -> Vec<u8> {
 pub fn error(error: &HttpError) -> Vec<u8> {
     let mut out = Vec::new();
     if error.denial.is_some() {
-        reset(&mut out, ResetCause::Rights);
+        reset(&mut out, ResetCause::Permissions);
     }
     let data = StreamError {
         status: error.status.as_u16(),
@@ -140,7 +140,7 @@ fn reset(out: &mut Vec<u8>, cause: ResetCause) {
     let reason = match cause {
         ResetCause::Start => "start",
         ResetCause::TooOld => "too-old",
-        ResetCause::Rights => "rights",
+        ResetCause::Permissions => "rights",
         ResetCause::UnknownPosition => "unknown-position",
     };
     // The event id is reset to 0, so that a reader that disconnects in the middle of the snapshot

@@ -9,8 +9,8 @@ use tribune_http_api::options::Options;
 use tribune_http_api::{Api, Call, HttpError};
 use tribune_http_server::Reply;
 use tribune_state::acl::RowFilter;
-use tribune_state::push::{Follower, Goal, HeldReport, progress};
-use tribune_state::{Caller, Index, Key, NodeName, Rights, query};
+use tribune_state::push::{Follower, HeldReport, TargetVersion, progress};
+use tribune_state::{Caller, Index, Key, NodeName, Permissions, query};
 
 use super::common::{number, target};
 
@@ -31,8 +31,8 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
         None
     };
     let mut goal = match number(call, "push")? {
-        Some(id) => Goal::Rollout(Index(id)),
-        None => Goal::Index(Index(index.unwrap_or(u64::MAX))),
+        Some(id) => TargetVersion::Rollout(Index(id)),
+        None => TargetVersion::Index(Index(index.unwrap_or(u64::MAX))),
     };
     // Never use a stale read: compared with outdated keys, an outdated report would look current.
     let read = Read {
@@ -53,7 +53,7 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
             .await
         {
             Err(ClusterError::UnknownRequest) => {}
-            intact => goal = Goal::written(Written { index, keys }, *intact?),
+            intact => goal = TargetVersion::written(Written { index, keys }, *intact?),
         }
     }
     let by_node: HashMap<_, _> = reports
@@ -94,7 +94,7 @@ async fn failed(api: &Api, call: &Call) -> Result<Reply, HttpError> {
         Ok(_) | Err(ClusterError::UnknownRequest) => Vec::new(),
         Err(error) => return Err(error.into()),
     };
-    reports.retain_mut(|held| held.keep(&target(call).key, &RowFilter::new(&Rights::All)));
+    reports.retain_mut(|held| held.keep(&target(call).key, &RowFilter::new(&Permissions::All)));
     let shown = Applied {
         nodes: reports.into_iter().map(failed_node).collect(),
         ..Applied::default()

@@ -15,7 +15,7 @@ use tribune_http_api::{Api, Call, HttpError, access};
 use tribune_http_server::Reply;
 use tribune_http_server::mux::clean;
 use tribune_state::codec::encoded_bytes;
-use tribune_state::history::{KeyDiff, KeyOrPrefix, Trial};
+use tribune_state::history::{DryRunRequest, KeyDiff, KeyOrPrefix};
 use tribune_state::{Command, Outcome, Refusal, query};
 
 const EARLIER_VERSION: &str = "a server runs an older version: upgrade all servers";
@@ -124,7 +124,7 @@ pub(super) async fn propose(
 /// that the real request would get.
 pub(super) async fn try_out(
     api: &Api,
-    trial: Trial,
+    trial: DryRunRequest,
     write: &Write,
 ) -> Result<Vec<KeyDiff>, HttpError> {
     let found = api

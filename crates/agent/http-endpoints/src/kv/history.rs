@@ -20,7 +20,7 @@ use tribune_http_server::Reply;
 use tribune_http_server::mux::clean;
 use tribune_ordering::Order as _;
 use tribune_state::history::{
-    self, Before, HistoryCommand, KeyOrPrefix, Limits, Trial, VERSIONS_MAX, Version,
+    self, DryRunRequest, HistoryCommand, KeyOrPrefix, Limits, PreviousState, VERSIONS_MAX, Version,
 };
 use tribune_state::{Command, Index, Key, query};
 
@@ -73,7 +73,7 @@ fn version(version: &Version) -> KeyVersion {
         made,
         value,
     } = version;
-    let row = if let Before::Row(row) = value {
+    let row = if let PreviousState::Row(row) = value {
         pair(row)
     } else {
         Default::default()
@@ -91,8 +91,8 @@ fn version(version: &Version) -> KeyVersion {
             .as_ref()
             .map_or("", |(_, by)| by.reason.as_str())
             .to_owned(),
-        deleted: *value == Before::Absent,
-        missing: *value == Before::Purged,
+        deleted: *value == PreviousState::Absent,
+        missing: *value == PreviousState::Purged,
         flags: row.flags,
         value: Base64(row.value.0),
     }
@@ -187,7 +187,7 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 pub async fn try_undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let index = number(&call, "index")?.map(Index);
     let cas = number(&call, "cas")?.map(Index);
-    let trial = Trial::Undo {
+    let trial = DryRunRequest::Undo {
         target: named_target(&api, &call)?,
         index,
         cas,
@@ -218,7 +218,7 @@ pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         }
         let purged = found
             .iter()
-            .filter(|version| version.value == Before::Purged)
+            .filter(|version| version.value == PreviousState::Purged)
             .map(|version| &version.key);
         let mut keys: Vec<_> = purged.collect();
         keys.order();

@@ -136,22 +136,24 @@ async fn cluster_replaced(api: &Api, known: &str, read: Read) {
 
 async fn require_read(api: &Api, call: &Call, prefix: &Key) -> Result<(), HttpError> {
     let need = Resource::Key.read(prefix).and_below();
-    if !api.config.security.acl_enabled || access::rights(api, &call.caller).await?.allows(need) {
+    if !api.config.security.acl_enabled
+        || access::permissions(api, &call.caller).await?.allows(need)
+    {
         return Ok(());
     }
     // The permission may have been granted after this agent cached the token, so ask a server.
     Ok(api
         .cluster
-        .rights(call.caller.clone(), Consistency::Default)
+        .permissions(call.caller.clone(), Consistency::Default)
         .await?
         .require(need)?)
 }
 
 /// Lists what this node's `sync` blocks and reporting programs have applied.
 pub async fn statuses(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let rights = access::rights(&api, &call.caller).await?;
+    let permissions = access::permissions(&api, &call.caller).await?;
     let mut all = api.reports.report(&api.config.node.name).syncs;
-    all.retain(|status| rights.allows(Resource::Key.read(&status.prefix).and_below()));
+    all.retain(|status| permissions.allows(Resource::Key.read(&status.prefix).and_below()));
     Ok(Reply::json(&all, api.layout(&call.params)))
 }
 
@@ -171,9 +173,9 @@ pub async fn report(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     require_read(&api, &call, &status.prefix.as_str().into()).await?;
     // A report can fail a staged rollout, just as a health check can. It therefore needs the same
     // permission as a check: write access to a service or to this node.
-    let rights = access::rights(&api, &call.caller).await?;
-    if !rights.allows_any(Resource::Service, Access::Write) {
-        rights.require(Resource::Node.write(&api.config.node.name))?;
+    let permissions = access::permissions(&api, &call.caller).await?;
+    if !permissions.allows_any(Resource::Service, Access::Write) {
+        permissions.require(Resource::Node.write(&api.config.node.name))?;
     }
     if !api.reports.set_program(status, time) {
         let message = format!("{PROGRAMS_MAX} programs already report to this agent");

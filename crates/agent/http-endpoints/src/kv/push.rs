@@ -19,7 +19,7 @@ use tribune_http_server::params::is_printable;
 use tribune_ordering::{CollectOrdered as _, Order as _};
 use tribune_state::catalog::{Catalog, CatalogQuery};
 use tribune_state::filter::{Filter, NODE};
-use tribune_state::history::Trial;
+use tribune_state::history::DryRunRequest;
 use tribune_state::kv::{KvRow, Lock};
 use tribune_state::push::{
     self, Edit, End, Follower, PushCommand, Rollout, RolloutPlan, STOPPED_BY_HAND, check_edits,
@@ -97,7 +97,7 @@ pub async fn try_push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         write,
         ..
     } = Push::parse(&api, call).await?;
-    let trial = Trial::Push {
+    let trial = DryRunRequest::Push {
         prefix: prefix.clone(),
         cas,
     };

@@ -139,13 +139,13 @@ async fn links_for_ui(api: &Api, call: &Call) -> Result<(Entries, Vec<GatewaySer
 async fn links(api: &Api, call: &Call) -> Result<(Entries, Vec<GatewayService>), HttpError> {
     let name = call.rest_or(messages::MISSING_GATEWAY_NAME)?;
     let mut found = Entries::read(api, call, EntryQuery::List(String::new())).await?;
-    let rights = access::rights(api, &call.caller).await?;
+    let permissions = access::permissions(api, &call.caller).await?;
     let mut catalog = None;
     if has_wildcard(&found.rows, &name) {
         catalog = Some(lookup::ask(api, &call.caller, query::all_instances()).await?);
     }
     let catalog = catalog.as_deref().map_or(&[][..], Vec::as_slice);
     let mut reserve = |bytes| found.memory.add(bytes);
-    let links = linked_services(&rights, &found.rows, catalog, &name, &mut reserve)?;
+    let links = linked_services(&permissions, &found.rows, catalog, &name, &mut reserve)?;
     Ok((found, links))
 }

@@ -343,7 +343,7 @@ pub async fn authorize(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError
     let client = ServiceIdentity::parse(&sent.client_cert_uri).ok_or(HttpError::bad(
         "ClientCertURI not a valid Connect identifier",
     ))?;
-    access::rights(&api, &call.caller)
+    access::permissions(&api, &call.caller)
         .await?
         .require(Resource::Service.write(target))?;
     require_enabled(&api).map_err(|error| {

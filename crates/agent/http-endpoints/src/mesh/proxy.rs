@@ -17,14 +17,14 @@ use tribune_base::task::{Task, boxed};
 use tribune_cluster::{ClusterError, Signal};
 use tribune_http_api::{Api, Call, HttpError, access, lookup};
 use tribune_http_server::Reply;
-use tribune_mesh_control::feed::{self, CurrentToken, ProxyRequest};
+use tribune_mesh_control::updater::{self, CurrentToken, ProxyRequest};
 use tribune_mesh_model::stream::{HEARTBEAT_INTERVAL, Report};
 use tribune_mesh_model::{EntryTables, ProxyKind, Registration};
 use tribune_mesh_rules::plan;
 use tribune_state::acl::Resource;
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::connect::CallReport;
-use tribune_state::{Caller, Rights, query};
+use tribune_state::{Caller, Permissions, query};
 
 use super::{DECODE_FAILED, body};
 
@@ -47,8 +47,10 @@ pub async fn updates(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         confirms_plans: format >= 3,
     };
     let updates = match call.params.find("service") {
-        Some(json) => feed::of_described(api.mesh(), described(json)?, request).await?,
-        None => feed::of_registered(api.mesh(), call.params.get("id").to_owned(), request).await?,
+        Some(json) => updater::of_described(api.mesh(), described(json)?, request).await?,
+        None => {
+            updater::of_registered(api.mesh(), call.params.get("id").to_owned(), request).await?
+        }
     };
     let lines = stream::unfold(updates, move |mut updates| async move {
         let line = match timeout(HEARTBEAT_INTERVAL, updates.recv()).await {
@@ -103,9 +105,9 @@ pub fn accept(api: Arc<Api>, caller: Caller, report: Report) -> Task<Result<(), 
     boxed(async move {
         match (report, &api.local) {
             (Report::Listening(id), Some(local)) => {
-                let rights = access::rights(&api, &caller).await?;
+                let permissions = access::permissions(&api, &caller).await?;
                 local
-                    .request_with(Request::ProbeNow(id.into()), rights)
+                    .request_with(Request::ProbeNow(id.into()), permissions)
                     .await?;
             }
             (Report::Calls(service, sources), _) => {
@@ -156,7 +158,7 @@ async fn report_calls(
 pub(crate) async fn add_defaults(
     api: &Api,
     caller: &Caller,
-    rights: &Rights,
+    permissions: &Permissions,
     service: &mut AgentService,
 ) -> Task {
     if service.kind.is_empty() || !api.config.security.has_central_service_config {
@@ -164,7 +166,7 @@ pub(crate) async fn add_defaults(
     }
     let proxy: ConnectProxy = recode(&service.proxy);
     let mut chains = plan::related_services(&proxy);
-    chains.retain(|name| rights.allows(Resource::Service.read(name)));
+    chains.retain(|name| permissions.allows(Resource::Service.read(name)));
     let typed = query::entries(EntryQuery::Related {
         chains,
         destinations: Vec::new(),

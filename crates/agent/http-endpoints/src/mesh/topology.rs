@@ -11,7 +11,7 @@ use tribune_api::internal::{ServiceSummary, ServiceTopology};
 use tribune_api::messages;
 use tribune_http_api::api::answer_memory::AnswerMemory;
 use tribune_http_api::options::Options;
-use tribune_http_api::read_both::{Both, read_both};
+use tribune_http_api::read_both::{BothAnswers, read_both};
 use tribune_http_api::{Api, Call, HttpError};
 use tribune_http_server::Reply;
 use tribune_mesh_model::EntryTables;
@@ -38,7 +38,7 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     let all_entries = query::entries(EntryQuery::List(String::new()));
     // No node has an empty name, so the node query returns no rows. Its purpose is to get, and to
     // block on, the index of the whole catalog.
-    let Both {
+    let BothAnswers {
         first: whole,
         second: rows,
         mut meta,

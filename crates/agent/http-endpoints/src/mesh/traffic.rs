@@ -51,9 +51,9 @@ struct Evidence {
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     api.mesh().require_enabled()?;
     let service = call.params.find("service").filter(|name| !name.is_empty());
-    let rights = access::rights(&api, &call.caller).await?;
+    let permissions = access::permissions(&api, &call.caller).await?;
     if let Some(name) = service {
-        rights.require(Resource::Service.read(name))?;
+        permissions.require(Resource::Service.read(name))?;
     }
 
     let mut all = Entries::read(&api, &call, EntryQuery::List(String::new())).await?;
@@ -88,7 +88,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         pairs.entry(pair).or_default().calls = calls;
     }
 
-    let filter = RowFilter::new(&rights);
+    let filter = RowFilter::new(&permissions);
     pairs.retain(|Pair { destination, .. }, _| {
         destination == WILDCARD || filter.shows(Resource::Intention, destination)
     });

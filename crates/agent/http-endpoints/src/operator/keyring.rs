@@ -174,11 +174,11 @@ async fn obstacles(
     if obstacles.is_empty() || listed.report.is_err() {
         return Ok(obstacles);
     }
-    let rights = api
+    let permissions = api
         .cluster
-        .rights(caller.clone(), Consistency::Stale)
+        .permissions(caller.clone(), Consistency::Stale)
         .await?;
-    Ok(if rights.allows(Resource::Keyring.write("")) {
+    Ok(if permissions.allows(Resource::Keyring.write("")) {
         obstacles
     } else {
         Vec::new()

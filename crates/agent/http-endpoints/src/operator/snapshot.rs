@@ -24,7 +24,7 @@ use tribune_http_api::{Api, Call, HttpError, access, options};
 use tribune_http_server::Reply;
 use tribune_http_server::body::RequestBody;
 use tribune_state::backup::RestoreScope;
-use tribune_state::history::Trial;
+use tribune_state::history::DryRunRequest;
 use tribune_state::{Index, Key, Refusal, query};
 
 use crate::kv::audited_keys::ChangedKeys;
@@ -89,7 +89,7 @@ pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let mut held = Vec::new();
     if let RestoreScope::Keys(prefix) = scope {
         held = held::names(&held::rows(&api, &prefix, Read::of(&call.caller)).await);
-        let push = query::kv_trial(Trial::Push { prefix, cas: None });
+        let push = query::kv_trial(DryRunRequest::Push { prefix, cas: None });
         let trial = api.cluster.read(push, Read::of(&call.caller)).await;
         if let Ok(Err(Refusal::Conflict(message))) = trial.as_deref() {
             return Err(HttpError::new(StatusCode::CONFLICT, message.clone()));

@@ -28,7 +28,7 @@ fn api(allows_by_default: bool) -> Arc<Api> {
         ..TokenRules::none(allows_by_default)
     };
     let mut cluster = MemoryCluster::new();
-    cluster.rights = Resolver::default().compile(&Caller::Anonymous, rules);
+    cluster.permissions = Resolver::default().compile(&Caller::Anonymous, rules);
     let config = config("acl { enabled = true }");
     Arc::new(Api::new(ROUTES, config, Arc::new(cluster), None, parts()))
 }

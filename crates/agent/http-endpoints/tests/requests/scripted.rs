@@ -9,7 +9,7 @@ use tribune_cluster::{
     SignalOutcome, Status, Upkeep, Write,
 };
 use tribune_fixtures::MemoryCluster;
-use tribune_state::{Caller, Command, Outcome, Query, Rights};
+use tribune_state::{Caller, Command, Outcome, Permissions, Query};
 
 type CallScript = Box<dyn Fn(&Caller) -> Result<CallOutcome, ClusterError> + Send + Sync>;
 
@@ -60,8 +60,12 @@ impl Cluster for ScriptedCluster {
         Box::pin(async move { Ok(self.on_signal.clone()) })
     }
 
-    fn rights(&self, _: Caller, _: Consistency) -> Pending<'_, Result<Rights, ClusterError>> {
-        Box::pin(async { Ok(Rights::All) })
+    fn permissions(
+        &self,
+        _: Caller,
+        _: Consistency,
+    ) -> Pending<'_, Result<Permissions, ClusterError>> {
+        Box::pin(async { Ok(Permissions::All) })
     }
 
     fn call(

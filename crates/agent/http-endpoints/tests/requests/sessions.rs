@@ -16,7 +16,7 @@ use tribune_server::Identity;
 use tribune_state::catalog::{CatalogCommand, NodeRow, Register, serf_health};
 use tribune_state::ids::CheckId;
 use tribune_state::session::{SessionCommand, SessionCreate};
-use tribune_state::{Caller, Command, Outcome, Query, Rights};
+use tribune_state::{Caller, Command, Outcome, Permissions, Query};
 
 use super::memory::{DEFAULT_CONFIG, api, api_of, ask, parts};
 use super::scripted::ScriptedCluster;
@@ -60,8 +60,12 @@ impl Cluster for LearningCluster {
         self.0.signal(signal, caller)
     }
 
-    fn rights(&self, _: Caller, _: Consistency) -> Pending<'_, Result<Rights, ClusterError>> {
-        Box::pin(async { Ok(Rights::All) })
+    fn permissions(
+        &self,
+        _: Caller,
+        _: Consistency,
+    ) -> Pending<'_, Result<Permissions, ClusterError>> {
+        Box::pin(async { Ok(Permissions::All) })
     }
 }
 

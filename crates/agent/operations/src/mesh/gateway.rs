@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tribune_http_api::HttpError;
 use tribune_mesh_model::{EntryRow, EntryTables, ProxyKind, WILDCARD, kind};
 use tribune_mesh_rules::gateway::{self, GatewayService};
-use tribune_state::Rights;
+use tribune_state::Permissions;
 use tribune_state::acl::Resource;
 use tribune_state::catalog::Instance;
 
@@ -24,7 +24,7 @@ pub fn has_wildcard(rows: &[Arc<EntryRow>], gateway: &str) -> bool {
 /// `rows` must contain all configuration entries. `catalog` is used only if the gateway has a
 /// wildcard. `reserve` is called with the bytes that each service needs, and may refuse them.
 pub fn linked_services(
-    rights: &Rights,
+    permissions: &Permissions,
     rows: &[Arc<EntryRow>],
     catalog: &[Instance],
     gateway: &str,
@@ -38,6 +38,6 @@ pub fn linked_services(
         _ => Vec::new(),
     };
     let mut links = gateway::services(&EntryTables::of(rows), row, &wildcard, reserve)?;
-    links.retain(|link| rights.allows(Resource::Service.read(&link.service.name)));
+    links.retain(|link| permissions.allows(Resource::Service.read(&link.service.name)));
     Ok(links)
 }

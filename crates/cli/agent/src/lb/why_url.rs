@@ -140,10 +140,10 @@ fn text(report: &UrlReport) -> String {
             reason => ("Unused", format!("{name}: {reason}")),
         });
     }
-    for rival in &explanation.rivals {
+    for other_route in &explanation.other_routes {
         rows.push((
             "Not taken",
-            format!("{}: {}", rival.route.origin, rival.reason),
+            format!("{}: {}", other_route.route.origin, other_route.reason),
         ));
     }
     for warning in &explanation.warnings {

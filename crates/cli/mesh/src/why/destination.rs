@@ -13,7 +13,7 @@ use tribune_mesh_model::entry::{StoredEntries as _, TerminatingGateway};
 use tribune_mesh_model::plan::Target;
 use tribune_mesh_model::traffic::Traffic;
 use tribune_mesh_model::{EntryTables, ProxyKind};
-use tribune_mesh_rules::plan::Way;
+use tribune_mesh_rules::plan::CallPath;
 use tribune_mesh_rules::warnings;
 use tribune_sidecar::tls::{APPLICATION_PROBE, Identity, Probe};
 
@@ -67,7 +67,7 @@ enum TargetState {
 pub(super) fn find<'a>(
     catalog: &Catalog,
     destination: &str,
-    way: &'a Way,
+    way: &'a CallPath,
 ) -> Result<Passed<Vec<Callee<'a>>>, Stop> {
     let mut callees = Vec::new();
     let mut counts = Vec::new();

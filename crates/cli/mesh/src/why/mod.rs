@@ -13,7 +13,7 @@ use tribune_api::health::CheckServiceNode;
 use tribune_cli_base::output::{FORMAT_FLAG, show, table, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Parsed, Run};
 use tribune_mesh_rules::intention::Call;
-use tribune_mesh_rules::plan::Way;
+use tribune_mesh_rules::plan::CallPath;
 
 use self::catalog::{Catalog, no_sidecar};
 use crate::Agent;
@@ -146,7 +146,7 @@ fn walk_destination(
     catalog: &Catalog,
     call: Call<'_>,
     callers: &[CheckServiceNode],
-    way: &Way,
+    way: &CallPath,
     report: &mut Report,
 ) -> Result<(), Stop> {
     let callees = report.add(

@@ -10,7 +10,7 @@ use tribune_mesh_model::plan::SourceKind;
 use tribune_mesh_model::{EntryTables, ProxyKind, Registration, kind};
 use tribune_mesh_rules::gateway::GatewayService;
 use tribune_mesh_rules::intention::Call;
-use tribune_mesh_rules::plan::{self, PlanInputs, Way, check_upstream};
+use tribune_mesh_rules::plan::{self, CallPath, PlanInputs, check_upstream};
 use tribune_sorted::SortedSet;
 
 use super::catalog::{Catalog, failing_check, fault, no_sidecar};
@@ -20,7 +20,7 @@ use super::{Passed, Stop};
 pub(super) struct Caller {
     /// Its sidecars that are running.
     pub proxies: Vec<CheckServiceNode>,
-    way: Way,
+    way: CallPath,
 }
 
 /// None if the catalog does not show the source as a member of the mesh.
@@ -41,7 +41,7 @@ pub(super) fn find(catalog: &Catalog, call: Call<'_>) -> Result<Option<Passed<Ca
 }
 
 /// The way of a load balancer with `mesh_service`, which ignores routers, splitters and resolvers.
-pub(super) fn direct_way(catalog: &Catalog, call: Call<'_>) -> Result<Way, Stop> {
+pub(super) fn direct_way(catalog: &Catalog, call: Call<'_>) -> Result<CallPath, Stop> {
     let inputs = PlanInputs {
         entries: &EntryTables::default(),
         ..catalog.inputs(&[])
@@ -141,11 +141,11 @@ fn way_of_sidecar(
     sidecar: &NodeService,
     node: &str,
     destination: &str,
-) -> Result<Way, Stop> {
+) -> Result<CallPath, Stop> {
     let registration =
         Registration::try_from(sidecar.clone()).map_err(|why| Stop::Broken(why.to_string()))?;
     let plan = plan::build(&registration, inputs);
-    if let Some(way) = Way::find(&plan, destination) {
+    if let Some(way) = CallPath::find(&plan, destination) {
         return Ok(way);
     }
     let mut upstreams = sidecar.proxy.upstreams.iter().flatten();
@@ -191,7 +191,7 @@ fn ingress(
     let registration =
         Registration::try_from(gateway).map_err(|why| Stop::Broken(why.to_string()))?;
     let plan = plan::build(&registration, catalog.inputs(&wildcard));
-    let Some(way) = Way::find(&plan, destination) else {
+    let Some(way) = CallPath::find(&plan, destination) else {
         let mut why = format!("no listener of the gateway {source} has {destination}");
         if wildcard.iter().any(|name| name == destination) {
             why.push_str(": its protocol is not that of the listener with the wildcard");
@@ -218,7 +218,7 @@ fn ingress(
     })
 }
 
-fn through(way: &Way) -> String {
+fn through(way: &CallPath) -> String {
     way.through
         .as_ref()
         .map(|service| format!(", by way of {service}"))
@@ -226,7 +226,7 @@ fn through(way: &Way) -> String {
 }
 
 impl Caller {
-    pub fn way(&self) -> Result<Passed<&Way>, Stop> {
+    pub fn way(&self) -> Result<Passed<&CallPath>, Stop> {
         let targets = || self.way.choices.iter().flatten();
         if let Some(query) =
             targets().find(|target| target.source.kind == SourceKind::PreparedQuery)

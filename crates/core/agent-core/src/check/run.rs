@@ -21,7 +21,7 @@ use crate::check::{Check, Stage, expose};
 use crate::effect::{Effect, Note};
 use crate::input::ProbeResult;
 use crate::register;
-use crate::schedule::probe_limiter::{Lane, SLOW};
+use crate::schedule::probe_limiter::{ProbeClass, SLOW};
 use crate::schedule::timer_queue::{Timer, pausing};
 use crate::state::State;
 
@@ -179,7 +179,7 @@ fn start(state: &mut State, id: &CheckId) {
         .last
         .as_ref()
         .is_some_and(|last| last.took >= SLOW);
-    let lane = Lane {
+    let class = ProbeClass {
         is_program: probe.spec.is_program(),
         is_slow: was_slow,
     };
@@ -187,7 +187,7 @@ fn start(state: &mut State, id: &CheckId) {
     let may_start = state
         .schedule
         .limiter
-        .enter((id.clone(), check.generation), lane);
+        .enter((id.clone(), check.generation), class);
     if !may_start {
         return;
     }

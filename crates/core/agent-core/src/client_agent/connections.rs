@@ -56,7 +56,7 @@ pub(super) struct Connections {
     /// The wait after the next round in which all servers fail.
     retry: Duration,
     /// True if the current server seems unhealthy, so that another one is tried as well.
-    is_doubted: bool,
+    is_suspected: bool,
     /// Since when the current server has had no leader.
     leaderless_since: Option<Duration>,
     leaderless_max: Duration,
@@ -85,7 +85,7 @@ impl Connections {
             replaced: SortedMap::new(),
             dial_at: Duration::ZERO,
             retry: RETRY_FIRST,
-            is_doubted: false,
+            is_suspected: false,
             leaderless_since: None,
             leaderless_max: LEADERLESS_FIRST,
             rng: ChaCha8Rng::from_seed(seed),
@@ -130,21 +130,21 @@ impl Connections {
     }
 
     /// True if the current server seems unhealthy or has no leader, so another one may do better.
-    pub fn is_doubted(&self) -> bool {
-        self.is_doubted || self.leaderless_since.is_some()
+    pub fn is_suspected(&self) -> bool {
+        self.is_suspected || self.leaderless_since.is_some()
     }
 
     /// Marks the current server as suspect and tries another one. The current server keeps its
     /// requests.
-    pub fn doubt(&mut self, now: Duration) {
+    pub fn suspect(&mut self, now: Duration) {
         if let Some((_, address)) = self.current {
             self.failed.insert(address);
         }
-        self.is_doubted = true;
+        self.is_suspected = true;
         self.dial_at = now;
     }
 
-    /// Records whether the current server has a leader, and doubts it after too long without one.
+    /// Records whether the current server has a leader, and suspects it after too long without one.
     pub fn set_has_leader(&mut self, now: Duration, has_leader: bool) {
         if has_leader {
             self.leaderless_since = None;
@@ -153,7 +153,7 @@ impl Connections {
         }
         let since = *self.leaderless_since.get_or_insert(now);
         if since + self.leaderless_max <= now {
-            self.doubt(now);
+            self.suspect(now);
         }
     }
 
@@ -178,7 +178,7 @@ impl Connections {
         let has_new = !servers.is_subset(&self.servers);
         self.servers = servers;
         match self.current_server() {
-            Some(current) if !self.servers.contains(&current) => self.doubt(now),
+            Some(current) if !self.servers.contains(&current) => self.suspect(now),
             None if has_new => self.dial_at = now,
             _ => {}
         }
@@ -229,7 +229,7 @@ impl Connections {
         self.failed.clear();
         self.retry = RETRY_FIRST;
         self.dial_time = DIAL_FIRST;
-        self.is_doubted = false;
+        self.is_suspected = false;
         if self.leaderless_since.is_some() {
             self.leaderless_since = None;
             self.leaderless_max = (self.leaderless_max * 2).min(LEADERLESS_LONGEST);
@@ -248,13 +248,13 @@ impl Connections {
                 self.failed.insert(address);
             }
             self.dial_at = now;
-            self.is_doubted = false;
+            self.is_suspected = false;
             return ClosedConnection::Current;
         }
         if let Some((_, address)) = self.dialled.take_if(is_this) {
             self.failed.insert(address);
             let has_untried = !self.servers.is_subset(&self.failed);
-            let should_try_another = self.is_doubted && has_untried;
+            let should_try_another = self.is_suspected && has_untried;
             self.dial_at = if self.current.is_some() && !should_try_another {
                 self.failed.clear();
                 self.stay_until(now)

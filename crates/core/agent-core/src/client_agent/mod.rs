@@ -1,7 +1,7 @@
 //! Tracks a client agent's requests to the servers: when to send them, when to resend them, and
 //! which callers share one. `connections` chooses the server, and `watch` notices when it fails.
 //!
-//! When the current server seems unhealthy ("doubted"), another one gets a copy of its requests,
+//! When the current server seems unhealthy ("suspected"), another one gets a copy of its requests,
 //! and the first answer wins. The servers apply a write once, however many of them receive it.
 //!
 //! The type `W` is the handle with which the driver wakes a caller. The driver passes in the time
@@ -279,7 +279,7 @@ impl<W> ServerRequests<W> {
         has_same_leader: bool,
     ) -> bool {
         let is_current = self.is_current(connection);
-        if is_current && has_same_leader && !self.connections.is_doubted() {
+        if is_current && has_same_leader && !self.connections.is_suspected() {
             self.watch.reported(now);
         }
         is_current
@@ -368,7 +368,7 @@ impl<W> ServerRequests<W> {
 
     /// Handles a newly opened connection, which gets all requests from now on.
     pub fn connected(&mut self, now: Duration, connection: ConnectionId) {
-        let was_doubted = self.connections.is_doubted();
+        let was_suspected = self.connections.is_suspected();
         let Some(earlier) = self.connections.connected(now, connection) else {
             self.effects.push(ServerEffect::Close(connection));
             return;
@@ -383,9 +383,9 @@ impl<W> ServerRequests<W> {
             if request.kind == RequestKind::Wait {
                 request.sent_to.clear();
             }
-            // Other requests may finish on the earlier server. If that server is doubted, the new
+            // Other requests may finish on the earlier server. If that server is suspected, the new
             // one gets a copy.
-            let needs_copy = was_doubted && request.kind != RequestKind::Once;
+            let needs_copy = was_suspected && request.kind != RequestKind::Once;
             if needs_copy || request.sent_to.is_empty() {
                 to_send.push(*number);
             }
@@ -450,7 +450,7 @@ impl<W> ServerRequests<W> {
         if let Some(connection) = self.connections.current() {
             match self.watch.judge(now, oldest) {
                 ServerState::Works => {}
-                ServerState::Doubtful => self.connections.doubt(now),
+                ServerState::Suspect => self.connections.suspect(now),
                 ServerState::Gone => return self.give_up(now, connection),
             }
             if let Some(number) = self.watch.ask(now, oldest, self.last_number + 1) {

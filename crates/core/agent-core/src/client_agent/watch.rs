@@ -27,7 +27,7 @@ pub(super) enum ServerState {
     /// There is no new reason to suspect the server.
     Works,
     /// The server may be gone, or unable to finish a request, so another one is tried as well.
-    Doubtful,
+    Suspect,
     /// The server has been silent for too long, and its connection is closed.
     Gone,
 }
@@ -39,9 +39,9 @@ pub(super) struct ServerWatch {
     ask_at: Duration,
     asked_at: Duration,
     pending: Option<StatusRequest>,
-    /// The earliest time at which an unfinished request may again cast doubt on the server.
+    /// The earliest time at which an unfinished request may again cast suspicion on the server.
     unfinished_at: Duration,
-    /// The pause after the next such doubt, if changing servers has not helped.
+    /// The pause after the next such suspicion, if changing servers has not helped.
     unfinished_wait: Duration,
 }
 
@@ -52,7 +52,7 @@ struct StatusRequest {
     /// When the request was sent, or when the server last sent anything since then.
     heard_at: Duration,
     /// True once the server's silence has made the agent try another server.
-    is_doubted: bool,
+    is_suspected: bool,
 }
 
 impl Default for ServerWatch {
@@ -109,7 +109,7 @@ impl ServerWatch {
         self.pending = Some(StatusRequest {
             number,
             heard_at: now,
-            is_doubted: false,
+            is_suspected: false,
         });
         self.asked_at = now;
         self.ask_at = now + STATUS_INTERVAL;
@@ -132,9 +132,9 @@ impl ServerWatch {
             if pending.heard_at + GONE_AFTER <= now {
                 return ServerState::Gone;
             }
-            if pending.heard_at + SILENT_AFTER <= now && !pending.is_doubted {
-                pending.is_doubted = true;
-                return ServerState::Doubtful;
+            if pending.heard_at + SILENT_AFTER <= now && !pending.is_suspected {
+                pending.is_suspected = true;
+                return ServerState::Suspect;
             }
         }
         if self.unfinished_due(oldest).is_some_and(|due| due <= now) {
@@ -148,7 +148,7 @@ impl ServerWatch {
             };
             self.unfinished_at = now + wait;
             self.unfinished_wait = (wait * 2).min(UNFINISHED_LONGEST);
-            return ServerState::Doubtful;
+            return ServerState::Suspect;
         }
         ServerState::Works
     }
@@ -157,7 +157,7 @@ impl ServerWatch {
     pub fn next_deadline(&self, oldest: Option<Duration>) -> Duration {
         let next = match &self.pending {
             None => self.ask_due(oldest),
-            Some(pending) if pending.is_doubted => pending.heard_at + GONE_AFTER,
+            Some(pending) if pending.is_suspected => pending.heard_at + GONE_AFTER,
             Some(pending) => pending.heard_at + SILENT_AFTER,
         };
         self.unfinished_due(oldest)

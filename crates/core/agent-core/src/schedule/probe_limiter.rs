@@ -30,10 +30,10 @@ impl ProbesMax {
         programs: 64,
     };
 
-    fn of(&self, lane: Lane) -> usize {
-        let limit = if lane.is_slow {
+    fn of(&self, class: ProbeClass) -> usize {
+        let limit = if class.is_slow {
             self.slow
-        } else if lane.is_program {
+        } else if class.is_program {
             self.programs
         } else {
             self.quick
@@ -47,7 +47,7 @@ pub const SLOW: Duration = Duration::from_secs(1);
 
 /// A class of probes that share a limit. The derived order makes quick probes start first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Lane {
+pub(crate) struct ProbeClass {
     pub is_slow: bool,
     pub is_program: bool,
 }
@@ -59,8 +59,8 @@ pub(crate) type Registration = (CheckId, u64);
 #[derive(Debug)]
 pub(crate) struct ProbeLimiter {
     limits: ProbesMax,
-    running: SortedMap<Registration, Lane>,
-    lanes: SortedMap<Lane, LaneState>,
+    running: SortedMap<Registration, ProbeClass>,
+    classes: SortedMap<ProbeClass, LaneState>,
 }
 
 #[derive(Debug, Default)]
@@ -74,28 +74,28 @@ impl ProbeLimiter {
         ProbeLimiter {
             limits,
             running: SortedMap::new(),
-            lanes: SortedMap::new(),
+            classes: SortedMap::new(),
         }
     }
 
-    /// Counts the probe as running and returns true if its lane has room. Otherwise queues it.
-    pub fn enter(&mut self, registration: Registration, lane: Lane) -> bool {
-        let LaneState { running, waiting } = self.lanes.entry(lane).or_default();
-        if *running >= self.limits.of(lane) {
+    /// Counts the probe as running and returns true if its class has room. Otherwise queues it.
+    pub fn enter(&mut self, registration: Registration, class: ProbeClass) -> bool {
+        let LaneState { running, waiting } = self.classes.entry(class).or_default();
+        if *running >= self.limits.of(class) {
             waiting.push_back(registration);
             return false;
         }
         *running += 1;
-        self.running.insert(registration, lane);
+        self.running.insert(registration, class);
         true
     }
 
     /// Frees the slot of a probe that has finished. Returns false if the probe was not running.
     pub fn leave(&mut self, registration: &Registration) -> bool {
-        let Some(lane) = self.running.remove(registration) else {
+        let Some(class) = self.running.remove(registration) else {
             return false;
         };
-        if let Some(state) = self.lanes.get_mut(&lane) {
+        if let Some(state) = self.classes.get_mut(&class) {
             state.running -= 1;
         }
         true
@@ -104,8 +104,8 @@ impl ProbeLimiter {
     /// The next waiting probe that may start. It does not count as running yet: its check may be
     /// gone.
     pub fn next(&mut self) -> Option<Registration> {
-        for (lane, state) in &mut self.lanes {
-            let has_room = state.running < self.limits.of(*lane);
+        for (class, state) in &mut self.classes {
+            let has_room = state.running < self.limits.of(*class);
             if has_room && !state.waiting.is_empty() {
                 return state.waiting.pop_front();
             }
@@ -118,11 +118,11 @@ impl ProbeLimiter {
 mod tests {
     use super::*;
 
-    const QUICK_LANE: Lane = Lane {
+    const QUICK_LANE: ProbeClass = ProbeClass {
         is_program: false,
         is_slow: false,
     };
-    const SLOW_LANE: Lane = Lane {
+    const SLOW_LANE: ProbeClass = ProbeClass {
         is_program: false,
         is_slow: true,
     };
@@ -161,7 +161,7 @@ mod tests {
         assert!(limiter.enter(("c".into(), 1), QUICK_LANE));
         assert!(limiter.enter(
             ("d".into(), 1),
-            Lane {
+            ProbeClass {
                 is_program: true,
                 is_slow: false
             }

@@ -10,7 +10,7 @@ use super::*;
 
 const SCOPE: Scope = Scope {
     cluster: 1,
-    rights: 2,
+    permissions: 2,
 };
 const NODES: FeedTopic = FeedTopic::Nodes;
 
@@ -78,7 +78,14 @@ fn tokens_of_one_scope_share_a_stream_until_one_loses_its_rights() {
     set_scope(
         &mut views,
         "a",
-        &snapshot(2, Scope { rights: 3, ..SCOPE }, 0),
+        &snapshot(
+            2,
+            Scope {
+                permissions: 3,
+                ..SCOPE
+            },
+            0,
+        ),
     );
     assert_eq!(
         ["a", "b"].map(|token| has(&mut views, &NODES, token)),

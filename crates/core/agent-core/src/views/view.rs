@@ -10,7 +10,7 @@ use serde::Serialize;
 use tribune_positional::DeserializePositional;
 use tribune_state::acl::RowFilter;
 use tribune_state::feed::{Batch, Position, Seal, TopicIndex, TopicRows};
-use tribune_state::{Answer, Index, LogIndex, Query, Rights};
+use tribune_state::{Answer, Index, LogIndex, Permissions, Query};
 
 /// The rows of a topic.
 #[derive(Clone, Debug, Default, Serialize, DeserializePositional)]
@@ -54,9 +54,9 @@ impl SealedRows {
         (self.seal.index, self.seal.at_ms)
     }
 
-    /// Answers a query from the rows that `rights` allow the caller to see.
-    pub fn answer(self, query: &Query, rights: &Rights) -> Option<Answer> {
-        let filter = RowFilter::new(rights);
+    /// Answers a query from the rows that `permissions` allow the caller to see.
+    pub fn answer(self, query: &Query, permissions: &Permissions) -> Option<Answer> {
+        let filter = RowFilter::new(permissions);
         let mut rows = Vec::from(self.rows);
         rows.retain(|row| row.is_shown(&filter));
         let index = TopicIndex {

@@ -7,7 +7,7 @@ use tribune_state::NodeName;
 use tribune_state::catalog::CheckRow;
 use tribune_state::listing::is_sidecar;
 
-use super::standing::Standing;
+use super::standing::CatalogHealth;
 use super::{ALIAS, is_critical, is_failing, is_of_passing_check};
 use crate::finding::Finding;
 use crate::report::{ProblemKind, Severity};
@@ -36,7 +36,7 @@ impl<'a> Origins<'a> {
 }
 
 /// Takes the aliases whose origin is known out of the checks. Only their output names it.
-pub(super) fn take<'a>(standing: &mut Standing<'a>) -> Vec<Echo<'a>> {
+pub(super) fn take<'a>(standing: &mut CatalogHealth<'a>) -> Vec<Echo<'a>> {
     let failing = || {
         standing
             .checks
@@ -73,7 +73,11 @@ pub(super) fn take<'a>(standing: &mut Standing<'a>) -> Vec<Echo<'a>> {
     echoes
 }
 
-pub(super) fn add_effects(findings: &mut [Finding], echoes: &[Echo<'_>], standing: &Standing<'_>) {
+pub(super) fn add_effects(
+    findings: &mut [Finding],
+    echoes: &[Echo<'_>],
+    standing: &CatalogHealth<'_>,
+) {
     // By whether it is about a node, and its key. Failures come before planned work.
     let mut positions = SortedMap::new();
     for (position, finding) in findings.iter().enumerate() {

@@ -11,7 +11,7 @@ use tribune_state::catalog::{CheckRow, ServiceRow};
 use tribune_state::listing::is_sidecar;
 use tribune_state::{NodeName, ServiceName};
 
-use super::standing::Standing;
+use super::standing::CatalogHealth;
 use super::{ALIAS, is_critical, is_failing, is_flapping, of_check, proxy_note, since_ms};
 use crate::finding::Finding;
 use crate::report::{ProblemKind, Severity};
@@ -43,7 +43,7 @@ impl Symptom<'_> {
     }
 }
 
-pub(super) fn find(standing: &Standing<'_>) -> Vec<Finding> {
+pub(super) fn find(standing: &CatalogHealth<'_>) -> Vec<Finding> {
     let mut by_instance = SortedMap::<(NodeName, String), Vec<Symptom<'_>>>::new();
     for check in standing
         .checks
@@ -84,7 +84,11 @@ pub(super) fn find(standing: &Standing<'_>) -> Vec<Finding> {
         .collect()
 }
 
-fn kind_of(check: &CheckRow, row: &ServiceRow, standing: &Standing<'_>) -> Option<ProblemKind> {
+fn kind_of(
+    check: &CheckRow,
+    row: &ServiceRow,
+    standing: &CatalogHealth<'_>,
+) -> Option<ProblemKind> {
     let id = check.id.as_str();
     if check.kind == ALIAS && standing.has_failing_node(check) {
         None
@@ -149,7 +153,7 @@ fn causes(mut symptoms: Vec<Symptom<'_>>) -> Vec<Symptom<'_>> {
 }
 
 /// The symptoms are of one kind, and of different instances of one service.
-fn of_service(symptoms: &[Symptom<'_>], standing: &Standing<'_>) -> Option<Finding> {
+fn of_service(symptoms: &[Symptom<'_>], standing: &CatalogHealth<'_>) -> Option<Finding> {
     let worst = symptoms
         .iter()
         .min_by_key(|symptom| !is_critical(symptom.check))?;

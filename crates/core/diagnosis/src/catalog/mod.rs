@@ -15,7 +15,7 @@ use tribune_state::acl::Resource;
 use tribune_state::catalog::{CheckRow, CheckStatus};
 use tribune_state::system::Mode;
 
-use self::standing::Standing;
+use self::standing::CatalogHealth;
 use crate::facts::Facts;
 use crate::finding::{Finding, cut_name};
 use crate::report::{ProblemKind, Subject};
@@ -38,7 +38,7 @@ pub(crate) fn find(facts: &Facts, viewer: Viewer<'_>) -> Vec<Finding> {
     if viewer.audience.blocks_catalog {
         return Vec::new();
     }
-    let mut standing = Standing::new(facts, viewer);
+    let mut standing = CatalogHealth::new(facts, viewer);
     let echoes = aliases::take(&mut standing);
     let mut findings = nodes::find(&standing);
     if is_frozen(facts) {

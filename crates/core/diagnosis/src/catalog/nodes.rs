@@ -5,12 +5,12 @@ use tribune_sorted::SortedMap;
 use tribune_state::NodeName;
 use tribune_state::catalog::{CheckRow, SERVER_SERVICE};
 
-use super::standing::{Standing, is_loss};
+use super::standing::{CatalogHealth, is_loss};
 use super::{is_critical, is_failing, is_flapping, of_check};
 use crate::finding::Finding;
 use crate::report::{ProblemKind, Severity};
 
-pub(super) fn find(standing: &Standing<'_>) -> Vec<Finding> {
+pub(super) fn find(standing: &CatalogHealth<'_>) -> Vec<Finding> {
     let mut worst = SortedMap::new();
     for check in standing
         .checks
@@ -35,7 +35,7 @@ pub(super) fn find(standing: &Standing<'_>) -> Vec<Finding> {
     worst.into_iter().map(finding).collect()
 }
 
-fn kind_of(check: &CheckRow, standing: &Standing<'_>) -> Option<ProblemKind> {
+fn kind_of(check: &CheckRow, standing: &CatalogHealth<'_>) -> Option<ProblemKind> {
     if is_loss(check) {
         Some(ProblemKind::NodeLost)
     } else if !is_failing(check) {
@@ -48,7 +48,7 @@ fn kind_of(check: &CheckRow, standing: &Standing<'_>) -> Option<ProblemKind> {
     }
 }
 
-fn add_effects(finding: &mut Finding, check: &CheckRow, standing: &Standing<'_>) {
+fn add_effects(finding: &mut Finding, check: &CheckRow, standing: &CatalogHealth<'_>) {
     let is_planned = finding.kind == ProblemKind::NodeMaintenance;
     finding.severity = Severity::critical_if(is_critical(check) && !is_planned);
     let effects = &mut finding.effects;

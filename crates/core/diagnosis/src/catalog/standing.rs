@@ -16,7 +16,7 @@ use crate::facts::Facts;
 use crate::viewer::Viewer;
 
 /// Names of nodes and services are in lower case.
-pub(super) struct Standing<'a> {
+pub(super) struct CatalogHealth<'a> {
     pub tables: &'a CatalogTables,
     pub now_ms: u64,
     /// The notable ones. Of a lost node, only the one that says so.
@@ -36,8 +36,8 @@ pub(super) struct Usable {
     pub total: usize,
 }
 
-impl<'a> Standing<'a> {
-    pub fn new(facts: &'a Facts, viewer: Viewer<'a>) -> Standing<'a> {
+impl<'a> CatalogHealth<'a> {
+    pub fn new(facts: &'a Facts, viewer: Viewer<'a>) -> CatalogHealth<'a> {
         let filter = viewer.filter();
         let shown = facts.checks.iter().map(|check| &**check);
         let mut checks: Vec<_> = shown.filter(|check| filter.shows_check(check)).collect();
@@ -48,7 +48,7 @@ impl<'a> Standing<'a> {
         let of_nodes = checks
             .iter()
             .filter(|row| row.service_id.is_empty() && is_failing(row));
-        Standing {
+        CatalogHealth {
             tables: facts.view.catalog(),
             now_ms: facts.now_ms,
             filter,

@@ -27,7 +27,7 @@ use tribune_state::catalog::{CatalogCommand, CheckRow, NodeRow, Register, Servic
 use tribune_state::connect::FailureCause;
 use tribune_state::level::LEVEL_MAX;
 use tribune_state::system::SystemCommand;
-use tribune_state::{Caller, Command, Entry, LogIndex, Outcome, Rights, Stamp, Store};
+use tribune_state::{Caller, Command, Entry, LogIndex, Outcome, Permissions, Stamp, Store};
 
 /// 2026-01-01, at midnight.
 const START_MS: u64 = 1_767_225_600_000;
@@ -224,10 +224,10 @@ impl World {
             policies,
             ..TokenRules::none(false)
         };
-        let rights: Rights =
+        let permissions: Permissions =
             Resolver::new(AclSettings::default()).compile(&Caller::Anonymous, rules);
         self.diagnose_for(Viewer {
-            rights: &rights,
+            permissions: &permissions,
             audience: Audience::default(),
         })
     }

@@ -21,7 +21,7 @@ fn look_up(copy: &mut Datacenter, source: &Datacenter, number: u8) {
             .view
             .copied_row(&RowId::acl(AclKind::Token, &id(number))),
     );
-    let Lookup::Store(command) = token_lookup::step(copy.site(), &answer) else {
+    let Lookup::Store(command) = token_lookup::step(copy.context(), &answer) else {
         panic!()
     };
     copy.write_all(vec![command]);
@@ -40,7 +40,7 @@ fn a_source_sends_only_its_changes_and_the_copy_refuses_writes() {
     east.revoke(1);
     east.create(token(3));
     let answer = east.answer(tribune_federation::promotion::query(
-        west.site(),
+        west.context(),
         &CopyScope::Access,
         "east",
     ));
@@ -137,12 +137,16 @@ fn a_settlement_makes_both_equal_in_either_direction() {
             keep,
             names: Vec::new(),
         };
-        let chosen = settle::choose(west.site(), &Rights::All, &settlement).unwrap();
+        let chosen = settle::choose(west.context(), &Permissions::All, &settlement).unwrap();
         if keep == Side::Copy {
-            east.write_all(settle::for_source(west.site(), &CopyScope::Access, &chosen));
+            east.write_all(settle::for_source(
+                west.context(),
+                &CopyScope::Access,
+                &chosen,
+            ));
         }
         west.write_all(settle::for_copy(
-            west.site(),
+            west.context(),
             &CopyScope::Access,
             &chosen,
             keep,
@@ -262,13 +266,14 @@ fn a_row_that_both_have_renamed_is_settled_by_the_name_in_the_list() {
     east.describe(role(2, "east-ops"), "");
     west.describe(role(2, "west-ops"), "");
     east.copy(&west);
-    let listed = tribune_federation::differences::list(&east.view, &Rights::All, &|_| true).rows;
+    let listed =
+        tribune_federation::differences::list(&east.view, &Permissions::All, &|_| true).rows;
     let settlement = Settlement {
         keep: Side::Copy,
         names: vec![listed[0].name.clone()],
     };
     assert_eq!(
-        settle::choose(east.site(), &Rights::All, &settlement)
+        settle::choose(east.context(), &Permissions::All, &settlement)
             .unwrap()
             .len(),
         1
@@ -306,12 +311,12 @@ fn a_lookup_waits_for_a_stream_that_is_not_arranged_yet() {
         detail,
     });
     assert!(matches!(
-        token_lookup::step(west.site(), &answer),
+        token_lookup::step(west.context(), &answer),
         Lookup::Wait
     ));
     answer.rows.clear();
     assert!(matches!(
-        token_lookup::step(west.site(), &answer),
+        token_lookup::step(west.context(), &answer),
         Lookup::Done
     ));
 }
@@ -325,9 +330,9 @@ fn rows_that_a_promoted_datacenter_had_dropped_stay_named_in_another_copy() {
         keep: Side::Source,
         names: Vec::new(),
     };
-    let chosen = settle::choose(west.site(), &Rights::All, &settlement).unwrap();
+    let chosen = settle::choose(west.context(), &Permissions::All, &settlement).unwrap();
     west.write_all(settle::for_copy(
-        west.site(),
+        west.context(),
         &CopyScope::Access,
         &chosen,
         Side::Source,
@@ -379,7 +384,7 @@ fn a_copy_that_has_missed_a_lost_write_is_not_kept_as_a_whole() {
                 detail: CopyDetail::Position,
             };
             settle::check_peer(
-                own.site(),
+                own.context(),
                 (&scope, &chosen),
                 ("peer", &peer.answer(query).head),
             )
@@ -393,7 +398,10 @@ fn a_copy_that_has_missed_a_lost_write_is_not_kept_as_a_whole() {
             keep: Side::Copy,
             names: vec!["*".to_owned()],
         };
-        assert_eq!(settle::choose(north.site(), &Rights::All, &all), Ok(chosen));
+        assert_eq!(
+            settle::choose(north.context(), &Permissions::All, &all),
+            Ok(chosen)
+        );
     }
 }
 
@@ -417,12 +425,12 @@ fn a_token_is_not_kept_without_its_role() {
     west.copy(&east);
     let [token, role] =
         [(AclKind::Token, 3), (AclKind::Role, 4)].map(|(kind, n)| RowId::acl(kind, &id(n)));
-    let refusal = settle::check_links(west.site(), &[token.clone()].into()).unwrap_err();
+    let refusal = settle::check_links(west.context(), &[token.clone()].into()).unwrap_err();
     assert!(
         refusal.to_string().ends_with("as well: role/denies"),
         "{refusal}"
     );
-    let refusal = settle::check_users(west.site(), &[role.clone()].into()).unwrap_err();
+    let refusal = settle::check_users(west.context(), &[role.clone()].into()).unwrap_err();
     assert!(
         refusal
             .to_string()
@@ -430,8 +438,8 @@ fn a_token_is_not_kept_without_its_role() {
         "{refusal}"
     );
     let both = [token, role].into();
-    assert_eq!(settle::check_links(west.site(), &both), Ok(()));
-    assert_eq!(settle::check_users(west.site(), &both), Ok(()));
+    assert_eq!(settle::check_links(west.context(), &both), Ok(()));
+    assert_eq!(settle::check_users(west.context(), &both), Ok(()));
 }
 
 fn role_with_policy(policy: &str) -> AclRow {
@@ -467,7 +475,7 @@ fn a_version_that_a_promoted_copy_has_replaced_is_not_kept_without_its_name() {
             detail: CopyDetail::Position,
         };
         settle::check_source(
-            own.site(),
+            own.context(),
             (&scope, &chosen),
             ("it", &source.answer(query).head),
         )

@@ -48,8 +48,8 @@ fn rows(source: &Datacenter) -> EarlierRows {
 
 /// One round must leave nothing for the next.
 fn store(copy: &mut Datacenter, scope: &CopyScope, rows: &EarlierRows) -> Result<(), CopyError> {
-    copy.write_all(plan(copy.site(), scope, "east", rows)?);
-    assert_eq!(plan(copy.site(), scope, "east", rows), Ok(Vec::new()));
+    copy.write_all(plan(copy.context(), scope, "east", rows)?);
+    assert_eq!(plan(copy.context(), scope, "east", rows), Ok(Vec::new()));
     Ok(())
 }
 
@@ -113,10 +113,13 @@ fn rows_of_another_origin_are_never_deleted() {
     west.create(local_token(3));
     east.create(token(3));
     assert_eq!(
-        plan(west.site(), &CopyScope::Access, "east", &rows(&east)),
+        plan(west.context(), &CopyScope::Access, "east", &rows(&east)),
         Ok(Vec::new())
     );
-    assert!(matches!(earlier_step(west.site(), &token(3)), Lookup::Done));
+    assert!(matches!(
+        earlier_step(west.context(), &token(3)),
+        Lookup::Done
+    ));
 }
 
 #[test]
@@ -126,7 +129,7 @@ fn without_token_replication_only_used_tokens_are_kept() {
     east.create(token(1));
     copy(&mut west, &east).unwrap();
     assert!(!west.has_token(1));
-    let Lookup::Store(used) = earlier_step(west.site(), &token(1)) else {
+    let Lookup::Store(used) = earlier_step(west.context(), &token(1)) else {
         panic!()
     };
     west.write(used);
@@ -265,7 +268,7 @@ fn a_promotion_during_an_upgrade_says_so() {
     west.settings.has_mesh = false;
     west.write(Command::System(SystemCommand::Level(LEVEL_MAX)));
     west.obey("east");
-    let obstacles = promotion::check(west.site(), &[], None).obstacles;
+    let obstacles = promotion::check(west.context(), &[], None).obstacles;
     assert!(
         obstacles[0].contains("only with a version before 0.5"),
         "{obstacles:?}"
@@ -287,7 +290,7 @@ fn a_promotion_during_an_upgrade_says_so() {
         keep: Side::Copy,
         names: Vec::new(),
     };
-    let refusal = settle::choose(east.site(), &Rights::All, &all);
+    let refusal = settle::choose(east.context(), &Permissions::All, &all);
     assert_eq!(refusal, Err(SettleError::Unrelated("west".to_owned())));
 }
 

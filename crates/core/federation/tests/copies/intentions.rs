@@ -27,7 +27,7 @@ fn write_of(change: &str) -> EntryWrite {
 
 fn change(datacenter: &mut Datacenter, changes: &str) {
     for write in changes.split_whitespace().map(write_of) {
-        let command = plan(datacenter.view.entries(), &Rights::All, "east", &write);
+        let command = plan(datacenter.view.entries(), &Permissions::All, "east", &write);
         datacenter.write_all(vec![Command::Entries(command.unwrap().unwrap().into())]);
     }
 }
@@ -102,7 +102,7 @@ fn a_promoted_copy_does_not_overwrite_the_version_that_it_has_skipped() {
 #[test]
 fn only_a_deletion_from_an_entry_that_differs_is_also_made_in_the_copy() {
     let (east, west) = after_split("+c", "+d");
-    let route = |it: &Datacenter, change| entry_route(it.site(), &write_of(change), &|_| false);
+    let route = |it: &Datacenter, change| entry_route(it.context(), &write_of(change), &|_| false);
     assert_eq!(route(&west, "a"), EntryRoute::Here);
     assert_eq!(route(&east, "+e"), EntryRoute::Primary);
     assert_eq!(route(&east, "c"), EntryRoute::PrimaryThenHere);
@@ -117,10 +117,10 @@ fn catching_up_leaves_an_entry_that_both_have_changed_for_the_other_to_name() {
     change(&mut east, "+c");
     change(&mut west, "a");
     east.obey("west");
-    let query = tribune_federation::promotion::query(east.site(), &CopyScope::Entries, "west");
+    let query = tribune_federation::promotion::query(east.context(), &CopyScope::Entries, "west");
     let answer = west.answer(query.clone());
     east.write_all(
-        tribune_federation::promotion::catch_up(east.site(), ("west", &query), &answer).unwrap(),
+        tribune_federation::promotion::catch_up(east.context(), ("west", &query), &answer).unwrap(),
     );
     east.obey("east");
     west.copy(&east);
@@ -150,7 +150,7 @@ fn deleting_what_a_restore_has_removed_takes_the_allows_from_the_copies() {
         west.copy(&east);
         east.restore(&backup);
         west.copy(&east);
-        let planned = plan(east.view.entries(), &Rights::All, "east", &write)
+        let planned = plan(east.view.entries(), &Permissions::All, "east", &write)
             .unwrap()
             .unwrap();
         east.write_all(vec![
@@ -185,7 +185,7 @@ fn entries_that_are_not_copied_stand_in_the_way_of_a_promotion() {
     west.settings.has_mesh = false;
     west.copy(&east);
     let obstacles =
-        |east: &Datacenter| promotion::check(west.site(), &[east.peer()], None).obstacles;
+        |east: &Datacenter| promotion::check(west.context(), &[east.peer()], None).obstacles;
     assert_eq!(obstacles(&east), [""; 0]);
     change(&mut east, "+a");
     assert_eq!(

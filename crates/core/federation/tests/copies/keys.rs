@@ -93,11 +93,11 @@ fn the_parts_of_a_plan_take_effect_together_and_only_once() {
     }
     west.obey("east");
     let mut follower = Follower::new(scope, "east", Duration::ZERO);
-    let FollowStep::Ask(query, None) = follower.step(west.site(), FollowInput::Woken) else {
+    let FollowStep::Ask(query, None) = follower.step(west.context(), FollowInput::Woken) else {
         panic!("the follower does not ask for the rows");
     };
     let changes = FollowInput::Changes(Some(east.answer(query)));
-    let FollowStep::Store(parts) = follower.step(west.site(), changes) else {
+    let FollowStep::Store(parts) = follower.step(west.context(), changes) else {
         panic!("the follower does not store the rows");
     };
     let [first, last] = <[Command; 2]>::try_from(parts).unwrap();

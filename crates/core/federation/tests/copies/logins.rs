@@ -47,11 +47,11 @@ fn login_token(number: u8) -> AclRow {
 /// Runs the follower of the tokens until it waits, and lets the source make the deletions that the
 /// follower sends.
 fn copy_and_revoke(copy: &mut Datacenter, source: &mut Datacenter) {
-    copy.obey(source.site().name());
-    let mut follower = Follower::new(CopyScope::Access, source.site().name(), Duration::ZERO);
+    copy.obey(source.context().name());
+    let mut follower = Follower::new(CopyScope::Access, source.context().name(), Duration::ZERO);
     let mut input = FollowInput::Woken;
     loop {
-        input = match follower.step(copy.site(), input) {
+        input = match follower.step(copy.context(), input) {
             FollowStep::Ask(_, Some(_)) => return,
             FollowStep::Ask(query, None) => FollowInput::Changes(Some(source.answer(query))),
             FollowStep::Store(commands) => {
@@ -96,13 +96,13 @@ fn a_former_primary_ends_the_tokens_of_its_method_at_once_and_then_in_the_primar
         count: 1,
         primary: "west".to_owned(),
     };
-    assert_eq!(remaining_tokens(east.site(), "jobs"), Some(awaited));
+    assert_eq!(remaining_tokens(east.context(), "jobs"), Some(awaited));
     assert_eq!(east.conflicts(), [OnlyThere]);
 
     copy_and_revoke(&mut east, &mut west);
     assert!(!west.has_token(3));
     assert!(west.has_token(1));
-    assert_eq!(remaining_tokens(east.site(), "jobs"), None);
+    assert_eq!(remaining_tokens(east.context(), "jobs"), None);
     assert_eq!(east.conflicts(), []);
 }
 
@@ -119,7 +119,7 @@ fn a_pending_revocation_is_reported_but_not_as_a_row_to_settle() {
         differences::summary(&east.view, &scope, true).unwrap(),
         "west has yet to delete 1 revoked token, and is asked until it does"
     );
-    let listed = differences::list(&east.view, &Rights::All, &|_| true);
+    let listed = differences::list(&east.view, &Permissions::All, &|_| true);
     assert_eq!(listed.count, 1);
     assert_eq!(listed.rows[0].state, "revocation pending");
 }
@@ -136,8 +136,8 @@ fn keeping_the_source_cannot_undo_a_pending_revocation() {
     let choose = |east: &Datacenter, names: &[&str]| {
         let names = names.iter().map(ToString::to_string).collect();
         settle::choose(
-            east.site(),
-            &Rights::All,
+            east.context(),
+            &Permissions::All,
             &Settlement {
                 keep: Side::Source,
                 names,
@@ -151,7 +151,7 @@ fn keeping_the_source_cannot_undo_a_pending_revocation() {
 
     let both = [revoked, other].into();
     east.write_all(settle::for_copy(
-        east.site(),
+        east.context(),
         &CopyScope::Access,
         &both,
         Side::Source,
@@ -198,7 +198,7 @@ fn a_secondary_that_was_restored_from_the_primary_leaves_the_tokens_of_the_prima
     west.restore(&east);
     west.copy(&east);
     delete_method(&mut west, "jobs");
-    assert_eq!(remaining_tokens(west.site(), "jobs"), None);
+    assert_eq!(remaining_tokens(west.context(), "jobs"), None);
     copy_and_revoke(&mut west, &mut east);
     assert!(east.has_token(3));
     assert!(west.has_token(3));
@@ -270,9 +270,13 @@ fn a_token_that_the_new_primary_has_adopted_still_ends_with_its_method() {
     follow_claim_of(&mut east, &west);
     east.copy(&west);
     let chosen = [RowId::acl(AclKind::Token, &id(4))].into();
-    west.write_all(settle::for_source(east.site(), &CopyScope::Access, &chosen));
+    west.write_all(settle::for_source(
+        east.context(),
+        &CopyScope::Access,
+        &chosen,
+    ));
     east.write_all(settle::for_copy(
-        east.site(),
+        east.context(),
         &CopyScope::Access,
         &chosen,
         Side::Copy,
@@ -312,7 +316,7 @@ fn a_primary_that_refuses_the_deletions_does_not_stop_the_copying() {
     let mut follower = Follower::new(CopyScope::Access, "west", Duration::ZERO);
     let mut input = FollowInput::Woken;
     loop {
-        input = match follower.step(east.site(), input) {
+        input = match follower.step(east.context(), input) {
             FollowStep::Revoke(_) => FollowInput::RevocationsSent,
             FollowStep::Ask(query, None) => FollowInput::Changes(Some(west.answer(query))),
             FollowStep::Store(commands) => {
@@ -326,7 +330,7 @@ fn a_primary_that_refuses_the_deletions_does_not_stop_the_copying() {
     assert!(east.has_token(4));
     assert!(!east.has_token(3));
     assert!(matches!(
-        follower.step(east.site(), FollowInput::Woken),
+        follower.step(east.context(), FollowInput::Woken),
         FollowStep::Revoke(_)
     ));
 }
@@ -342,7 +346,7 @@ fn during_an_upgrade_the_tokens_that_stay_are_reported() {
     follow_claim_of(&mut east, &west);
     delete_method(&mut east, "jobs");
     let remaining = RemainingTokens::EarlierVersion { count: 1 };
-    assert_eq!(remaining_tokens(east.site(), "jobs"), Some(remaining));
+    assert_eq!(remaining_tokens(east.context(), "jobs"), Some(remaining));
 }
 
 #[test]
@@ -417,7 +421,7 @@ fn a_token_that_a_restored_secondary_has_revoked_never_returns() {
     assert!(!east.has_token(3));
     assert!(!west.has_token(3));
     assert_eq!(west.conflicts(), []);
-    assert_eq!(remaining_tokens(west.site(), "jobs"), None);
+    assert_eq!(remaining_tokens(west.context(), "jobs"), None);
 }
 
 #[test]
@@ -441,7 +445,7 @@ fn a_restore_ends_a_good_status_while_revocations_are_under_way() {
     let mut follower = Follower::new(CopyScope::Access, "west", Duration::ZERO);
     let mut input = FollowInput::Woken;
     loop {
-        input = match follower.step(east.site(), input) {
+        input = match follower.step(east.context(), input) {
             FollowStep::Revoke(_) if follower.status().behind_since.is_none() => break,
             FollowStep::Revoke(_) => FollowInput::RevocationsSent,
             FollowStep::Ask(query, None) => FollowInput::Changes(Some(west.answer(query))),
@@ -454,14 +458,14 @@ fn a_restore_ends_a_good_status_while_revocations_are_under_way() {
         };
     }
     assert!(follower.is_interruptible());
-    let read = follower.step(east.site(), FollowInput::RevocationsSent);
+    let read = follower.step(east.context(), FollowInput::RevocationsSent);
     assert!(matches!(read, FollowStep::Ask(_, None)));
     assert!(follower.is_interruptible());
 
     east.restore(&backup);
-    assert!(follower.is_outdated(east.site()));
+    assert!(follower.is_outdated(east.context()));
     assert!(matches!(
-        follower.step(east.site(), FollowInput::Woken),
+        follower.step(east.context(), FollowInput::Woken),
         FollowStep::Ask(_, None)
     ));
     assert!(follower.status().behind_since.is_some());

@@ -22,7 +22,7 @@ mod writes;
 use std::time::Duration;
 
 use tribune_federation::{
-    FollowInput, FollowStep, Follower, Peer, Settings, Site, Standing, promotion,
+    FederationStatus, FollowInput, FollowStep, Follower, Peer, ServerContext, Settings, promotion,
 };
 use tribune_state::acl::{
     AclCommand, AclKind, AclRow, AclSettings, AclTables, Details, Grant, TokenDetails,
@@ -35,7 +35,7 @@ use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::level::{LEVEL_MAX, Level};
 use tribune_state::system::SystemCommand;
 use tribune_state::{
-    Body, Command, Entry, LogIndex, Origin, Outcome, Query, Rights, Stamp, Store, View,
+    Body, Command, Entry, LogIndex, Origin, Outcome, Permissions, Query, Stamp, Store, View,
 };
 use uuid::Uuid;
 
@@ -80,11 +80,11 @@ impl Datacenter {
         new
     }
 
-    fn site(&self) -> Site<'_> {
+    fn context(&self) -> ServerContext<'_> {
         let settings = &self.settings;
         let view = &self.view;
         let random = self.view.chain();
-        Site {
+        ServerContext {
             settings,
             view,
             raft_id: 1,
@@ -166,13 +166,16 @@ impl Datacenter {
         let ownership = Ownership {
             primary,
             is_taking_over,
-            ..self.site().ownership()
+            ..self.context().ownership()
         };
-        self.write_all(vec![self.site().arrange(ownership)]);
+        self.write_all(vec![self.context().reconcile(ownership)]);
     }
 
     fn answer(&self, query: CopyQuery) -> Box<SourceChanges> {
-        match self.view.body(&Query::Copies(query.into()), &Rights::All) {
+        match self
+            .view
+            .body(&Query::Copies(query.into()), &Permissions::All)
+        {
             Body::Copies(Some(changes)) => changes,
             other => panic!("{other:?}"),
         }
@@ -180,12 +183,12 @@ impl Datacenter {
 
     /// Follows a source until it has all of its changes.
     fn copy(&mut self, source: &Datacenter) {
-        self.obey(source.site().name());
-        for scope in self.site().sources().into_keys() {
-            let mut follower = Follower::new(scope, source.site().name(), Duration::ZERO);
+        self.obey(source.context().name());
+        for scope in self.context().sources().into_keys() {
+            let mut follower = Follower::new(scope, source.context().name(), Duration::ZERO);
             let mut input = FollowInput::Woken;
             loop {
-                input = match follower.step(self.site(), input) {
+                input = match follower.step(self.context(), input) {
                     FollowStep::Ask(_, Some(_)) => break,
                     FollowStep::Ask(query, None) => {
                         FollowInput::Changes(Some(source.answer(query)))
@@ -238,8 +241,8 @@ impl Datacenter {
 
     fn peer(&self) -> Peer {
         Peer {
-            name: self.site().name().to_owned(),
-            standing: Ok(Standing::of(self.site()).unwrap()),
+            name: self.context().name().to_owned(),
+            status: Ok(FederationStatus::of(self.context()).unwrap()),
         }
     }
 }
@@ -283,12 +286,12 @@ fn token_with_policy(number: u8, policy: &str) -> AclRow {
 }
 
 fn promote(datacenter: &mut Datacenter) {
-    let claim = promotion::claim(datacenter.site(), &[]);
-    datacenter.write_all(vec![promotion::take_over(datacenter.site(), claim)]);
+    let claim = promotion::claim(datacenter.context(), &[]);
+    datacenter.write_all(vec![promotion::take_over(datacenter.context(), claim)]);
 }
 
 fn follow_claim_of(datacenter: &mut Datacenter, other: &Datacenter) {
-    let follow = promotion::follow(datacenter.site(), other.site().claim().unwrap());
+    let follow = promotion::follow(datacenter.context(), other.context().claim().unwrap());
     datacenter.write_all(Vec::from_iter(follow));
 }
 

@@ -1,6 +1,8 @@
 //! Who believes a promotion, when a setting counts, and what stops a takeover.
 
-use tribune_federation::{ArrangeStep, Arranger, newer_claim, ownership_after_config_change};
+use tribune_federation::{
+    OwnershipReconciler, ReconcileStep, newer_claim, ownership_after_config_change,
+};
 use tribune_state::acl::templates::MANAGEMENT_ID;
 use tribune_state::copies::ConflictKind::Replaced;
 use tribune_state::copies::CopyCommand;
@@ -12,16 +14,16 @@ use super::*;
 fn obstacle(datacenter: &mut Datacenter, peer: &Datacenter) -> Option<String> {
     let ownership = Ownership {
         is_taking_over: true,
-        ..datacenter.site().ownership()
+        ..datacenter.context().ownership()
     };
-    datacenter.write_all(vec![datacenter.site().arrange(ownership)]);
-    let mut arranger = Arranger::default();
-    let step = arranger.surveyed(datacenter.site(), &[peer.peer()]);
+    datacenter.write_all(vec![datacenter.context().reconcile(ownership)]);
+    let mut reconciler = OwnershipReconciler::default();
+    let step = reconciler.surveyed(datacenter.context(), &[peer.peer()]);
     assert_eq!(
-        matches!(step, ArrangeStep::CatchUp(_)),
-        arranger.obstacle().is_none()
+        matches!(step, ReconcileStep::CatchUp(_)),
+        reconciler.obstacle().is_none()
     );
-    arranger.obstacle().map(str::to_owned)
+    reconciler.obstacle().map(str::to_owned)
 }
 
 #[test]
@@ -34,7 +36,7 @@ fn a_promotion_is_believed_only_with_the_secret_of_a_manager() {
     for (candidate, is_believed) in [(&mut stranger, false), (&mut west, true)] {
         promote(candidate);
         assert_eq!(
-            newer_claim(east.site(), &[candidate.peer()]).is_some(),
+            newer_claim(east.context(), &[candidate.peer()]).is_some(),
             is_believed
         );
     }
@@ -62,10 +64,12 @@ fn a_new_setting_counts_once_most_servers_have_it() {
             primary: "west".to_owned(),
         };
         east.write(Command::Copies(Box::new(configured)));
-        if let ArrangeStep::Write(write) = Arranger::default().step(east.site(), None, false) {
+        if let ReconcileStep::Write(write) =
+            OwnershipReconciler::default().step(east.context(), None, false)
+        {
             east.write(write);
         }
-        assert_eq!(east.site().primary(), expected);
+        assert_eq!(east.context().primary(), expected);
     }
 }
 
@@ -105,9 +109,9 @@ fn catching_up_leaves_a_row_that_both_have_changed_for_the_other_to_name() {
     let (mut east, mut west) = with_two_changes();
     west.revoke(1);
     east.obey("west");
-    let query = promotion::query(east.site(), &CopyScope::Access, "west");
+    let query = promotion::query(east.context(), &CopyScope::Access, "west");
     let answer = west.answer(query.clone());
-    east.write_all(promotion::catch_up(east.site(), ("west", &query), &answer).unwrap());
+    east.write_all(promotion::catch_up(east.context(), ("west", &query), &answer).unwrap());
     promote(&mut east);
     assert_eq!(
         (east.description(AclKind::Role, 2), east.has_token(1)),
@@ -126,7 +130,10 @@ fn of_two_promotions_in_a_split_one_follows_the_other() {
     promote(&mut north);
     follow_claim_of(&mut west, &north);
     follow_claim_of(&mut north, &west);
-    assert_eq!([west.site().primary(), north.site().primary()], ["west"; 2]);
+    assert_eq!(
+        [west.context().primary(), north.context().primary()],
+        ["west"; 2]
+    );
 }
 
 #[test]
@@ -138,7 +145,7 @@ fn a_promotion_leaves_a_secondary_its_own_tokens() {
     promote(&mut west);
     follow_claim_of(&mut north, &west);
     assert_eq!(
-        (north.site().primary(), north.site().has_own_tokens()),
+        (north.context().primary(), north.context().has_own_tokens()),
         ("west", true)
     );
 }
@@ -151,12 +158,12 @@ fn a_setting_that_is_read_after_the_next_promotion_does_not_undo_it() {
     let mut at_once = east.clone();
     promote(&mut east);
     assert_eq!(
-        ownership_after_config_change(east.site(), "west").primary,
+        ownership_after_config_change(east.context(), "west").primary,
         "east"
     );
-    let ownership = ownership_after_config_change(at_once.site(), "west");
-    at_once.write_all(vec![at_once.site().arrange(ownership)]);
-    assert!(ownership_after_config_change(at_once.site(), "east").is_taking_over);
+    let ownership = ownership_after_config_change(at_once.context(), "west");
+    at_once.write_all(vec![at_once.context().reconcile(ownership)]);
+    assert!(ownership_after_config_change(at_once.context(), "east").is_taking_over);
 }
 
 #[test]
@@ -164,16 +171,16 @@ fn a_setting_that_comes_too_late_is_named() {
     let (mut east, mut west) = pair();
     promote(&mut west);
     follow_claim_of(&mut east, &west);
-    assert_eq!(east.site().ignored_setting(), None);
+    assert_eq!(east.context().ignored_setting(), None);
     promote(&mut east);
     follow_claim_of(&mut west, &east);
-    assert_eq!(west.site().ignored_setting(), None);
+    assert_eq!(west.context().ignored_setting(), None);
     west.write_all(vec![
-        west.site()
-            .arrange(ownership_after_config_change(west.site(), "west")),
+        west.context()
+            .reconcile(ownership_after_config_change(west.context(), "west")),
     ]);
     assert!(
-        west.site()
+        west.context()
             .ignored_setting()
             .unwrap()
             .contains("operator promote west")
@@ -183,14 +190,14 @@ fn a_setting_that_comes_too_late_is_named() {
 #[test]
 fn turning_token_replication_on_counts_only_after_a_copy() {
     let (mut east, mut west) = pair();
-    let obstacles = |west: &Datacenter| promotion::check(west.site(), &[], None).obstacles;
+    let obstacles = |west: &Datacenter| promotion::check(west.context(), &[], None).obstacles;
     west.settings.has_all_tokens = false;
     east.create(token(3));
     west.copy(&east);
     west.settings.has_all_tokens = true;
     west.obey("east");
     assert!(obstacles(&west)[0].ends_with("was off at its last copy"));
-    assert!(!west.peer().standing.unwrap().has_all_tokens);
+    assert!(!west.peer().status.unwrap().has_all_tokens);
     west.copy(&east);
     west.obey("north");
     assert_eq!(obstacles(&west), [""; 0]);
@@ -202,7 +209,7 @@ fn a_planned_promotion_waits_until_the_differences_are_known() {
     west.obey("west");
     west.obey("east");
     let obstacles =
-        |west: &Datacenter| promotion::check(west.site(), &[east.peer()], None).obstacles;
+        |west: &Datacenter| promotion::check(west.context(), &[east.peer()], None).obstacles;
     assert_eq!(
         obstacles(&west),
         ["west is comparing its rows with east: try again"]
@@ -218,9 +225,9 @@ fn catching_up_without_a_lineage_does_not_make_own_rows_pass_for_copies() {
     north.create(role(3, "ops"));
     north.obey("east");
     for _ in 0..2 {
-        let query = promotion::query(north.site(), &CopyScope::Access, "east");
+        let query = promotion::query(north.context(), &CopyScope::Access, "east");
         let answer = east.answer(query.clone());
-        north.write_all(promotion::catch_up(north.site(), ("east", &query), &answer).unwrap());
+        north.write_all(promotion::catch_up(north.context(), ("east", &query), &answer).unwrap());
     }
     assert_eq!(
         north.view.acl().named(AclKind::Role, "ops").unwrap().id,
@@ -232,8 +239,8 @@ fn catching_up_without_a_lineage_does_not_make_own_rows_pass_for_copies() {
 #[test]
 fn the_checks_of_a_promotion_hold_only_for_one_primary() {
     let (east, mut west) = pair();
-    let report = promotion::check(west.site(), &[east.peer()], None);
-    assert!(!promotion::is_outdated(west.site(), &report));
+    let report = promotion::check(west.context(), &[east.peer()], None);
+    assert!(!promotion::is_outdated(west.context(), &report));
     west.obey("north");
-    assert!(promotion::is_outdated(west.site(), &report));
+    assert!(promotion::is_outdated(west.context(), &report));
 }

@@ -51,7 +51,7 @@ fn write_entry(datacenter: &mut Datacenter, service: &str) {
         json: Secret::new(json.to_string()),
         cas: None,
     };
-    let command = plan(datacenter.view.entries(), &Rights::All, "east", &write);
+    let command = plan(datacenter.view.entries(), &Permissions::All, "east", &write);
     datacenter.write_all(vec![Command::Entries(command.unwrap().unwrap().into())]);
 }
 
@@ -145,7 +145,7 @@ fn an_ordinary_election_costs_no_comparison_of_all_rows() {
     east.revoke(1);
     elect(&mut east, 1);
     east.set("app/color", "red");
-    for scope in west.site().sources().into_keys() {
+    for scope in west.context().sources().into_keys() {
         let answer = next_answer(&west, &east, scope);
         assert!(answer.has_news && !answer.is_complete && !answer.head.is_restored());
     }
@@ -170,7 +170,7 @@ fn a_copy_that_has_missed_only_an_election_does_not_count_as_behind() {
     let head = north.answer(query).head;
     let chosen = (&CopyScope::Access, &[].into());
     assert_eq!(
-        settle::check_peer(west.site(), chosen, ("north", &head)),
+        settle::check_peer(west.context(), chosen, ("north", &head)),
         Ok(())
     );
 }
@@ -227,7 +227,7 @@ fn set_protocol(datacenter: &mut Datacenter, protocol: &str) {
         json: Secret::new(json.to_string()),
         cas: None,
     };
-    let command = plan(datacenter.view.entries(), &Rights::All, "east", &write);
+    let command = plan(datacenter.view.entries(), &Permissions::All, "east", &write);
     datacenter.write_all(vec![Command::Entries(command.unwrap().unwrap().into())]);
 }
 
@@ -253,7 +253,7 @@ fn a_row_that_is_kept_instead_of_a_known_branch_replaces_no_write_that_the_branc
         .map(|(id, _)| id.clone())
         .collect();
     let source = tribune_api::operator::copies::Side::Source;
-    north.write_all(settle::for_copy(north.site(), &scope, &chosen, source));
+    north.write_all(settle::for_copy(north.context(), &scope, &chosen, source));
     set_protocol(&mut east, "grpc");
     west.copy(&east);
 

@@ -16,10 +16,10 @@ fn pair_with(token: AclRow) -> (Datacenter, Datacenter) {
 
 /// The error after one question to the source.
 fn error(copy: &Datacenter, source: &Datacenter) -> Option<CopyError> {
-    let mut follower = Follower::new(CopyScope::Access, source.site().name(), Duration::ZERO);
-    if let FollowStep::Ask(query, _) = follower.step(copy.site(), FollowInput::Woken) {
+    let mut follower = Follower::new(CopyScope::Access, source.context().name(), Duration::ZERO);
+    if let FollowStep::Ask(query, _) = follower.step(copy.context(), FollowInput::Woken) {
         follower.step(
-            copy.site(),
+            copy.context(),
             FollowInput::Changes(Some(source.answer(query))),
         );
     }
@@ -50,10 +50,10 @@ fn a_refusal_drops_the_copy_of_the_token_only_if_that_could_copy() {
         east.revoke(3);
         let mut follower = Follower::new(CopyScope::Access, "east", Duration::ZERO);
         let refusal = FollowInput::Failed(CopyError::Denied(String::new()));
-        if let FollowStep::AskStanding = follower.step(west.site(), refusal)
+        if let FollowStep::AskStatus = follower.step(west.context(), refusal)
             && let FollowStep::Store(commands) = follower.step(
-                west.site(),
-                FollowInput::Standing(east.peer().standing.unwrap()),
+                west.context(),
+                FollowInput::FederationStatus(east.peer().status.unwrap()),
             )
         {
             west.write_all(commands);
@@ -71,9 +71,9 @@ fn a_former_primary_says_when_the_token_that_it_has_borrowed_is_gone() {
     east.copy(&west);
     assert_eq!(error(&east, &west), None);
     west.revoke(3);
-    let query = promotion::query(east.site(), &CopyScope::Access, "west");
+    let query = promotion::query(east.context(), &CopyScope::Access, "west");
     let answer = west.answer(query.clone());
-    east.write_all(promotion::catch_up(east.site(), ("west", &query), &answer).unwrap());
+    east.write_all(promotion::catch_up(east.context(), ("west", &query), &answer).unwrap());
     assert_eq!(error(&east, &west), Some(CopyError::NoBorrowedToken));
 }
 

@@ -42,10 +42,12 @@ fn a_former_primary_refuses_a_bootstrap_without_blaming_its_settings() {
         accessor: id(3),
         secret: "s".into(),
     });
-    let route =
-        tribune_federation::route::route(east.site(), &mut bootstrap, &Default::default(), &|_| {
-            false
-        });
+    let route = tribune_federation::route::route(
+        east.context(),
+        &mut bootstrap,
+        &Default::default(),
+        &|_| false,
+    );
     assert!(
         format!("{route:?}").contains("west has become the primary"),
         "{route:?}"

@@ -11,7 +11,7 @@ use crate::broadcasts::Topic;
 use crate::dissemination::{send_to_all, spread_user};
 use crate::liveness::ABSENCE;
 use crate::member::MemberStatus;
-use crate::state::{Absence, State};
+use crate::state::{FeignedFailure, State};
 use crate::tags::Tags;
 use crate::timers::Timer;
 use crate::wire::message::{Accusation, Message};
@@ -31,7 +31,7 @@ const VOUCH_AHEAD: u64 = 1024;
 /// Starts or restarts an absence: this node reports its own failure a few times, and then returns
 /// with `tags`.
 pub(crate) fn reappear(state: &mut State, tags: Tags) {
-    state.local.absence = Some(Absence {
+    state.local.absence = Some(FeignedFailure {
         tags,
         reports_left: FAILURE_REPORTS,
     });
@@ -40,7 +40,7 @@ pub(crate) fn reappear(state: &mut State, tags: Tags) {
 
 /// Sends the next failure report of an absence, or ends the absence after the last report.
 pub(crate) fn continue_absence(state: &mut State) {
-    let Some(Absence { tags, reports_left }) = state.local.absence.take() else {
+    let Some(FeignedFailure { tags, reports_left }) = state.local.absence.take() else {
         return;
     };
     if !state.local.stage.is_member() {
@@ -58,7 +58,7 @@ pub(crate) fn continue_absence(state: &mut State) {
         from: ABSENCE,
     });
     send_to_all(state, vec![failure.encode()]);
-    state.local.absence = Some(Absence { tags, reports_left });
+    state.local.absence = Some(FeignedFailure { tags, reports_left });
     state.start_timer(Timer::Absence, REPORT_INTERVAL);
 }
 

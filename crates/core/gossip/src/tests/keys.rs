@@ -123,7 +123,7 @@ fn members_without_keys_pass_on_only_a_request_for_the_list() {
     for (action, expected) in [(KeyAction::List, NODES), (KeyAction::Install, 1)] {
         let mut world = World::converged(0, NODES, config);
         let address = Some(world.nodes[1].address);
-        let asker = Asker {
+        let asker = QueryOrigin {
             time: 1,
             id: 7,
             address,

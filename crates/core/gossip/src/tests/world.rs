@@ -45,7 +45,7 @@ pub struct Node {
     pub joins: Vec<JoinResult>,
     pub knows_pool: bool,
     pub user_events: Vec<UserEvent>,
-    pub key_requests: Vec<(Asker, KeyRequest)>,
+    pub key_requests: Vec<(QueryOrigin, KeyRequest)>,
     /// The members that have answered its requests.
     pub key_answers: BTreeSet<NodeName>,
     pub has_left: bool,

@@ -15,7 +15,7 @@ pub const KEY_QUERY_TIME_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueryMessage<'a> {
-    pub asker: Asker,
+    pub asker: QueryOrigin,
     /// False if the sender has asked that the query is not rebroadcast.
     pub allows_rebroadcast: bool,
     /// True if the query is meant for only some of the members.
@@ -26,7 +26,7 @@ pub struct QueryMessage<'a> {
 
 /// Identifies a query, and says where and how its answers must be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Asker {
+pub struct QueryOrigin {
     pub(crate) time: LamportTime,
     pub(crate) id: u32,
     pub(crate) address: Option<SocketAddr>,
@@ -72,7 +72,7 @@ impl fmt::Debug for KeyAnswer {
 
 impl<'a> QueryMessage<'a> {
     pub(super) fn read(reader: &mut Reader<'a>) -> Result<Self, WireError> {
-        let mut asker = Asker {
+        let mut asker = QueryOrigin {
             time: 0,
             id: 0,
             address: None,
@@ -156,7 +156,7 @@ impl KeyRequest {
     }
 
     /// Encodes this request as a complete serf query that the node `source` sends.
-    pub(crate) fn encode(&self, asker: &Asker, source: &str) -> Vec<u8> {
+    pub(crate) fn encode(&self, asker: &QueryOrigin, source: &str) -> Vec<u8> {
         let mut payload = vec![KEY_REQUEST];
         Writer::new(&mut payload)
             .map(1)
@@ -227,7 +227,7 @@ impl KeyAnswer {
     }
 
     /// Encodes this answer as a complete serf query response that the node `from` sends.
-    pub(crate) fn encode(&self, asker: &Asker, from: &str) -> Vec<u8> {
+    pub(crate) fn encode(&self, asker: &QueryOrigin, from: &str) -> Vec<u8> {
         let mut payload = vec![KEY_RESPONSE];
         let writer = &mut Writer::new(&mut payload);
         writer.map(4).text("Keys").array(self.keys.len());
@@ -297,7 +297,7 @@ mod tests {
     use super::*;
     use crate::wire::serf::SerfMessage;
 
-    fn read_request(bytes: &[u8]) -> Option<(Asker, KeyRequest)> {
+    fn read_request(bytes: &[u8]) -> Option<(QueryOrigin, KeyRequest)> {
         let SerfMessage::Query(query) = SerfMessage::decode(bytes).ok()? else {
             return None;
         };
@@ -322,7 +322,7 @@ mod tests {
             (at, byte) in any::<(prop::sample::Index, u8)>(),
         ) {
             let address = Some(SocketAddr::from(([10, 0, 0, 1], 8301)));
-            let asker = Asker { time, id, address, relay_factor };
+            let asker = QueryOrigin { time, id, address, relay_factor };
             let request = KeyRequest { action: QUERY_NAMES[action].0, key };
             let answer = KeyAnswer { failure, keys, primary_key: "p".to_owned() };
             let sent = [request.encode(&asker, "a"), answer.encode(&asker, "b")];

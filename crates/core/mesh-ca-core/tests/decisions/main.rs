@@ -12,7 +12,7 @@ use tribune_mesh_ca_core::holds::{self, Countdown};
 use tribune_mesh_ca_core::promotion::{Handover, SettingsConflict};
 use tribune_mesh_ca_core::renewal::RootRenewal;
 use tribune_mesh_ca_core::{
-    CaSite, CertificateFacts, CertificateReader, change_ledger, retirement,
+    CaContext, CertificateFacts, CertificateReader, change_ledger, retirement,
 };
 use tribune_state::backup::{BackupCommand, RestoreScope};
 use tribune_state::connect::{
@@ -98,8 +98,8 @@ impl Datacenter {
         datacenter
     }
 
-    fn site(&self) -> CaSite<'_> {
-        CaSite {
+    fn context(&self) -> CaContext<'_> {
+        CaContext {
             view: &self.view,
             reader: &Names,
             has_mesh: true,
@@ -142,7 +142,7 @@ impl Datacenter {
     fn rotate(&mut self, name: &str) -> Result<(), LaggingDatacenters> {
         let signature = certificate(name, &self.view.connect().active().unwrap().id);
         let cross_signed =
-            chains::plan_rotation(self.site(), &WanDatacenters::default(), signature)?;
+            chains::plan_rotation(self.context(), &WanDatacenters::default(), signature)?;
         self.change(
             MeshCa {
                 cross_signed,
@@ -156,7 +156,7 @@ impl Datacenter {
     fn follow(&mut self, primary: &Datacenter) {
         let theirs = primary.view.trust();
         let signer = certificate("sec-own", &theirs.active().unwrap().id);
-        let chain = chains::chain_for_intermediate(self.site(), signer, &theirs);
+        let chain = chains::chain_for_intermediate(self.context(), signer, &theirs);
         let primary = Some(Trust {
             roots: theirs.roots,
             chain,
@@ -171,7 +171,7 @@ impl Datacenter {
     }
 
     fn sign(&mut self, kind: LeafKind) {
-        self.apply(holds::before_signing(self.site(), kind));
+        self.apply(holds::before_signing(self.context(), kind));
     }
 
     fn meet(&mut self, name: &str) {
@@ -179,7 +179,7 @@ impl Datacenter {
             alive: [name.to_owned()].into(),
             all: [name.to_owned()].into(),
         };
-        self.apply(Enrollment::default().step(self.site(), &wan));
+        self.apply(Enrollment::default().step(self.context(), &wan));
     }
 
     /// Runs the leader's task for a while, with the same reports each time.
@@ -187,11 +187,11 @@ impl Datacenter {
         for _ in 0..seconds {
             self.now += Duration::from_secs(1);
             let mut countdown = std::mem::take(&mut self.countdown);
-            self.apply(countdown.step(self.site(), self.now));
+            self.apply(countdown.step(self.context(), self.now));
             self.countdown = countdown;
-            self.apply(datacenters::writes_to_confirm(self.site(), reports));
+            self.apply(datacenters::writes_to_confirm(self.context(), reports));
             self.apply(
-                retirement::decide(self.site(), &WanDatacenters::default(), reports).commands,
+                retirement::decide(self.context(), &WanDatacenters::default(), reports).commands,
             );
         }
     }
@@ -201,7 +201,7 @@ impl Datacenter {
     }
 
     fn report_as(&self, name: &str) -> Reports {
-        [(name.to_owned(), RootReport::of(self.site()))].into()
+        [(name.to_owned(), RootReport::of(self.context()))].into()
     }
 
     fn restore(&mut self, backup: &View) {
@@ -296,14 +296,14 @@ fn a_silent_datacenter_keeps_old_roots_until_it_is_removed() {
     let mut east = Datacenter::new("a");
     east.meet("west");
     east.rotate("b").unwrap();
-    assert!(retirement::awaited_datacenters(east.site(), &WanDatacenters::default()).is_empty());
+    assert!(retirement::awaited_datacenters(east.context(), &WanDatacenters::default()).is_empty());
     east.lead_alone(100);
     assert_eq!(
-        retirement::awaited_datacenters(east.site(), &WanDatacenters::default()),
+        retirement::awaited_datacenters(east.context(), &WanDatacenters::default()),
         ["west"]
     );
     assert_eq!(
-        retirement::decide(east.site(), &WanDatacenters::default(), &Reports::new()).silent,
+        retirement::decide(east.context(), &WanDatacenters::default(), &Reports::new()).silent,
         ["west"]
     );
     assert_eq!(east.roots(), ["a", "b"]);
@@ -323,20 +323,20 @@ fn a_failed_datacenter_is_listed_until_it_is_removed_even_if_a_signature_comes_f
         ..WanDatacenters::default()
     };
     let mut enrollment = Enrollment::default();
-    east.apply(enrollment.step(east.site(), &wan));
+    east.apply(enrollment.step(east.context(), &wan));
     east.rotate("b").unwrap();
     east.lead_alone(100);
-    assert_eq!(enrollment.step(east.site(), &wan), []);
+    assert_eq!(enrollment.step(east.context(), &wan), []);
     assert_eq!(east.roots(), ["a", "b"]);
     east.apply([change_ledger(LedgerChange::RemoveDatacenter(
         "west".to_owned(),
     ))]);
-    east.apply(enrollment.step(east.site(), &wan));
+    east.apply(enrollment.step(east.context(), &wan));
     east.lead_alone(1);
     assert_eq!(east.roots(), ["b"]);
     wan.alive.insert("west".to_owned());
     assert_eq!(
-        enrollment.step(east.site(), &wan).len(),
+        enrollment.step(east.context(), &wan).len(),
         1,
         "it has joined again"
     );
@@ -366,7 +366,7 @@ fn a_rebuilt_primary_holds_the_restored_roots_and_waits_for_the_datacenters_of_i
         all: ["west".to_owned()].into(),
         ..WanDatacenters::default()
     };
-    rebuilt.apply(Enrollment::default().step(rebuilt.site(), &wan));
+    rebuilt.apply(Enrollment::default().step(rebuilt.context(), &wan));
     rebuilt.lead_alone(100);
     assert_eq!(rebuilt.roots(), ["a", "b"]);
 }
@@ -461,18 +461,18 @@ fn a_promoted_root_is_used_by_others_and_replaced_only_when_all_have_it() {
         Some(root("sec-west")),
     );
     west.meet("east");
-    let report = RootReport::of(west.site());
+    let report = RootReport::of(west.context());
     let received = PrimaryReport {
         primary: "west",
         secondary: "south",
         report: &report,
     };
-    let refusal = chains::check_new_key(south.site(), received);
+    let refusal = chains::check_new_key(south.context(), received);
     assert_eq!(refusal, Err(LaggingDatacenters(vec!["east".to_owned()])));
-    let kept = chains::reusable_chain(south.site(), &west.view.trust(), true);
+    let kept = chains::reusable_chain(south.context(), &west.view.trust(), true);
     assert_eq!(kept, Some(vec![certificate("sec-own", "a")]));
     assert_eq!(
-        chains::reusable_chain(south.site(), &west.view.trust(), false),
+        chains::reusable_chain(south.context(), &west.view.trust(), false),
         None
     );
     assert_eq!(
@@ -512,7 +512,7 @@ fn a_date_alone_replaces_a_root_only_after_a_week() {
     ];
     let verdicts = looks.map(|(day, wall_s)| {
         east.wall_s = wall_s;
-        renewal.is_due(east.site(), Duration::from_hours(24 * day))
+        renewal.is_due(east.context(), Duration::from_hours(24 * day))
     });
     assert_eq!(verdicts, [false, false, false, false, false, true]);
 }
@@ -521,7 +521,7 @@ fn a_date_alone_replaces_a_root_only_after_a_week() {
 fn a_root_is_replaced_at_once_when_the_cluster_has_run_for_half_of_its_life() {
     let mut east = Datacenter::new("a");
     east.wall_s = YEAR_S * 6 / 10;
-    assert!(!RootRenewal::default().is_due(east.site(), Duration::ZERO));
+    assert!(!RootRenewal::default().is_due(east.context(), Duration::ZERO));
 
     let at = LogIndex(east.store.at().0 + 1);
     let stamp = Stamp {
@@ -531,7 +531,7 @@ fn a_root_is_replaced_at_once_when_the_cluster_has_run_for_half_of_its_life() {
     let command = Command::System(SystemCommand::Barrier);
     east.store.apply(&Entry { at, stamp, command });
     east.view = east.store.view();
-    assert!(RootRenewal::default().is_due(east.site(), Duration::ZERO));
+    assert!(RootRenewal::default().is_due(east.context(), Duration::ZERO));
 }
 
 #[test]
@@ -549,10 +549,10 @@ fn a_secondary_asks_again_for_a_certificate_that_is_not_valid_yet() {
         },
         None,
     );
-    assert!(!chains::has_early_signer(west.site(), &primary_trust));
+    assert!(!chains::has_early_signer(west.context(), &primary_trust));
 
     west.wall_s = -1;
-    assert!(chains::has_early_signer(west.site(), &primary_trust));
+    assert!(chains::has_early_signer(west.context(), &primary_trust));
 }
 
 fn root_ttl(text: &str, is_from_files: bool) -> SharedSettings {

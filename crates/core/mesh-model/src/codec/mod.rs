@@ -17,7 +17,7 @@ pub use self::containers::NullableList;
 pub use self::decoder::{Decoder, Expected, Mistake, UnknownKey};
 pub(crate) use self::keyword::keywords;
 pub use self::keyword::{Keyword, Word};
-pub use self::object::{Key, Mark, Object, marked_paths};
+pub use self::object::{FieldFlag, Key, Object, marked_paths};
 pub(crate) use self::object::{deserialize, objects};
 pub(crate) use self::scalars::json_heap_bytes;
 pub use self::scalars::{Nanos, Opaque, Percent};

@@ -10,7 +10,7 @@ use super::decoder::join;
 use super::{Decoder, DurationForm, Expected, Field, Opaque, Shape, Visitor};
 
 /// Declares structs that are read from and written to JSON. The type of each field is followed by
-/// its JSON key, and optionally by its [`Mark`]s. Fields are encoded in the order of declaration.
+/// its JSON key, and optionally by its [`FieldFlag`]s. Fields are encoded in the order of declaration.
 macro_rules! objects {
     ($(
         $(#[$attribute:meta])*
@@ -29,7 +29,7 @@ macro_rules! objects {
             fn keys(&self) -> &'static [$crate::codec::Key] {
                 &[$($crate::codec::Key {
                     name: $key,
-                    marks: &[$($($crate::codec::Mark::$mark),+)?],
+                    marks: &[$($($crate::codec::FieldFlag::$mark),+)?],
                 }),+]
             }
 
@@ -67,11 +67,11 @@ pub trait Object {
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
     pub name: &'static str,
-    pub marks: &'static [Mark],
+    pub marks: &'static [FieldFlag],
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mark {
+pub enum FieldFlag {
     /// The field is encoded even if its value is zero or empty.
     Always,
     /// The field is stored, but no proxy applies it. A user who sets it gets a warning.
@@ -164,7 +164,7 @@ fn check_key(keys: &[Key], name: &str, value: &Value, decoder: &mut Decoder) {
 fn encode_object(object: &dyn Object, durations: DurationForm) -> Value {
     let mut members = Map::new();
     for (key, field) in object.keys().iter().zip(object.fields()) {
-        if field.is_shown() || key.marks.contains(&Mark::Always) {
+        if field.is_shown() || key.marks.contains(&FieldFlag::Always) {
             members.insert(key.name.to_owned(), field.encode(durations));
         }
     }
@@ -196,7 +196,7 @@ fn shape_of(object: &dyn Object) -> Shape {
 
 /// Returns the paths of the fields within `root` that are set and have `mark`. `path` is the prefix
 /// of the returned paths.
-pub fn marked_paths(root: &dyn Field, path: &str, mark: Mark) -> Vec<String> {
+pub fn marked_paths(root: &dyn Field, path: &str, mark: FieldFlag) -> Vec<String> {
     let mut paths = Vec::new();
     root.visit_fields(path, &mut |path, key, _| {
         if key.marks.contains(&mark) {

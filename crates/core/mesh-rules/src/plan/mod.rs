@@ -21,7 +21,7 @@ use self::builder::Builder;
 pub use self::defaults::{related_services, with_defaults};
 pub use self::direct::{DirectName, direct};
 pub use self::sidecar::{ClosedUpstream, check_upstream};
-pub use self::ways::{Callee, Way, callees};
+pub use self::ways::{CallPath, Callee, callees};
 
 /// Everything that a plan depends on, apart from the proxy's own registration.
 #[derive(Clone, Copy)]

@@ -9,7 +9,7 @@ use tribune_ordering::Order as _;
 
 /// How a proxy's calls reach a service through one of its listeners.
 #[derive(Debug, PartialEq)]
-pub struct Way {
+pub struct CallPath {
     pub port: u16,
     pub protocol: Protocol,
     /// The service that the client asks for, if that is a different service whose chain leads here.
@@ -25,10 +25,10 @@ struct LiveRoute<'a> {
     route: &'a Route,
 }
 
-impl Way {
+impl CallPath {
     /// Finds the way of the calls that ask for `service`. If there are none, finds the way of the
     /// calls that ask for another service and are routed to `service`.
-    pub fn find(plan: &Plan, service: &str) -> Option<Way> {
+    pub fn find(plan: &Plan, service: &str) -> Option<CallPath> {
         let routes = live_routes(plan);
         let ends_there = |target: &&Target| target.source.name.eq_ignore_ascii_case(service);
         let direct_route = routes
@@ -65,7 +65,7 @@ impl Way {
         } else {
             Some(first.route.service.clone())
         };
-        Some(Way {
+        Some(CallPath {
             port: first.listener.address.rsplit(':').next()?.parse().ok()?,
             protocol: first.site.protocol,
             through,

@@ -3,14 +3,17 @@
 use serde_json::{Value, json};
 use tribune_mesh_model::EntryTables;
 use tribune_mesh_rules::write::{EntryWrite, WriteError, plan};
-use tribune_state::{Rights, Secret};
+use tribune_state::{Permissions, Secret};
 
 pub fn write(entries: &mut EntryTables, sent: &Value) -> Result<(), WriteError> {
     let write = EntryWrite::Put {
         json: Secret::new(sent.to_string()),
         cas: None,
     };
-    for row in plan(entries, &Rights::All, "dc1", &write)?.unwrap().put {
+    for row in plan(entries, &Permissions::All, "dc1", &write)?
+        .unwrap()
+        .put
+    {
         entries.put(row);
     }
     Ok(())

@@ -6,7 +6,7 @@ use tribune_mesh_model::entry::Entry;
 use tribune_mesh_model::plan::{Plan, Role};
 use tribune_mesh_model::{EntryTables, Protocol};
 use tribune_mesh_rules::chain::PLAN_BYTES_MAX;
-use tribune_mesh_rules::plan::{PlanInputs, Way, build, callees, open_to_ipv6};
+use tribune_mesh_rules::plan::{CallPath, PlanInputs, build, callees, open_to_ipv6};
 
 use crate::entries::with_http;
 
@@ -165,7 +165,7 @@ fn the_way_to_a_service_may_lead_through_one_without_instances() {
         ],
     );
     for (service, through) in [("site", None), ("shop", Some("site"))] {
-        let way = Way::find(&plan, service).unwrap();
+        let way = CallPath::find(&plan, service).unwrap();
         let names: Vec<_> = way
             .choices
             .iter()
@@ -175,7 +175,7 @@ fn the_way_to_a_service_may_lead_through_one_without_instances() {
         assert_eq!((way.port, way.through.as_deref()), (80, through));
         assert_eq!(names, ["shop"]);
     }
-    assert_eq!(Way::find(&plan, "other"), None);
+    assert_eq!(CallPath::find(&plan, "other"), None);
 }
 
 /// Such entries are refused now, but an earlier version has ignored a protocol in another spelling.

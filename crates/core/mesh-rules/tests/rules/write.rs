@@ -4,7 +4,7 @@ use serde_json::json;
 use tribune_mesh_model::entry::Entry;
 use tribune_mesh_model::{EntryRow, EntryTables, kind};
 use tribune_mesh_rules::write::{ENTRIES_BYTES_MAX, EntryWrite, WriteError, plan};
-use tribune_state::{Rights, Secret};
+use tribune_state::{Permissions, Secret};
 
 use crate::entries::write;
 
@@ -33,7 +33,7 @@ fn entries_beyond_the_total_size_can_only_shrink() {
         name: "small".into(),
         cas: None,
     };
-    assert!(plan(&entries, &Rights::All, "dc1", &delete).is_ok());
+    assert!(plan(&entries, &Permissions::All, "dc1", &delete).is_ok());
     write(&mut entries, &defaults("large", 1)).unwrap();
     write(&mut entries, &defaults("new", 1)).unwrap();
 }

@@ -11,7 +11,7 @@ use tribune_state::system::Mode;
 use uuid::Uuid;
 
 use crate::agents::{ROLE, ROLE_SERVER, SERVES_CONSUL};
-use crate::consul_members::{Duty, Rivals};
+use crate::consul_members::{ConsulQuorum, ServingPolicy};
 
 /// How strong a cluster's claim to serve Consul's agents is. The greater value wins. Between two
 /// claims of the same variant, the older one is greater.
@@ -31,24 +31,24 @@ pub enum Claim {
 
 /// How a server with an up-to-date state currently treats Consul's agents.
 #[derive(Clone, Copy, Debug)]
-pub struct Conduct {
-    pub duty: Duty,
+pub struct ServingState {
+    pub policy: ServingPolicy,
     pub is_offered: bool,
     pub has_consul_clients: bool,
 }
 
 impl Claim {
-    /// Returns the claim that follows from a server's conduct. `self` must be the strongest claim
+    /// Returns the claim that follows from how a server serves. `self` must be the strongest claim
     /// among the cluster's servers, so that new servers inherit it.
     #[must_use]
-    pub fn next(self, conduct: Conduct, wall_ms: u64) -> Claim {
-        let earned = match conduct.duty.mode {
-            Some(Mode::Withdrawn) if conduct.duty.rivals == Rivals::Electable => {
+    pub fn next(self, serving: ServingState, wall_ms: u64) -> Claim {
+        let earned = match serving.policy.mode {
+            Some(Mode::Withdrawn) if serving.policy.consul_quorum == ConsulQuorum::Electable => {
                 return Claim::Reserved;
             }
             Some(Mode::Withdrawn) => Claim::Reserved,
-            _ if conduct.is_offered && conduct.has_consul_clients => Claim::Held(Reverse(wall_ms)),
-            None if !conduct.is_offered => Claim::None,
+            _ if serving.is_offered && serving.has_consul_clients => Claim::Held(Reverse(wall_ms)),
+            None if !serving.is_offered => Claim::None,
             None | Some(Mode::Serving | Mode::Standby) => Claim::Ready(Reverse(wall_ms)),
         };
         self.max(earned)
@@ -132,17 +132,20 @@ mod tests {
             ("held=5", Some(Withdrawn), "c", "held=5"),
             ("held=5", Some(Withdrawn), "ce", "reserved"),
         ] {
-            let rivals = if letters.contains('e') {
-                Rivals::Electable
+            let consul_quorum = if letters.contains('e') {
+                ConsulQuorum::Electable
             } else {
-                Rivals::None
+                ConsulQuorum::None
             };
-            let conduct = Conduct {
-                duty: Duty { mode, rivals },
+            let serving = ServingState {
+                policy: ServingPolicy {
+                    mode,
+                    consul_quorum,
+                },
                 is_offered: letters.contains('o'),
                 has_consul_clients: letters.contains('c'),
             };
-            let claim = ClaimTag::parse(before).claim.next(conduct, 9);
+            let claim = ClaimTag::parse(before).claim.next(serving, 9);
             assert_eq!(
                 ClaimTag {
                     claim,
@@ -150,7 +153,7 @@ mod tests {
                 }
                 .to_string(),
                 after,
-                "{conduct:?}"
+                "{serving:?}"
             );
         }
     }

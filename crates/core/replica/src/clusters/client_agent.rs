@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::{ClusterId, ClusterTag, SERVERS_USUAL, choose};
 use crate::agents::{PORT_VERSION, is_of, server_address, status};
-use crate::consul_members::{Program, Rivals};
+use crate::consul_members::{ConsulQuorum, Program};
 use crate::disk_health::DiskHealth;
 use crate::leader::node_reconciliation::PoolStatus;
 
@@ -40,7 +40,7 @@ pub struct OwnCluster {
     /// first server that it sees may belong to the wrong one.
     pub is_joining: bool,
     /// Whether the live Consul servers in the pool could elect a leader.
-    pub rivals: Rivals,
+    pub consul_quorum: ConsulQuorum,
 }
 
 impl OwnCluster {
@@ -146,7 +146,7 @@ impl OwnCluster {
         let live_members = members
             .values()
             .filter(|member| status(member) == PoolStatus::Alive);
-        self.rivals = Rivals::among(live_members.map(Program::of));
+        self.consul_quorum = ConsulQuorum::among(live_members.map(Program::of));
         let servers = servers(members, datacenter);
 
         if let Some(earlier) = self.earlier

@@ -14,7 +14,7 @@ use tribune_gossip::{Member, Members};
 use tribune_sorted::SortedMap;
 use uuid::Uuid;
 
-pub use self::claim::{Claim, ClaimTag, Conduct};
+pub use self::claim::{Claim, ClaimTag, ServingState};
 pub use self::client_agent::{OwnCluster, Replacement};
 pub use self::other_servers::OtherServers;
 use crate::agents::{server_address, status};

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use tribune_sorted::{SortedMap, SortedSet};
-use tribune_state::acl::{AclCommand, AclSettings, UsageReport, UsedRight};
+use tribune_state::acl::{AclCommand, AclSettings, UsageReport, UsedPermission};
 use tribune_state::cache::Cache;
 use tribune_state::codec::encoded_bytes;
 use tribune_state::copies::CopyScope;
@@ -89,7 +89,7 @@ impl AclTasks {
         let mut reports = Vec::new();
         for report in by_node.into_values() {
             let mut report = report.clone();
-            report.uses.retain(|used: &UsedRight| {
+            report.uses.retain(|used: &UsedPermission| {
                 if used.accessor != accessor {
                     return false;
                 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::RngCore;
-use tribune_state::acl::{self, AclCommand, Denial, Resolver, Rights};
+use tribune_state::acl::{self, AclCommand, Denial, Permissions, Resolver};
 use tribune_state::catalog::CatalogCommand;
 use tribune_state::kv::KvCommand;
 use tribune_state::session::SessionCommand;
@@ -20,7 +20,7 @@ use tribune_state::{Command, Key, Outcome, Source, Stamp, View, command, copies,
 
 use crate::apply::Apply;
 use crate::consensus::members::Members;
-use crate::consul_members::Duty;
+use crate::consul_members::ServingPolicy;
 use crate::leader::writes::PendingWrite;
 use crate::leader::{LeaderState, leave, standby};
 use crate::request_types::{ClusterError, Write};
@@ -38,7 +38,7 @@ pub(crate) struct Admission {
 pub(crate) struct AdmissionContext<'a> {
     pub now: Duration,
     pub leader_state: &'a LeaderState,
-    pub duty: Duty,
+    pub duty: ServingPolicy,
     pub apply: &'a Apply,
     pub members: &'a Members,
 }
@@ -104,8 +104,8 @@ impl Admission {
         }
 
         let author = match self.authorize(leader.apply.view(), &write) {
-            Ok((Rights::All, None)) => None,
-            Ok((rights, None)) => rights.accessor().parse().ok(),
+            Ok((Permissions::All, None)) => None,
+            Ok((permissions, None)) => permissions.accessor().parse().ok(),
             Ok((_, Some(outcome))) => return AdmissionResult::Answer(outcome),
             Err(denial) => return AdmissionResult::Failed(denial.into()),
         };
@@ -158,16 +158,16 @@ impl Admission {
         &self,
         view: &View,
         write: &PendingWrite,
-    ) -> Result<(Rights, Option<Outcome>), Denial> {
+    ) -> Result<(Permissions, Option<Outcome>), Denial> {
         let needs_acl =
             matches!(&write.command, Command::Acl(acl) if *acl != AclCommand::RemoveExpired);
         if needs_acl && !self.acl.settings.is_enabled {
             return Err(Denial::Disabled);
         }
-        let rights = self
+        let permissions = self
             .acl
-            .rights(view, &write.options.caller, || self.wall_ms)?;
-        acl::admit(view, &rights, &write.command).map(|outcome| (rights, outcome))
+            .permissions(view, &write.options.caller, || self.wall_ms)?;
+        acl::admit(view, &permissions, &write.command).map(|outcome| (permissions, outcome))
     }
 
     fn add_ids(&mut self, leader: &AdmissionContext<'_>, command: &mut Command) {

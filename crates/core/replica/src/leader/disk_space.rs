@@ -112,7 +112,7 @@ fn frees_space(command: &Command) -> bool {
             // and to delete an intention.
             command => matches!(
                 command,
-                CopyCommand::Arrange(_) | CopyCommand::DeleteIntention(_)
+                CopyCommand::SetOwnership(_) | CopyCommand::DeleteIntention(_)
             ),
         },
         Command::Connect(_) | Command::System(_) | Command::Coordinate(_) => false,

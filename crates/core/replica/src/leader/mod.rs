@@ -37,7 +37,7 @@ use tribune_state::{Command, Event, SessionId, View};
 use crate::apply::Apply;
 use crate::config::ReplicaConfig;
 use crate::consensus::Consensus;
-use crate::consul_members::Duty;
+use crate::consul_members::ServingPolicy;
 use crate::leader::ageing::IdleLog;
 use crate::leader::coordinates::Coordinates;
 use crate::leader::disk_space::DiskSpace;
@@ -109,10 +109,10 @@ impl Leader {
 
     /// Returns the facts that decide whether the cluster accepts writes: its mode, and whether
     /// Consul servers in the gossip pool could elect a leader of their own.
-    pub fn duty(&self) -> Duty {
-        Duty {
+    pub fn duty(&self) -> ServingPolicy {
+        ServingPolicy {
             mode: self.state.mode,
-            rivals: self.pool.rivals(),
+            consul_quorum: self.pool.consul_quorum(),
         }
     }
 
@@ -243,7 +243,7 @@ impl Leader {
             apply,
         } = context;
         let leader_state = &mut self.state;
-        let rivals = self.pool.rivals();
+        let consul_quorum = self.pool.consul_quorum();
         (
             &mut self.writes,
             WriteContext {
@@ -251,7 +251,7 @@ impl Leader {
                 consensus,
                 apply,
                 leader_state,
-                rivals,
+                consul_quorum,
             },
         )
     }

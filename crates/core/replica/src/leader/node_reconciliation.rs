@@ -21,7 +21,7 @@ use tribune_state::system::ServerRow;
 use tribune_state::{Command, Event, NodeName, View};
 
 use crate::clusters::ClusterTag;
-use crate::consul_members::{Program, Rivals};
+use crate::consul_members::{ConsulQuorum, Program};
 use crate::disk_health::DiskHealth;
 
 /// The agents in the gossip pool, including those that recently failed or left. The key is the node
@@ -206,12 +206,12 @@ impl PoolNodes {
     }
 
     /// Tells whether Consul servers are alive in the pool, and whether they could elect a leader.
-    pub fn rivals(&self) -> Rivals {
+    pub fn consul_quorum(&self) -> ConsulQuorum {
         let living = self
             .standby_causes
             .iter()
             .filter(|member| member.status == PoolStatus::Alive);
-        Rivals::among(living.map(|member| member.program))
+        ConsulQuorum::among(living.map(|member| member.program))
     }
 
     /// Tribune's agents in the pool, plus any that are only in the catalog: a server that has just

@@ -13,10 +13,10 @@ use tribune_sorted::SortedMap;
 use tribune_state::acl::RowFilter;
 use tribune_state::codec::encoded_bytes;
 use tribune_state::push::{
-    Goal, HeldReport, NodeProgress, NodeReport, NodeState, PushCommand, Rollout, SyncStatus,
-    lost_node, lost_service, progress,
+    HeldReport, NodeProgress, NodeReport, NodeState, PushCommand, Rollout, SyncStatus,
+    TargetVersion, lost_node, lost_service, progress,
 };
-use tribune_state::{Command, Index, Key, NodeName, Rights, View};
+use tribune_state::{Command, Index, Key, NodeName, Permissions, View};
 
 /// How often an agent repeats its report. The leader forgets a report after three such intervals.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
@@ -125,7 +125,7 @@ impl Pushes {
         let mut bytes = 0;
         for (node, stored) in self.reports.iter_from(Excluded(after)) {
             let mut shown = stored.at(now);
-            if shown.keep(prefix, &RowFilter::new(&Rights::All)) {
+            if shown.keep(prefix, &RowFilter::new(&Permissions::All)) {
                 bytes += encoded_bytes(&shown);
                 found.push(shown);
             }
@@ -258,7 +258,7 @@ impl Pushes {
         // Every node of the step must apply the change before the timeout.
         let goal = rollout
             .written()
-            .map_or(Goal::Rollout(rollout.id), Goal::Index);
+            .map_or(TargetVersion::Rollout(rollout.id), TargetVersion::Index);
         let followers = rollout.followers(view.catalog(), view.pushes());
         let progress_of_nodes = followers.iter().map(|follower| {
             let held = self

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tribune_sorted::{SortedMap, SortedSet};
 use tribune_state::SessionId;
 use tribune_state::deadlines::Deadlines;
-use tribune_state::session::Risk;
+use tribune_state::session::SessionRisk;
 
 /// A session expires after this multiple of its time to live without a renewal.
 const TTL_MULTIPLIER: u32 = 2;
@@ -57,7 +57,7 @@ impl SessionTtl {
     }
 
     /// Records that the log contains a write that may end sessions.
-    pub fn note_risk(&mut self, risk: Risk, index: u64, applied: u64) {
+    pub fn note_risk(&mut self, risk: SessionRisk, index: u64, applied: u64) {
         if risk.has_unknown_node_id {
             // A write with an unknown node id may rename the node of any write that is not applied
             // yet, so the sessions that those writes put at risk stay at risk until this one.
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_write_with_an_unknown_node_id_prolongs_the_risks_of_unapplied_writes() {
-        let risk = |sessions, has_unknown_node_id| Risk {
+        let risk = |sessions, has_unknown_node_id| SessionRisk {
             sessions,
             has_unknown_node_id,
         };

@@ -17,7 +17,7 @@ use tribune_storage::LogEntry;
 
 use crate::apply::Apply;
 use crate::consensus::Consensus;
-use crate::consul_members::{Duty, Rivals};
+use crate::consul_members::{ConsulQuorum, ServingPolicy};
 use crate::leader::LeaderState;
 use crate::leader::admission::{Admission, AdmissionContext, AdmissionResult};
 use crate::leader::disk_space::DiskSpace;
@@ -63,7 +63,7 @@ pub(crate) struct WriteContext<'a> {
     pub consensus: &'a mut Consensus,
     pub apply: &'a Apply,
     pub leader_state: &'a mut LeaderState,
-    pub rivals: Rivals,
+    pub consul_quorum: ConsulQuorum,
 }
 
 /// The writes that a leader has accepted and not yet answered.
@@ -215,12 +215,12 @@ impl Writes {
             apply,
             leader_state,
             consensus,
-            rivals,
+            consul_quorum,
         } = context;
         let members = consensus.members();
-        let duty = Duty {
+        let duty = ServingPolicy {
             mode: leader_state.mode,
-            rivals: *rivals,
+            consul_quorum: *consul_quorum,
         };
         let context = AdmissionContext {
             now: *now,
@@ -533,7 +533,7 @@ mod tests {
             consensus: &mut consensus.expect("starts"),
             apply: &Apply::new(store),
             leader_state: &mut LeaderState::default(),
-            rivals: Rivals::None,
+            consul_quorum: ConsulQuorum::None,
         };
         let mut writes = Writes::new(Admission::new(
             ChaCha12Rng::seed_from_u64(1),

@@ -6,12 +6,12 @@ use tribune_state::catalog::{SERF_HEALTH, SERVER_SERVICE};
 use tribune_state::level::LEVEL_STANDBY;
 use tribune_state::prepared_query::PreparedRead;
 use tribune_state::system::{GateSource, Mode, SystemCommand};
-use tribune_state::{Body, Command, NodeName, Query, Rights, View};
+use tribune_state::{Body, Command, NodeName, Permissions, Query, View};
 
 use super::autopilot;
 use super::state::ReplicaState;
 use crate::bootstrap;
-use crate::bootstrap::{Formation, NewCluster, Obstacle, WantedCluster};
+use crate::bootstrap::{ClusterDiscovery, NewCluster, Obstacle, WantedCluster};
 use crate::clusters::{ClusterId, ClusterTag};
 use crate::consensus::members::Members;
 use crate::fatal::Fatal;
@@ -20,11 +20,11 @@ use crate::leader::node_reconciliation::PoolStatus;
 
 /// Collects the facts for a server that is still looking for its cluster. Returns `None` if the
 /// server already has members or a leader.
-fn formation<'a>(replica: &'a ReplicaState, members: &Members) -> Option<Formation<'a>> {
+fn formation<'a>(replica: &'a ReplicaState, members: &Members) -> Option<ClusterDiscovery<'a>> {
     if !members.is_empty() || replica.log.consensus.leader() != 0 {
         return None;
     }
-    Some(Formation {
+    Some(ClusterDiscovery {
         own: &replica.membership.hello()?.server.name,
         pool: replica.leadership.tasks.pool.members(),
         joins: replica.config.joins && !replica.leadership.tasks.pool.is_complete,
@@ -177,7 +177,7 @@ fn knows_larger_cluster(replica: &ReplicaState) -> bool {
 fn has_user_data(view: &View, moving: Option<u64>) -> bool {
     let catalog = view.catalog();
     let moving = moving.and_then(|id| view.server(id)).map(|row| &row.name);
-    let settings = view.answer(&Query::Autopilot, &Rights::All).body;
+    let settings = view.answer(&Query::Autopilot, &Permissions::All).body;
     let mut gates = view
         .feature_gates()
         .into_iter()
@@ -210,7 +210,7 @@ fn is_automatic_node(view: &View, node: &NodeName) -> bool {
 }
 
 fn has_prepared_queries(view: &View) -> bool {
-    let queries = view.body(&Query::Prepared(PreparedRead::List), &Rights::All);
+    let queries = view.body(&Query::Prepared(PreparedRead::List), &Permissions::All);
     matches!(queries, Body::Prepared(Ok(rows)) if !rows.is_empty())
 }
 

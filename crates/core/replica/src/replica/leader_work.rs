@@ -11,7 +11,7 @@ use super::open_requests::client_effect;
 use super::state::ReplicaState;
 use super::{autopilot, members, transfer};
 use crate::effect::{Effect, RemoteQuery};
-use crate::leader::traffic::Moment;
+use crate::leader::traffic::ClockReading;
 use crate::leader::writes::{LostWrite, PendingWrite, Requester, WriteAnswer};
 use crate::message::{LeaderAnswer, LeaderRequest, LeaderResponse, MessageBody, QueryRequest};
 use crate::request_types::{ClusterError, LeaderWork, RequestId, Signal, SignalOutcome};
@@ -249,7 +249,7 @@ fn carry_out_signal(
     }
     let duty = replica.leadership.tasks.duty();
     let state = &mut replica.leadership.tasks.state;
-    let moment = Moment {
+    let moment = ClockReading {
         now: replica.clock.now(),
         wall_ms: replica.clock.wall_ms,
     };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tribune_sorted::{SortedMap, SortedSet};
 
-use super::succession::Succession;
+use super::succession::ElectionRecord;
 use super::write_delays::WriteDelays;
 use crate::consensus::lease::Lease;
 use crate::leader::Leader;
@@ -14,7 +14,7 @@ pub(super) struct Leadership {
     pub tasks: Leader,
     pub lease: Lease,
     pub transfer: Transfer,
-    pub succession: Succession,
+    pub succession: ElectionRecord,
     pub health: MemberHealth,
 }
 
@@ -24,7 +24,7 @@ impl Leadership {
             tasks,
             lease,
             transfer: Transfer::default(),
-            succession: Succession::default(),
+            succession: ElectionRecord::default(),
             health: MemberHealth::default(),
         }
     }

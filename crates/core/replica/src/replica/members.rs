@@ -19,7 +19,7 @@ use crate::foreign_servers::{Comparison, Refusal};
 use crate::leader::{leave, registration};
 use crate::membership::GONE_AFTER;
 use crate::message::{Hello, MessageBody, ServerMessage};
-use crate::processes::Rival;
+use crate::processes::DuplicateVerdict;
 use crate::request_types::{LeaderWork, MemberStatus, RequestId, Write};
 
 /// How often a server that wants to join, or that has no leader, introduces itself.
@@ -194,11 +194,11 @@ fn resolve_duplicate_processes(
         match duplicate {
             // The server has moved, and the leader will write its new address to the state. Until
             // then, or if the leader itself has moved, only the introduction contains the address.
-            Rival::Moved(hello) => {
+            DuplicateVerdict::Moved(hello) => {
                 replica.membership.processes.introduce(&hello, true, now);
                 replica.membership.accept(hello, now);
             }
-            Rival::Copy(hello, address) => {
+            DuplicateVerdict::Copy(hello, address) => {
                 refuse(replica, &hello, Refusal::Copied { address }, effects);
             }
         }

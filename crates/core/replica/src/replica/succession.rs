@@ -10,7 +10,7 @@ use crate::message::{MessageBody, ServerMessage};
 use crate::request_types::{Election, ElectionCause, HandOver};
 
 #[derive(Debug, Default)]
-pub(super) struct Succession {
+pub(super) struct ElectionRecord {
     /// The Raft id of the last leader that this server knew, or 0 if it has known none.
     last_leader: u64,
     /// The reason why this server is handing over its leadership, if it is doing so.
@@ -21,7 +21,7 @@ pub(super) struct Succession {
     elected: (u64, ElectionCause, Duration),
 }
 
-impl Succession {
+impl ElectionRecord {
     /// Adds this leader's reason for handing over to each outgoing `TimeoutNow` message.
     pub fn explain(&self, messages: &mut [ServerMessage]) {
         let Some(reason) = self.own_reason else {
@@ -101,9 +101,9 @@ mod tests {
             body: MessageBody::Raft(raft),
         }];
         let reason = Some(HandOver::FullDisk);
-        Succession {
+        ElectionRecord {
             own_reason: reason,
-            ..Succession::default()
+            ..ElectionRecord::default()
         }
         .explain(&mut sent);
         let MessageBody::Raft(raft) = &sent[0].body else {
@@ -114,7 +114,7 @@ mod tests {
             (1, 6, ElectionCause::Silence),
             (0, 6, ElectionCause::Start),
         ] {
-            let mut next = Succession::default();
+            let mut next = ElectionRecord::default();
             next.follow(last_leader);
             next.receive(raft);
             next.follow(0);

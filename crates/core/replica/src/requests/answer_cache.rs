@@ -9,12 +9,12 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use tribune_state::acl::RightsId;
+use tribune_state::acl::PermissionsId;
 use tribune_state::cache::Cache;
 use tribune_state::catalog::{CatalogBody, Instance, InstanceStatus};
 use tribune_state::feed::Row;
 use tribune_state::kv::{KvBody, KvQuery, KvRow};
-use tribune_state::{Answer, Body, Index, Key, Query, Rights, View};
+use tribune_state::{Answer, Body, Index, Key, Permissions, Query, View};
 
 use crate::requests::ServerAccess;
 
@@ -112,7 +112,7 @@ impl Drop for CountedAnswer {
 /// count.
 #[derive(Debug)]
 pub struct AnswerCache<S> {
-    pub(super) answers: Cache<(Query, RightsId), Arc<S>, ANSWERS_MAX>,
+    pub(super) answers: Cache<(Query, PermissionsId), Arc<S>, ANSWERS_MAX>,
     size: Arc<CacheSize>,
     /// For each listed key prefix, the index that the list had when it was last read.
     lists: Cache<Key, Index, PREFIXES_BYTES_MAX>,
@@ -134,7 +134,7 @@ impl<S: From<CountedAnswer> + AsRef<CountedAnswer>> AnswerCache<S> {
         self.size.bytes()
     }
 
-    fn find(&mut self, key: &(Query, RightsId), index: Index) -> Option<Arc<S>> {
+    fn find(&mut self, key: &(Query, PermissionsId), index: Index) -> Option<Arc<S>> {
         let is_current = |cached: &S| cached.as_ref().answer().index == index;
         self.answers
             .find(key, |cached| is_current(cached).then(|| cached.clone()))
@@ -149,7 +149,7 @@ impl<S: From<CountedAnswer> + AsRef<CountedAnswer>> AnswerCache<S> {
         last == Some(index)
     }
 
-    fn insert(&mut self, key: (Query, RightsId), answer: Arc<S>) {
+    fn insert(&mut self, key: (Query, PermissionsId), answer: Arc<S>) {
         self.answers.insert(key, answer, 1);
         if self.bytes() > ANSWERS_BYTES_MAX {
             self.answers.age();
@@ -162,14 +162,14 @@ pub(super) fn answer<S: ServerAccess>(
     server: &S,
     view: &View,
     query: &Query,
-    rights: &Rights,
+    permissions: &Permissions,
 ) -> Arc<S::Shared> {
     let mut computed = None;
     let index = match query {
         // Finding the rows of a list is cheap, so it is done for every read. If the rows turn out
         // to be the same, the cached answer saves encoding them again.
         Query::Kv(KvQuery::List(prefix)) => {
-            let answer = view.answer(query, rights);
+            let answer = view.answer(query, permissions);
             let has_cacheable_size =
                 (LIST_BYTES_MIN..=LIST_BYTES_MAX).contains(&rows_bytes(&answer.body));
             let is_cacheable = if has_cacheable_size {
@@ -186,13 +186,13 @@ pub(super) fn answer<S: ServerAccess>(
         query => view.indexes(query).map(|indexes| indexes.answer),
     };
     let Some(index) = index else {
-        let answer = computed.unwrap_or_else(|| view.answer(query, rights));
+        let answer = computed.unwrap_or_else(|| view.answer(query, permissions));
         // A group of blocking queries may keep this query, so free its compiled filter.
         query.unload();
         return Arc::new(S::Shared::from(answer.into()));
     };
 
-    let key = (query.clone(), rights.id());
+    let key = (query.clone(), permissions.id());
     let (found, size) = server.with_answers(|cache| (cache.find(&key, index), cache.size.clone()));
     let is_same = |cached: &Arc<S::Shared>| {
         let body = &cached.as_ref().as_ref().answer().body;
@@ -207,7 +207,7 @@ pub(super) fn answer<S: ServerAccess>(
     }
 
     // The cache is not locked while the answer is computed, since that can take a long time.
-    let answer = computed.unwrap_or_else(|| view.answer(query, rights));
+    let answer = computed.unwrap_or_else(|| view.answer(query, permissions));
     query.unload();
     let own_bytes = size_of::<S::Shared>() + query_bytes(&key);
     let answer = CountedAnswer::new(answer, Some(size), own_bytes);

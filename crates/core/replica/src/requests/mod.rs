@@ -19,7 +19,7 @@ use std::time::Duration;
 use tribune_state::acl::{self, Denial, Resolver};
 use tribune_state::codec::{decode_query, encode_answer};
 use tribune_state::ids::is_same_datacenter;
-use tribune_state::{Answer, Caller, Event, Query, Rights, View};
+use tribune_state::{Answer, Caller, Event, Permissions, Query, View};
 
 use self::answer_cache::{AnswerCache, CountedAnswer};
 pub use self::rate::{LimitMode, RateLimit, RateVerdict, RequestLimits, RequestSender};
@@ -93,10 +93,12 @@ pub fn authorize<S: ServerAccess>(
     view: &View,
     caller: &Caller,
     query: &Query,
-) -> Result<Rights, Denial> {
-    let rights = server.acl().rights(view, caller, || server.wall_ms())?;
-    acl::may_ask(&server.acl().settings, &rights, query)?;
-    Ok(rights)
+) -> Result<Permissions, Denial> {
+    let permissions = server
+        .acl()
+        .permissions(view, caller, || server.wall_ms())?;
+    acl::may_ask(&server.acl().settings, &permissions, query)?;
+    Ok(permissions)
 }
 
 /// Answers a query that another server has forwarded. This can take a long time.
@@ -117,8 +119,8 @@ pub fn answer_query<S: ServerAccess>(server: &S, query: RemoteQuery) -> ServerMe
     let answer = decode_query(&query).ok().and_then(|(query, caller)| {
         let view = server.view();
         // A denied query gets no answer. The other server then denies it based on its own state.
-        let rights = authorize(server, &view, &caller, &query).ok()?;
-        let shared = answer_cache::answer(server, &view, &query, &rights);
+        let permissions = authorize(server, &view, &caller, &query).ok()?;
+        let shared = answer_cache::answer(server, &view, &query, &permissions);
         // A cached answer carries the log position of an earlier state with the same rows, so the
         // position is replaced with the current one.
         let answer = Answer {
@@ -176,13 +178,20 @@ pub fn announce<S: ServerAccess>(
 ) -> Option<View> {
     let StateUpdate { view, events } = server.with_waiters(Waiters::take_unannounced)?;
 
-    if server.acl().settings.is_enabled && events.iter().any(changes_rights) {
+    if server.acl().settings.is_enabled && events.iter().any(changes_permissions) {
         let groups = server.with_waiters(|waiters| waiters.affected(&[Event::Reset]));
         // Check against the newest state, because a group's permissions may come from a newer state
         // than the one that produced the events.
         let newest = server.view();
-        let has_changed = |rights| !server.acl().still_hold(&newest, rights, server.wall_ms());
-        for group in groups.iter().filter(|group| has_changed(&group.rights)) {
+        let has_changed = |permissions| {
+            !server
+                .acl()
+                .still_hold(&newest, permissions, server.wall_ms())
+        };
+        for group in groups
+            .iter()
+            .filter(|group| has_changed(&group.permissions))
+        {
             for waker in server.with_waiters(|waiters| waiters.take_group(group)) {
                 wake(waker, Wakeup::Restart);
             }
@@ -193,7 +202,7 @@ pub fn announce<S: ServerAccess>(
         let (index, answer) = match view.indexes(&group.query) {
             Some(indexes) if group.query.has_filter() => (indexes.change, None),
             _ => {
-                let shared = answer_cache::answer(server, &view, &group.query, &group.rights);
+                let shared = answer_cache::answer(server, &view, &group.query, &group.permissions);
                 (shared.as_ref().as_ref().answer().index, Some(shared))
             }
         };
@@ -206,11 +215,11 @@ pub fn announce<S: ServerAccess>(
 }
 
 /// True for an event that may have changed the permissions of some token.
-fn changes_rights(event: &Event) -> bool {
+fn changes_permissions(event: &Event) -> bool {
     matches!(
         event,
         Event::Acl {
-            changes_rights: true
+            changes_permissions: true
         } | Event::Reset
     )
 }

@@ -10,7 +10,7 @@ use tribune_state::acl::Denial;
 use tribune_state::catalog::{Catalog, CatalogQuery};
 use tribune_state::codec::{decode_answer, encode_query};
 use tribune_state::level::{LEVEL_COPIES, LEVEL_MESH, LEVEL_QUERIES};
-use tribune_state::{LogIndex, Query, Rights, View};
+use tribune_state::{LogIndex, Permissions, Query, View};
 
 use super::answer_cache::CountedAnswer;
 use super::waiters::Ticket;
@@ -32,7 +32,7 @@ pub struct ReadRequest {
     query: Query,
     read: Read,
     /// The caller's permissions, in the last state that was checked.
-    rights: Rights,
+    permissions: Permissions,
     /// True once the leader has been asked to confirm this read, or when it cannot be asked.
     is_confirmed: bool,
     /// The log position of the newest state that this read has checked.
@@ -63,7 +63,7 @@ impl ReadRequest {
         ReadRequest {
             query,
             read,
-            rights: Rights::All,
+            permissions: Permissions::All,
             is_confirmed: false,
             seen_at: LogIndex(0),
             ticket: None,
@@ -135,7 +135,7 @@ impl ReadRequest {
             // This server is far behind, so the query sees changes late, but it misses none.
             Some(answer) if self.wait().is_some_and(|wait| answer.index <= wait.index) => {
                 match authorize(server, &server.view(), &self.read.caller, &self.query) {
-                    Ok(rights) => self.rights = rights,
+                    Ok(permissions) => self.permissions = permissions,
                     Err(_) => {
                         return ReadStep::Done(Ok(Arc::new(CountedAnswer::from(answer).into())));
                     }
@@ -158,8 +158,8 @@ impl ReadRequest {
     fn check<S: ServerAccess>(&mut self, server: &S, view: &View) -> ReadStep<S::Shared> {
         self.seen_at = view.at();
         let is_follower = |role: Role| role.leader != 0 && !role.is_leader;
-        self.rights = match authorize(server, view, &self.read.caller, &self.query) {
-            Ok(rights) => rights,
+        self.permissions = match authorize(server, view, &self.read.caller, &self.query) {
+            Ok(permissions) => permissions,
             // A follower may not have applied the entry that creates the token yet, so it checks
             // with the leader before it denies the read.
             Err(Denial::UnknownToken | Denial::NotBootstrapped)
@@ -192,7 +192,7 @@ impl ReadRequest {
     }
 
     fn answer<S: ServerAccess>(&self, server: &S, view: &View) -> Arc<S::Shared> {
-        answer_cache::answer(server, view, &self.query, &self.rights)
+        answer_cache::answer(server, view, &self.query, &self.permissions)
     }
 
     /// Returns the answer if its index is above the one that the query waits for. The answer is not
@@ -225,7 +225,7 @@ impl ReadRequest {
         let Some(wait) = self.wait() else {
             return self.check(server, &server.view());
         };
-        let key = (self.query.clone(), self.rights.clone());
+        let key = (self.query.clone(), self.permissions.clone());
         let (view, ticket) = server.with_waiters(|waiters| {
             let view = server.view();
             let ticket = waiters.register(&view, key, wait.index, waker);
@@ -237,7 +237,7 @@ impl ReadRequest {
         self.ticket = ticket;
 
         let wall_ms = server.wall_ms();
-        if !server.acl().still_hold(&view, &self.rights, wall_ms) {
+        if !server.acl().still_hold(&view, &self.permissions, wall_ms) {
             return self.woken(server, Some(Wakeup::Restart));
         }
         let has_newer_state = view.at() > self.seen_at;
@@ -254,7 +254,7 @@ impl ReadRequest {
             Duration::MAX
         };
         // The wait ends early if the caller's token expires first.
-        let token_expires_ms = self.rights.expires_ms().unwrap_or(u64::MAX);
+        let token_expires_ms = self.permissions.expires_ms().unwrap_or(u64::MAX);
         let token_lifetime = Duration::from_millis(token_expires_ms.saturating_sub(wall_ms));
         let time = wait_time(wait.max.min(wait_max), random).min(token_lifetime);
         ReadStep::Wait(server.now() + time)

@@ -12,7 +12,7 @@ use tribune_state::filter::{Filter, NODE};
 use tribune_state::kv::{KvCommand, KvQuery, KvSet};
 use tribune_state::level::{LEVEL_ACL, LEVEL_FIRST};
 use tribune_state::system::SystemCommand;
-use tribune_state::{Caller, Command, Entry, Index, LogIndex, Query, Rights, Stamp, Store};
+use tribune_state::{Caller, Command, Entry, Index, LogIndex, Permissions, Query, Stamp, Store};
 
 use super::answer_cache::{ANSWERS_BYTES_MAX, ANSWERS_MAX, AnswerCache, CountedAnswer, answer};
 use super::local::{LEADER_WAIT, LocalServer};
@@ -99,7 +99,7 @@ impl TestServer {
     }
 
     fn ask(&self, query: &Query) -> Arc<CountedAnswer> {
-        answer(&self.access, &self.view(), query, &Rights::All)
+        answer(&self.access, &self.view(), query, &Permissions::All)
     }
 
     fn cached_answers(&self) -> usize {
@@ -569,9 +569,14 @@ fn an_older_state_does_not_change_what_a_group_waits_for() {
 
 #[test]
 fn the_cache_keeps_no_compiled_rules_in_memory() {
-    let rights = Resolver::default().compile(&"token".into(), TokenRules::none(true));
+    let permissions = Resolver::default().compile(&"token".into(), TokenRules::none(true));
     let server = TestServer::default();
-    drop(answer(&server.access, &server.view(), &of("web"), &rights));
+    drop(answer(
+        &server.access,
+        &server.view(),
+        &of("web"),
+        &permissions,
+    ));
     assert!(server.access.answers.borrow().bytes() > 0);
-    assert!(matches!(&rights, Rights::Of(token) if Arc::strong_count(token) == 1));
+    assert!(matches!(&permissions, Permissions::Of(token) if Arc::strong_count(token) == 1));
 }

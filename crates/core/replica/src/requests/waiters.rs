@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribune_state::{Event, Index, LogIndex, Query, Rights, Topic, View, watch};
+use tribune_state::{Event, Index, LogIndex, Permissions, Query, Topic, View, watch};
 
 use crate::apply::EVENTS_MAX;
 use crate::effect::StateUpdate;
@@ -19,7 +19,7 @@ pub struct Waiters<W> {
     groups: BTreeMap<u64, Group<W>>,
     /// Finds the group for a query. The key includes the token's accessor id, because two tokens
     /// with equal permissions can lose them at different times.
-    by_query: BTreeMap<((Query, Rights), String), u64>,
+    by_query: BTreeMap<((Query, Permissions), String), u64>,
     by_topic: BTreeMap<Topic, BTreeSet<u64>>,
     /// The number of groups that wait for a key prefix of each length. When a key changes, only its
     /// prefixes of these lengths are looked up.
@@ -50,7 +50,7 @@ const CHECKED_EVENTS_MAX: usize = 256;
 struct Group<W> {
     bytes: usize,
     query: Query,
-    rights: Rights,
+    permissions: Permissions,
     topics: Vec<Topic>,
     /// The log position of the state from which `topics` was computed.
     topics_at: LogIndex,
@@ -64,7 +64,7 @@ pub struct AffectedGroup {
     group: u64,
     pub query: Query,
     /// The permissions of the group's clients, which decide the rows that they may see.
-    pub rights: Rights,
+    pub permissions: Permissions,
 }
 
 /// Identifies a waiting query.
@@ -109,7 +109,7 @@ impl<W> Waiters<W> {
     pub fn register(
         &mut self,
         view: &View,
-        key: (Query, Rights),
+        key: (Query, Permissions),
         index: Index,
         waiter: W,
     ) -> Option<Ticket> {
@@ -216,11 +216,14 @@ impl<W> Waiters<W> {
     pub fn affected(&mut self, events: &[Event]) -> Vec<AffectedGroup> {
         let mut affected = Vec::new();
         for number in self.affected_numbers(events) {
-            if let Some(Group { query, rights, .. }) = self.groups.get(&number) {
+            if let Some(Group {
+                query, permissions, ..
+            }) = self.groups.get(&number)
+            {
                 affected.push(AffectedGroup {
                     group: number,
                     query: query.clone(),
-                    rights: rights.clone(),
+                    permissions: permissions.clone(),
                 });
             }
         }
@@ -283,7 +286,7 @@ impl<W> Waiters<W> {
         }
     }
 
-    fn add_group(&mut self, view: &View, key: (Query, Rights)) -> Option<u64> {
+    fn add_group(&mut self, view: &View, key: (Query, Permissions)) -> Option<u64> {
         let bytes = query_bytes(&key);
         if self.query_bytes + bytes > WAITING_BYTES_MAX {
             return None;
@@ -294,12 +297,12 @@ impl<W> Waiters<W> {
         let topics = view.topics(&key.0);
         self.add_topics(number, &topics);
         self.by_query.insert(with_accessor(key.clone()), number);
-        let (query, rights) = key;
+        let (query, permissions) = key;
         let topics_at = view.at();
         let group = Group {
             bytes,
             query,
-            rights,
+            permissions,
             topics,
             topics_at,
             waiting: BTreeMap::new(),
@@ -315,7 +318,7 @@ impl<W> Waiters<W> {
         self.query_bytes -= group.bytes;
         self.remove_topics(number, &group.topics);
         self.by_query
-            .remove(&with_accessor((group.query, group.rights)));
+            .remove(&with_accessor((group.query, group.permissions)));
     }
 
     fn add_topics(&mut self, number: u64, topics: &[Topic]) {
@@ -357,7 +360,7 @@ impl<W> Waiters<W> {
     }
 }
 
-fn with_accessor(key: (Query, Rights)) -> ((Query, Rights), String) {
+fn with_accessor(key: (Query, Permissions)) -> ((Query, Permissions), String) {
     let accessor = key.1.accessor().to_owned();
     (key, accessor)
 }
@@ -392,7 +395,7 @@ mod tests {
             let mut woken = 0;
             let view = self.store.view();
             for group in self.waiters.affected(&applied.events) {
-                let index = view.answer(&group.query, &group.rights).index;
+                let index = view.answer(&group.query, &group.permissions).index;
                 woken += self.waiters.take_due(&view, &group, index).len();
             }
             woken
@@ -401,10 +404,10 @@ mod tests {
         /// Waits until the index of the answer has risen by more than `more`.
         fn wait(&mut self, query: Query, more: u64) {
             let view = self.store.view();
-            let index = view.answer(&query, &Rights::All).index;
+            let index = view.answer(&query, &Permissions::All).index;
             let index = Index(index.0 + more);
             self.waiters
-                .register(&view, (query, Rights::All), index, "reader")
+                .register(&view, (query, Permissions::All), index, "reader")
                 .expect("there is room");
         }
     }
@@ -472,7 +475,7 @@ mod tests {
             let digits = n.to_string();
             let name = "0".repeat(name_bytes - digits.len()) + &digits;
             let query = Query::Kv(KvQuery::Get(name.as_str().into()));
-            waiters.register(&view, (query, Rights::All), Index(1), "reader")
+            waiters.register(&view, (query, Permissions::All), Index(1), "reader")
         };
         let tickets: Vec<_> = (0..).map_while(&mut register).collect();
         assert!((WAITING_BYTES_MAX / name_bytes).abs_diff(tickets.len()) < 10);

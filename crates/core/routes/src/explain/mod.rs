@@ -5,8 +5,8 @@
 
 mod left_out;
 mod listing;
+mod other_routes;
 mod question;
-mod rivals;
 
 use serde::{Deserialize, Serialize};
 use tribune_balancer_core::matcher::host;
@@ -14,8 +14,8 @@ use tribune_ordering::Order as _;
 
 pub use self::left_out::LeftOutInstances;
 pub use self::listing::{BackendRow, Listing, RouteRow, WarningRow, listing};
+pub use self::other_routes::OtherRoute;
 pub use self::question::{Question, QuestionError};
-pub use self::rivals::Rival;
 use crate::model::{
     Action, Connection, Effect, Problem, Redirect, Request, Rewrite, Route, Step, Warning,
     forwarded_addresses,
@@ -40,7 +40,8 @@ pub struct Explanation {
     /// The steps that the request passes, up to the one that answers or refuses it.
     pub steps: Vec<StepRow>,
     /// The first few other routes for the request's host, which do not get the request.
-    pub rivals: Vec<Rival>,
+    #[serde(rename = "Rivals")]
+    pub other_routes: Vec<OtherRoute>,
     /// The first few warnings that concern the chosen route or the request's host.
     pub warnings: Vec<WarningRow>,
 }
@@ -151,7 +152,7 @@ pub fn explain(
         path: (end.outcome == Outcome::Forward && has_path).then_some(walk.path),
         route: entry.map(|entry| RouteRow::of(&entry.route)),
         steps: walk.steps,
-        rivals: rivals::of(table, &request, listener, entry),
+        other_routes: other_routes::of(table, &request, listener, entry),
         warnings: warnings(table, left_out, &request, entry),
     })
 }

@@ -91,7 +91,7 @@ pub enum Problem {
     #[error("{other} sets the cookie {name:?} too, so clients change instances; rename one cookie")]
     SharedCookie { name: String, other: String },
     #[error("{0}")]
-    Doubtful(String),
+    LikelyMistake(String),
     #[error("there are more than {max} {what}")]
     TooMany { what: &'static str, max: usize },
 }

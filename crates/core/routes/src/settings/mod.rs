@@ -5,7 +5,7 @@
 mod allowed_hosts;
 mod block;
 mod certificates;
-pub(crate) mod doubts;
+pub(crate) mod likely_mistakes;
 mod listeners;
 mod observation;
 mod routes;

@@ -46,7 +46,7 @@ fn warnings_on(listener: &Listener, table: &Table) -> Vec<Warning> {
         }
         if route.transport.is_tcp() {
             tcp_entries.push(entry);
-        } else if is_protected(route) && !entry.standing.is_unplaced {
+        } else if is_protected(route) && !entry.precedence.is_unplaced {
             protected.add(route);
         }
     }

@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use tribune_balancer_core::matcher::host;
 use tribune_ordering::CollectOrdered as _;
 
-use super::yielding::Standing;
+use super::yielding::Precedence;
 use crate::model::{Origin, Route, Transport};
 use crate::settings::{Listener, Settings};
 
@@ -17,7 +17,7 @@ use crate::settings::{Listener, Settings};
 pub struct Entry {
     pub id: RouteId,
     pub route: Route,
-    pub(crate) standing: Standing,
+    pub(crate) precedence: Precedence,
     pub(super) tls_hosts: Vec<TlsHost>,
     state: OnceLock<Box<dyn Any + Send + Sync>>,
 }
@@ -45,12 +45,17 @@ impl TlsHost {
 }
 
 impl Entry {
-    pub(super) fn new(id: RouteId, route: Route, standing: Standing, settings: &Settings) -> Entry {
+    pub(super) fn new(
+        id: RouteId,
+        route: Route,
+        precedence: Precedence,
+        settings: &Settings,
+    ) -> Entry {
         let tls_hosts = tls_hosts(&route, settings);
         Entry {
             id,
             route,
-            standing,
+            precedence,
             tls_hosts,
             state: OnceLock::new(),
         }
@@ -67,7 +72,7 @@ impl Entry {
 
     /// True if no healthy instance declares the route.
     pub fn is_down(&self) -> bool {
-        self.standing.is_down
+        self.precedence.is_down
     }
 
     /// The smallest wins. After the priority, a route for one protocol or some listeners comes
@@ -96,7 +101,7 @@ impl Entry {
     }
 
     pub(super) fn is_like(&self, other: &Entry) -> bool {
-        (&self.route, &self.standing) == (&other.route, &other.standing)
+        (&self.route, &self.precedence) == (&other.route, &other.precedence)
             && self.tls_hosts == other.tls_hosts
     }
 }

@@ -126,7 +126,7 @@ impl Assessment {
         assessment
     }
 
-    pub fn add_route(&mut self, Candidate { route, standing }: &Candidate) {
+    pub fn add_route(&mut self, Candidate { route, precedence }: &Candidate) {
         let subject = Subject::Route(subject(route).to_owned());
         let hosts = Hosts::of(route);
         if let Action::Closed(problem) = &route.action {
@@ -139,7 +139,7 @@ impl Assessment {
             let fault = Fault {
                 subject,
                 hosts,
-                is_unplaced: standing.is_unplaced,
+                is_unplaced: precedence.is_unplaced,
             };
             self.faults.insert(fault, problem.clone());
             return;

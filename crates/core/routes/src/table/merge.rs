@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tribune_ordering::CollectOrdered as _;
 use tribune_sorted::SortedSet;
 
-use super::yielding::Standing;
+use super::yielding::Precedence;
 use super::{Entry, guards};
 use crate::model::{
     Action, Condition, Effect, Forward, Origin, Priority, Problem, Route, Share, Transport, Warning,
@@ -35,7 +35,7 @@ pub(super) struct Group {
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Candidate {
     pub route: Route,
-    pub standing: Standing,
+    pub precedence: Precedence,
 }
 
 /// The route for one spelling of a path. Two routes that do the same count as one.
@@ -67,21 +67,21 @@ impl MatchKey {
 pub(super) fn merge(candidates: &[&Candidate]) -> Option<(Candidate, SortedSet<Warning>)> {
     let first = *candidates.first()?;
     let mut warnings = SortedSet::new();
-    let (route, mut standing) = match first.route.origin {
-        _ if candidates.len() == 1 => (first.route.clone(), first.standing.clone()),
+    let (route, mut precedence) = match first.route.origin {
+        _ if candidates.len() == 1 => (first.route.clone(), first.precedence.clone()),
         Origin::Fabio { .. } => {
             let members = pool_members(candidates, &mut warnings);
             // A pool that yields might lead to the very service whose closed route it has left out.
             let has_closed = |all: &[&Candidate]| all.iter().any(|one| one.route.is_closed());
-            let is_down = members.iter().all(|member| member.standing.is_down)
+            let is_down = members.iter().all(|member| member.precedence.is_down)
                 && has_closed(candidates) == has_closed(&members);
             let routes: Vec<_> = members.iter().map(|member| &member.route).collect();
             let route = pool(routes.first()?, &routes, &mut warnings);
             (
                 route,
-                Standing {
+                Precedence {
                     is_down,
-                    ..first.standing.clone()
+                    ..first.precedence.clone()
                 },
             )
         }
@@ -90,7 +90,7 @@ pub(super) fn merge(candidates: &[&Candidate]) -> Option<(Candidate, SortedSet<W
             let leader = rivals
                 .iter()
                 .copied()
-                .find(|one| !one.standing.is_down)
+                .find(|one| !one.precedence.is_down)
                 .unwrap_or(first);
             (
                 router(leader, &rivals, &mut warnings),
@@ -98,17 +98,17 @@ pub(super) fn merge(candidates: &[&Candidate]) -> Option<(Candidate, SortedSet<W
             )
         }
     };
-    standing.is_unplaced = candidates
+    precedence.is_unplaced = candidates
         .iter()
-        .all(|candidate| candidate.standing.is_unplaced);
+        .all(|candidate| candidate.precedence.is_unplaced);
     let replaced = candidates
         .iter()
-        .filter(|one| one.standing.is_down && !standing.is_down);
+        .filter(|one| one.precedence.is_down && !precedence.is_down);
     let replaced = replaced
         .filter_map(|one| one.route.origin.service())
         .collect_set();
-    standing.replaced = replaced.into_iter().map(str::to_owned).collect();
-    Some((Candidate { route, standing }, warnings))
+    precedence.replaced = replaced.into_iter().map(str::to_owned).collect();
+    Some((Candidate { route, precedence }, warnings))
 }
 
 /// A service whose route is closed or down leaves the pool to the others.
@@ -125,10 +125,10 @@ fn pool_members<'a>(
     let Some(first) = members.first() else {
         return left_out;
     };
-    let left_out = left_out.iter().filter(|member| !member.standing.is_down);
+    let left_out = left_out.iter().filter(|member| !member.precedence.is_down);
     warnings.extend(left_out.map(|member| conflict(&member.route, &first.route, Effect::Dropped)));
-    if members.iter().any(|member| !member.standing.is_down) {
-        members.retain(|member| !member.standing.is_down);
+    if members.iter().any(|member| !member.precedence.is_down) {
+        members.retain(|member| !member.precedence.is_down);
     }
     members
 }
@@ -144,7 +144,7 @@ fn eligible_routers<'a>(
     // A closed or unhealthy router is among the members only if there is no better one.
     let lacks_working_router = members
         .iter()
-        .any(|member| member.route.is_closed() || member.standing.is_down);
+        .any(|member| member.route.is_closed() || member.precedence.is_down);
     if lacks_working_router {
         return all.to_vec();
     }
@@ -189,7 +189,7 @@ fn router(leader: &Candidate, all: &[&Candidate], warnings: &mut SortedSet<Warni
     let is_own = |route: &Route| route.origin.service() == first.origin.service();
     for Candidate { route, .. } in peers(leader, all) {
         // Its instances may still get requests, as they do while their agent restarts.
-        let is_older = leader.standing.is_down && is_own(route);
+        let is_older = leader.precedence.is_down && is_own(route);
         if subject(route) != subject(first) {
             let is_hidden = !does_the_same(route, first);
             warnings.extend(is_hidden.then(|| conflict(route, first, Effect::Dropped)));
@@ -227,13 +227,13 @@ fn router(leader: &Candidate, all: &[&Candidate], warnings: &mut SortedSet<Warni
     merged
 }
 
-fn router_standing(leader: &Candidate, all: &[&Candidate]) -> Standing {
+fn router_standing(leader: &Candidate, all: &[&Candidate]) -> Precedence {
     let routes = peers(leader, all).map(|peer| &peer.route);
     let others = routes.filter(|route| route.origin.service() != leader.route.origin.service());
-    Standing {
-        hides_tls_router: pooled(leader, all).any(|one| one.standing.hides_tls_router),
+    Precedence {
+        hides_tls_router: pooled(leader, all).any(|one| one.precedence.hides_tls_router),
         peers: others.cloned().collect(),
-        ..leader.standing.clone()
+        ..leader.precedence.clone()
     }
 }
 
@@ -241,7 +241,7 @@ fn router_standing(leader: &Candidate, all: &[&Candidate]) -> Standing {
 fn peers<'a>(leader: &Candidate, all: &[&'a Candidate]) -> impl Iterator<Item = &'a Candidate> {
     all.iter()
         .copied()
-        .filter(move |one| one.standing.is_down == leader.standing.is_down)
+        .filter(move |one| one.precedence.is_down == leader.precedence.is_down)
 }
 
 /// The routers that add their instances to the leader's route.

@@ -505,11 +505,11 @@ impl Table {
                 routes.extend(candidates);
             }
         }
-        let Some((Candidate { route, standing }, warnings)) = merge::merge(&routes) else {
+        let Some((Candidate { route, precedence }, warnings)) = merge::merge(&routes) else {
             changes.routes_removed.extend(group.entry);
             return;
         };
-        let new = Entry::new(RouteId(self.last_id + 1), route, standing, &self.settings);
+        let new = Entry::new(RouteId(self.last_id + 1), route, precedence, &self.settings);
         if !group.entry.as_ref().is_some_and(|old| old.is_like(&new)) {
             self.last_id += 1;
             let new = Arc::new(new);

@@ -13,13 +13,13 @@ use super::merge::{Candidate, MatchKey, warning};
 use super::names::{Definition, Name, Names, Suppliers, Undefined};
 use super::service::Service;
 use super::versions::settle;
-use super::yielding::{Standing, TlsRouters};
+use super::yielding::{Precedence, TlsRouters};
 use super::{claims, footprint};
 use crate::model::{
     Action, Declarations, DeclaredRoute, Effect, Middleware, Origin, Part, Problem, Reference,
     Route, Step, Target, Warning,
 };
-use crate::settings::{Settings, doubts};
+use crate::settings::{Settings, likely_mistakes};
 
 /// The routes of one service, before they are merged with other services' routes.
 #[derive(Default)]
@@ -124,11 +124,13 @@ impl WithdrawnVersions {
 impl Resolved {
     pub fn of_settings(settings: &Settings) -> Resolved {
         let mut resolved = Resolved::default();
-        resolved.warnings.extend(doubts::warnings(settings));
+        resolved
+            .warnings
+            .extend(likely_mistakes::warnings(settings));
         for route in &settings.routes {
             resolved.add(Candidate {
                 route: route.clone(),
-                standing: Standing::default(),
+                precedence: Precedence::default(),
             });
         }
         resolved
@@ -281,14 +283,14 @@ impl Resolved {
             declared.extend(routes.into_iter().map(|route| (position, route)));
         }
         for route in settle(declared, is_down, &mut self.warnings) {
-            if let Some(Candidate { route, standing }) =
+            if let Some(Candidate { route, precedence }) =
                 admit(route, Effect::Closed, settings, &mut self.warnings)
             {
                 self.add(Candidate {
                     route,
-                    standing: Standing {
+                    precedence: Precedence {
                         is_down,
-                        ..standing
+                        ..precedence
                     },
                 });
             }
@@ -303,9 +305,9 @@ impl Resolved {
             }
         }
         for candidates in self.routes.values_mut() {
-            for Candidate { route, standing } in candidates {
+            for Candidate { route, precedence } in candidates {
                 if secure.are_hidden_by(route, settings) {
-                    standing.hides_tls_router = true;
+                    precedence.hides_tls_router = true;
                     self.warnings
                         .insert(warning(route, Problem::HidesTlsRouter, Effect::Served));
                 }
@@ -530,9 +532,9 @@ fn admit(
     }
     Some(Candidate {
         route,
-        standing: Standing {
+        precedence: Precedence {
             is_unplaced,
-            ..Standing::default()
+            ..Precedence::default()
         },
     })
 }

@@ -14,7 +14,7 @@ use crate::model::{
     Action, BackendKey, Condition, Declarations, Middleware, Origin, Part, Pattern, Problem, Target,
 };
 use crate::settings::{Settings, TagSettings};
-use crate::tags::{self, PatternRoom};
+use crate::tags::{self, PatternBudget};
 
 /// An instance in the catalog.
 #[derive(Clone, Copy, Debug)]
@@ -326,7 +326,7 @@ impl<'a> VersionReader<'a> {
             return Ok(known.clone());
         }
         let declarations = if self.settings.routes_from_tags {
-            let room = PatternRoom {
+            let room = PatternBudget {
                 known: &self.compiled,
                 bytes_max,
             };

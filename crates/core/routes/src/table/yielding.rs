@@ -1,6 +1,6 @@
 //! The three cases in which the first route that matches leaves a request to a later one: it has no
 //! healthy instance, it is a router without `tls` that hides one with it, or it is for a listener
-//! that the balancer lacks. Any other route pays only for a look at its [`Standing`].
+//! that the balancer lacks. Any other route pays only for a look at its [`Precedence`].
 //! Invariant: a protected path of a service that is down does not become open at another service.
 
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::settings::Settings;
 
 /// Why a route may have to yield, and to which it need not.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Standing {
+pub(crate) struct Precedence {
     /// True if no healthy instance declares it.
     pub is_down: bool,
     /// True for a router without `tls` whose priority is above that of a `tls` router next to it.
@@ -46,12 +46,12 @@ pub(super) fn find<'a>(
     accepts: impl Fn(&Entry) -> bool,
 ) -> Option<&'a Arc<Entry>> {
     let first = index.find(request.host, request.path, &accepts)?;
-    let Standing {
+    let Precedence {
         is_down,
         hides_tls_router,
         is_unplaced,
         ..
-    } = first.standing;
+    } = first.precedence;
     if is_down || hides_tls_router || is_unplaced {
         find_again(index, request, &accepts)
     } else {
@@ -71,23 +71,23 @@ fn find_again<'a>(
         .iter()
         .any(|entry| !entry.route.listeners.is_empty())
     {
-        matching.retain(|entry| !entry.standing.is_unplaced);
+        matching.retain(|entry| !entry.precedence.is_unplaced);
     }
     let best = |test: Test<'_>| matching.iter().copied().find(|entry| test(entry));
     let chosen = |test: Test<'_>| {
         let first = best(test)?;
-        if !(request.is_tls && first.standing.hides_tls_router) {
+        if !(request.is_tls && first.precedence.hides_tls_router) {
             return Some(first);
         }
         for_https(|more| best(&|entry| test(entry) && more(entry)))
     };
     let first = chosen(&|_| true)?;
-    if !matching.iter().any(|entry| entry.standing.is_down) {
+    if !matching.iter().any(|entry| entry.precedence.is_down) {
         return Some(first);
     }
     // A route that is down can keep a request, but has no say in which healthy one gets it.
-    let healthy = chosen(&|entry| !entry.standing.is_down);
-    if !first.standing.is_down {
+    let healthy = chosen(&|entry| !entry.precedence.is_down);
+    if !first.precedence.is_down {
         return healthy;
     }
     healthy
@@ -126,7 +126,7 @@ fn tls_first<'a>(find: impl Fn(Test<'_>) -> Option<&'a Arc<Entry>>) -> Option<&'
     let first = find(&|_| true)?;
     let is_own = |service: &str| services(first).any(|own| own == service);
     let is_hidden = |entry: &Entry| is_tls_router(&entry.route) && services(entry).any(is_own);
-    if !first.standing.hides_tls_router || find(&is_hidden).is_none() {
+    if !first.precedence.hides_tls_router || find(&is_hidden).is_none() {
         return Some(first);
     }
     let secure = find(&|entry| is_tls_router(&entry.route))?;
@@ -134,11 +134,12 @@ fn tls_first<'a>(find: impl Fn(Test<'_>) -> Option<&'a Arc<Entry>>) -> Option<&'
     find(&|Entry {
                id,
                route,
-               standing,
+               precedence,
                ..
            }| {
         let own = declared(secure).find(|own| own.origin.service() == route.origin.service());
-        let yields = standing.hides_tls_router && comes_before(own.unwrap_or(&secure.route), route);
+        let yields =
+            precedence.hides_tls_router && comes_before(own.unwrap_or(&secure.route), route);
         let is_excepted = excepts_others && *id != first.id;
         // Traefik would choose one of these two.
         let protects = is_guarded(route) && has_shared_guards(route, [&first.route, &secure.route]);
@@ -170,7 +171,7 @@ fn may_take_over<'a>(
             own_first.is_some_and(|own| is_alike(&own.route)) && has_successor(down)
         }
     };
-    let staying = find(&|entry| entry.standing.is_down && !yields(&entry.route));
+    let staying = find(&|entry| entry.precedence.is_down && !yields(&entry.route));
     yields(&first.route) && staying.is_none_or(|down| down.rank() >= healthy.rank())
 }
 
@@ -245,12 +246,12 @@ fn services(entry: &Entry) -> impl Iterator<Item = &str> {
 }
 
 fn declared(entry: &Entry) -> impl Iterator<Item = &Route> {
-    [&entry.route].into_iter().chain(&entry.standing.peers)
+    [&entry.route].into_iter().chain(&entry.precedence.peers)
 }
 
 /// True for a healthy route from tags with the same rule.
 fn has_same_rule(entry: &Entry, down: &Route, host: &str) -> bool {
-    !entry.standing.is_down
+    !entry.precedence.is_down
         && entry.route.origin.service().is_some()
         && is_same_for(host, &entry.route.condition, &down.condition)
 }
@@ -258,7 +259,7 @@ fn has_same_rule(entry: &Entry, down: &Route, host: &str) -> bool {
 /// Without the same rule, a service must share a less specific route, and protect that as well.
 fn stands_in_for(healthy: &Entry, down: &Route) -> bool {
     let is_owner = |service: &String| down.origin.service() == Some(service);
-    healthy.standing.replaced.iter().any(is_owner) && protects_like(healthy, down)
+    healthy.precedence.replaced.iter().any(is_owner) && protects_like(healthy, down)
 }
 
 fn protects_like(entry: &Entry, other: &Route) -> bool {

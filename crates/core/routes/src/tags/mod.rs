@@ -8,7 +8,7 @@ mod reader;
 mod traefik;
 
 use self::reader::Reader;
-pub use self::reader::{PatternRoom, ROUTING_TAG_BYTES_MAX, TAG_PATTERNS_MAX};
+pub use self::reader::{PatternBudget, ROUTING_TAG_BYTES_MAX, TAG_PATTERNS_MAX};
 use crate::model::{Declarations, Effect, Problem};
 use crate::settings::{Settings, TagSettings};
 
@@ -20,7 +20,7 @@ pub fn read(
     service: &str,
     tags: &[String],
     settings: &Settings,
-    room: PatternRoom<'_>,
+    room: PatternBudget<'_>,
 ) -> Result<Declarations, Problem> {
     let reader = Reader::new(service, &settings.tags, room);
     let mut declared = Declarations::default();

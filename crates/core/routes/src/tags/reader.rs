@@ -14,21 +14,21 @@ pub(super) struct Reader<'a> {
     warnings: RefCell<Vec<Warning>>,
     patterns: RefCell<BTreeSet<Pattern>>,
     pattern_count: Cell<usize>,
-    room: PatternRoom<'a>,
+    room: PatternBudget<'a>,
     /// The memory of the expressions that had to be compiled for this instance.
     compiled_bytes: Cell<usize>,
 }
 
 /// The memory budget for the regular expressions in the tags of one instance.
 #[derive(Clone, Copy)]
-pub struct PatternRoom<'a> {
+pub struct PatternBudget<'a> {
     /// The patterns that are already compiled for other instances. Reusing one costs no memory.
     pub known: &'a BTreeSet<Pattern>,
     pub bytes_max: usize,
 }
 
 impl<'a> Reader<'a> {
-    pub fn new(service: &'a str, settings: &'a TagSettings, room: PatternRoom<'a>) -> Reader<'a> {
+    pub fn new(service: &'a str, settings: &'a TagSettings, room: PatternBudget<'a>) -> Reader<'a> {
         Reader {
             service,
             settings,

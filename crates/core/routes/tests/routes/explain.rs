@@ -110,9 +110,9 @@ fn the_other_routes_say_why_they_lose() {
     let table = example();
     let found = ask(&table, "http://a.example.org/api", None);
     let reasons: Vec<_> = found
-        .rivals
+        .other_routes
         .iter()
-        .map(|rival| rival.reason.as_str())
+        .map(|other_route| other_route.reason.as_str())
         .collect();
     let expected = [
         "its path is shorter",
@@ -265,7 +265,7 @@ fn a_warning_names_its_own_instances_and_not_those_of_one_that_reads_the_same() 
     let [warning] = table.warnings() else {
         panic!("{:?}", table.warnings())
     };
-    let problem = Problem::Doubtful(warning.problem.to_string());
+    let problem = Problem::LikelyMistake(warning.problem.to_string());
     let lookalike = Warning {
         problem,
         ..warning.clone()

@@ -11,7 +11,7 @@ use tribune_api::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
 
 use super::Resource::{Acl, Key, Node, Operator, Service, Session};
 use super::write::refuse_bootstrap;
-use super::{Access, AclCommand, AclKind, Denial, Rights};
+use super::{Access, AclCommand, AclKind, Denial, Permissions};
 use crate::backup::BackupCommand;
 use crate::catalog::{
     CatalogCommand, CatalogTables, CheckRow, Deregister, NodeRow, Register, SERF_HEALTH,
@@ -31,18 +31,24 @@ use crate::{Command, Outcome, Refusal, View, copies, prepared_query};
 ///
 /// # Errors
 /// Fails if the caller lacks a permission that the write needs.
-pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<Outcome>, Denial> {
+pub fn admit(
+    view: &View,
+    permissions: &Permissions,
+    command: &Command,
+) -> Result<Option<Outcome>, Denial> {
     match command {
-        Command::Prepared(command) => return prepared_query::admit(view.tables(), rights, command),
-        _ if *rights == Rights::All => {}
-        Command::Kv(command) => kv(rights, command)?,
-        Command::Copies(command) => copies::admit(rights, command)?,
+        Command::Prepared(command) => {
+            return prepared_query::admit(view.tables(), permissions, command);
+        }
+        _ if *permissions == Permissions::All => {}
+        Command::Kv(command) => kv(permissions, command)?,
+        Command::Copies(command) => copies::admit(permissions, command)?,
         Command::Session(SessionCommand::Create(row)) => {
-            rights.require(Session.write(&row.node))?
+            permissions.require(Session.write(&row.node))?
         }
         Command::Session(SessionCommand::Destroy(id)) => match view.sessions().get(*id) {
-            Some(row) => rights.require(Session.write(&row.node))?,
-            None if rights.allows(Session.write("").and_below()) => {}
+            Some(row) => permissions.require(Session.write(&row.node))?,
+            None if permissions.allows(Session.write("").and_below()) => {}
             // The session does not exist, so report success without a log entry. Otherwise a
             // caller without permissions could fill the log.
             None => return Ok(Some(Outcome::Flag(true))),
@@ -50,30 +56,30 @@ pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<O
         Command::Catalog(command) => {
             let catalog = CatalogWrite {
                 tables: view.catalog(),
-                rights,
+                permissions,
             };
             let refusal = catalog.authorize_command(command)?;
             return Ok(refusal.map(Outcome::Refused));
         }
         Command::Txn(txn) => {
-            return Ok(refused_ops(view.catalog(), rights, &txn.ops).map(Outcome::Txn));
+            return Ok(refused_ops(view.catalog(), permissions, &txn.ops).map(Outcome::Txn));
         }
         Command::System(
             SystemCommand::Autopilot(_)
             | SystemCommand::FeatureGates(_)
             | SystemCommand::Mode(_)
             | SystemCommand::Leave { .. },
-        ) => rights.require(Operator.write(""))?,
+        ) => permissions.require(Operator.write(""))?,
         Command::History(HistoryCommand::Undo { target, .. } | HistoryCommand::Purge(target)) => {
-            rights.require(target.need(Access::Write))?
+            permissions.require(target.need(Access::Write))?
         }
-        Command::History(HistoryCommand::Limit(..)) => rights.require(Operator.write(""))?,
+        Command::History(HistoryCommand::Limit(..)) => permissions.require(Operator.write(""))?,
         Command::Push(
             PushCommand::Part { prefix, .. }
             | PushCommand::Finish { prefix, .. }
             | PushCommand::FinishIf { prefix, .. }
             | PushCommand::Stop { prefix, .. },
-        ) => rights.require(Key.write(prefix).and_below())?,
+        ) => permissions.require(Key.write(prefix).and_below())?,
         Command::System(_)
         | Command::Push(PushCommand::Pass { .. } | PushCommand::Follow(_))
         | Command::History(HistoryCommand::PurgeDeleted { .. })
@@ -88,7 +94,7 @@ pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<O
         }
         Command::Acl(AclCommand::Bootstrap { .. }) => return Ok(refuse_bootstrap(view.acl())),
         Command::Acl(AclCommand::Delete(AclKind::Token, id))
-            if id.eq_ignore_ascii_case(rights.accessor()) =>
+            if id.eq_ignore_ascii_case(permissions.accessor()) =>
         {
             // A token may delete itself only if an auth method created it: that is a logout.
             let is_logout = view
@@ -96,12 +102,12 @@ pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<O
                 .get(AclKind::Token, id)
                 .is_some_and(|row| !row.method().is_empty());
             if !is_logout {
-                rights.require(Acl.write(""))?;
+                permissions.require(Acl.write(""))?;
                 let message = "Deletion of the request's own token is not permitted".to_owned();
                 return Ok(Some(Outcome::Refused(Refusal::Acl(message))));
             }
         }
-        Command::Backup(_) | Command::Acl(_) => rights.require(Acl.write(""))?,
+        Command::Backup(_) | Command::Acl(_) => permissions.require(Acl.write(""))?,
     }
     Ok(None)
 }
@@ -111,10 +117,10 @@ pub fn admit(view: &View, rights: &Rights, command: &Command) -> Result<Option<O
 ///
 /// # Errors
 /// Fails if the caller lacks either permission.
-pub fn may_write_service(rights: &Rights, row: &ServiceRow) -> Result<(), Denial> {
-    rights.require(Service.write(&row.service))?;
+pub fn may_write_service(permissions: &Permissions, row: &ServiceRow) -> Result<(), Denial> {
+    permissions.require(Service.write(&row.service))?;
     if row.kind == KIND_CONNECT_PROXY {
-        rights.require(Service.write(&row.proxy_destination))?;
+        permissions.require(Service.write(&row.proxy_destination))?;
     }
     Ok(())
 }
@@ -123,10 +129,10 @@ pub fn may_write_service(rights: &Rights, row: &ServiceRow) -> Result<(), Denial
 /// Operations that only fetch rows are always allowed, because their results are filtered later.
 pub(crate) fn refused_ops(
     tables: &CatalogTables,
-    rights: &Rights,
+    permissions: &Permissions,
     ops: &[TxnOp],
 ) -> Option<Box<TxnOutcome>> {
-    let errors: Vec<_> = op_denials(tables, rights, ops)
+    let errors: Vec<_> = op_denials(tables, permissions, ops)
         .iter()
         .map(|(position, denial)| (*position, denial.to_string()))
         .collect();
@@ -140,17 +146,24 @@ pub(crate) fn refused_ops(
 }
 
 /// Returns the position and the denial of each operation that the caller may not perform.
-pub fn op_denials(tables: &CatalogTables, rights: &Rights, ops: &[TxnOp]) -> Vec<(usize, Denial)> {
-    let catalog = CatalogWrite { tables, rights };
+pub fn op_denials(
+    tables: &CatalogTables,
+    permissions: &Permissions,
+    ops: &[TxnOp],
+) -> Vec<(usize, Denial)> {
+    let catalog = CatalogWrite {
+        tables,
+        permissions,
+    };
     let mut written_services = Vec::new();
     let mut errors = Vec::new();
     for (position, op) in ops.iter().enumerate() {
         let result = match op {
-            TxnOp::Kv(KvOp::Write(command)) => kv(rights, command),
+            TxnOp::Kv(KvOp::Write(command)) => kv(permissions, command),
             TxnOp::Kv(KvOp::CheckIndex(key, _) | KvOp::CheckSession(key, _)) => {
-                rights.require(Key.read(key))
+                permissions.require(Key.read(key))
             }
-            TxnOp::Kv(KvOp::CheckNotExists(key)) => rights.require(Key.write(key)),
+            TxnOp::Kv(KvOp::CheckNotExists(key)) => permissions.require(Key.write(key)),
             TxnOp::Kv(KvOp::Get(_) | KvOp::GetOr(_) | KvOp::GetTree(_))
             | TxnOp::Node(Verb::Get, _)
             | TxnOp::Service(Verb::Get, ..)
@@ -175,16 +188,16 @@ pub fn op_denials(tables: &CatalogTables, rights: &Rights, ops: &[TxnOp]) -> Vec
 }
 
 /// Checks the permission for a KV write. A recursive delete needs it for every key in the tree.
-pub(super) fn kv(rights: &Rights, command: &KvCommand) -> Result<(), Denial> {
+pub(super) fn kv(permissions: &Permissions, command: &KvCommand) -> Result<(), Denial> {
     let need = Key.write(command.key());
     let is_tree = matches!(command, KvCommand::DeleteTree(_));
-    rights.require(if is_tree { need.and_below() } else { need })
+    permissions.require(if is_tree { need.and_below() } else { need })
 }
 
 /// Checks the permissions for catalog writes, which depend on the rows that already exist.
 struct CatalogWrite<'a> {
     tables: &'a CatalogTables,
-    rights: &'a Rights,
+    permissions: &'a Permissions,
 }
 
 impl CatalogWrite<'_> {
@@ -265,19 +278,19 @@ impl CatalogWrite<'_> {
                 None => Err(format!("Unknown check ID '{id}'")),
             },
             (None, None) => {
-                self.rights.require(Node.write(node))?;
+                self.permissions.require(Node.write(node))?;
                 return Ok(None);
             }
         };
 
         let owner_id = match owner {
             Ok(id) => id,
-            Err(_) if self.rights.allows(Node.write(node)) => return Ok(None),
+            Err(_) if self.permissions.allows(Node.write(node)) => return Ok(None),
             Err(message) => return Ok(Some(Refusal::Acl(message))),
         };
         if let Err(owner_denial) = self.authorize_owner(node, owner_id) {
             // Fall back on the node's permission. If that is missing too, report the first denial.
-            self.rights
+            self.permissions
                 .require(Node.write(node))
                 .map_err(|_| owner_denial)?;
         }
@@ -287,13 +300,13 @@ impl CatalogWrite<'_> {
     /// Checks the permissions for writing a node. The write replaces any node that has the same id
     /// or the same name (ignoring case), so it needs permission for those nodes too.
     fn authorize_node(&self, row: &NodeRow) -> Result<(), Denial> {
-        self.rights.require(Node.write(&row.node))?;
+        self.permissions.require(Node.write(&row.node))?;
 
         let same_name = self.tables.node(&row.node);
         let same_id = self.tables.node_by_id(&row.id);
         for old in same_name.into_iter().chain(same_id) {
             if old.node != row.node {
-                self.rights.require(Node.write(&old.node))?;
+                self.permissions.require(Node.write(&old.node))?;
             }
         }
         Ok(())
@@ -301,11 +314,11 @@ impl CatalogWrite<'_> {
 
     /// Checks the permissions for writing an instance, and for the instance that it replaces.
     fn authorize_service(&self, node: &NodeName, row: &ServiceRow) -> Result<(), Denial> {
-        may_write_service(self.rights, row)?;
+        may_write_service(self.permissions, row)?;
         if let Some(old) = self.tables.service(node, &service_id_of(row))
             && old.service != row.service
         {
-            self.rights.require(Service.write(&old.service))?;
+            self.permissions.require(Service.write(&old.service))?;
         }
         Ok(())
     }
@@ -349,7 +362,7 @@ impl CatalogWrite<'_> {
             Some(row) if !id.is_empty() => Service.write(&row.service),
             Some(_) | None => Node.write(self.registered_name(node)),
         };
-        self.rights.require(need)
+        self.permissions.require(need)
     }
 
     /// Returns the node's name as the catalog spells it, or `node` itself if it is not registered.

@@ -2,7 +2,7 @@
 //! as the read of a single key. A list is allowed, but omits the rows that the caller may not see.
 
 use super::Resource::{Acl, Key, Node, Operator, Service, Session};
-use super::{Access, AclQuery, AclSettings, Denial, Need, Resource, Rights};
+use super::{Access, AclQuery, AclSettings, Denial, Need, Permissions, Resource};
 use crate::Query;
 use crate::catalog::Catalog;
 use crate::coordinate::CoordinateQuery;
@@ -18,15 +18,21 @@ use crate::session::SessionQuery;
 /// # Errors
 /// Fails if the caller lacks a permission that the read as a whole requires.
 #[deny(clippy::wildcard_enum_match_arm)]
-pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result<(), Denial> {
+pub fn may_ask(
+    settings: &AclSettings,
+    permissions: &Permissions,
+    query: &Query,
+) -> Result<(), Denial> {
     let read_all = |resource: Resource| resource.read("").and_below();
     let row_needs: &[Need<'_>] = match query {
-        Query::Kv(KvQuery::Get(key)) => return rights.require(Key.read(key)),
+        Query::Kv(KvQuery::Get(key)) => return permissions.require(Key.read(key)),
         Query::Kv(KvQuery::List(prefix) | KvQuery::Keys { prefix, .. }) => {
-            &[keys_below(settings, rights, prefix)?]
+            &[keys_below(settings, permissions, prefix)?]
         }
         Query::List(query) => match &query.list {
-            List::Keys(prefix) | List::Folder(prefix) => &[keys_below(settings, rights, prefix)?],
+            List::Keys(prefix) | List::Folder(prefix) => {
+                &[keys_below(settings, permissions, prefix)?]
+            }
             List::Services | List::FoldedServices | List::Instances => {
                 &[read_all(Service), read_all(Node)]
             }
@@ -36,21 +42,21 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
             return query
                 .topics
                 .iter()
-                .try_for_each(|topic| may_ask(settings, rights, &topic.query()));
+                .try_for_each(|topic| may_ask(settings, permissions, &topic.query()));
         }
-        Query::History(query) => return may_ask_history(settings, rights, query),
+        Query::History(query) => return may_ask_history(settings, permissions, query),
         Query::Push(query) => match &**query {
             PushQuery::Steps(prefix, _)
             | PushQuery::Rollouts(prefix)
             | PushQuery::Held(prefix)
-            | PushQuery::Intact(prefix, _) => &[keys_below(settings, rights, prefix)?],
-            PushQuery::Origin(prefix) => return rights.require(Key.read(prefix).and_below()),
+            | PushQuery::Intact(prefix, _) => &[keys_below(settings, permissions, prefix)?],
+            PushQuery::Origin(prefix) => return permissions.require(Key.read(prefix).and_below()),
             PushQuery::Followers(prefix) => {
-                &[keys_below(settings, rights, prefix)?, read_all(Node)]
+                &[keys_below(settings, permissions, prefix)?, read_all(Node)]
             }
         },
-        Query::Entries(query) => return crate::config_entry::may_ask(rights, query),
-        Query::Copies(query) => return crate::copies::may_ask(rights, query),
+        Query::Entries(query) => return crate::config_entry::may_ask(permissions, query),
+        Query::Copies(query) => return crate::copies::may_ask(permissions, query),
         Query::Trust | Query::ListIndex(_) | Query::SignOnMethods => &[],
         Query::Session(SessionQuery::Node(node)) => &[Session.read(node)],
         Query::Session(SessionQuery::List) => &[read_all(Session)],
@@ -77,14 +83,16 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
             | Catalog::Neighbourhood(_)
             | Catalog::Ingress(_)
             | Catalog::Address(_) => &[read_all(Service), read_all(Node)],
-            Catalog::Census => return rights.require(Operator.read("")),
+            Catalog::Census => return permissions.require(Operator.read("")),
             Catalog::Nothing => &[],
         },
-        Query::Coordinate(CoordinateQuery::Node(id, _)) => return rights.require(Node.read(id)),
+        Query::Coordinate(CoordinateQuery::Node(id, _)) => {
+            return permissions.require(Node.read(id));
+        }
         Query::Coordinate(CoordinateQuery::Nodes(_)) => &[read_all(Node)],
         Query::Summary => &[read_all(Node), read_all(Service), read_all(Key)],
         Query::Autopilot | Query::FeatureGates | Query::BackupSchedule => {
-            return rights.require(Operator.read(""));
+            return permissions.require(Operator.read(""));
         }
         // For these queries, permission usage is recorded later, for each row that they return.
         Query::Txn(_)
@@ -94,17 +102,17 @@ pub fn may_ask(settings: &AclSettings, rights: &Rights, query: &Query) -> Result
         Query::ConnectRoots | Query::System | Query::Acl(AclQuery::OwnRules) => &[],
         Query::Acl(_) if !settings.is_enabled => return Err(Denial::Disabled),
         Query::Acl(AclQuery::OwnToken) => &[],
-        Query::Acl(_) => return rights.require(Acl.read("")),
+        Query::Acl(_) => return permissions.require(Acl.read("")),
     };
     for need in row_needs {
-        rights.count(*need);
+        permissions.count(*need);
     }
     Ok(())
 }
 
 fn may_ask_history(
     settings: &AclSettings,
-    rights: &Rights,
+    permissions: &Permissions,
     query: &HistoryQuery,
 ) -> Result<(), Denial> {
     match query {
@@ -113,19 +121,19 @@ fn may_ask_history(
         | HistoryQuery::At(target, _)
         | HistoryQuery::Diff { target, .. } => {
             if target.is_prefix {
-                let need = keys_below(settings, rights, &target.key)?;
-                rights.count(need);
+                let need = keys_below(settings, permissions, &target.key)?;
+                permissions.count(need);
                 Ok(())
             } else {
-                rights.require(Key.read(&target.key))
+                permissions.require(Key.read(&target.key))
             }
         }
-        HistoryQuery::Trial(trial) => rights.require(trial.target().need(Access::Write)),
+        HistoryQuery::Trial(trial) => permissions.require(trial.target().need(Access::Write)),
         // The rows of this query are filtered. No usage is recorded, because `acl suggest` must not
         // conclude that the caller needs permission for them.
         HistoryQuery::SessionDeletions { .. } => Ok(()),
-        HistoryQuery::Rules => rights.require(Operator.read("")),
-        HistoryQuery::DryRun(command) => super::admit::kv(rights, command),
+        HistoryQuery::Rules => permissions.require(Operator.read("")),
+        HistoryQuery::DryRun(command) => super::admit::kv(permissions, command),
     }
 }
 
@@ -133,11 +141,11 @@ fn may_ask_history(
 /// needed to see all of them.
 fn keys_below<'a>(
     settings: &AclSettings,
-    rights: &Rights,
+    permissions: &Permissions,
     prefix: &'a crate::Key,
 ) -> Result<Need<'a>, Denial> {
     if settings.has_key_list_policy {
-        rights.require(Key.need(Access::List, prefix))?;
+        permissions.require(Key.need(Access::List, prefix))?;
     }
     Ok(Key.read(prefix).and_below())
 }

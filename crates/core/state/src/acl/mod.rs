@@ -11,9 +11,9 @@ mod api;
 mod authorizer;
 mod caller;
 mod error;
+mod permissions;
 mod read;
 mod resolver;
-mod rights;
 mod row_filter;
 mod rows;
 mod rules;
@@ -32,19 +32,20 @@ pub use self::admit_read::may_ask;
 pub use self::api::wire_token;
 pub use self::authorizer::{Authorizer, NamedRules};
 pub use self::caller::{AgentTokens, Caller};
+pub use self::permissions::{
+    Denial, DenialKind, MissingPermission, PERMISSION_DENIED, Permissions, PermissionsId,
+    TokenRules,
+};
 pub use self::read::AclQuery;
 pub(crate) use self::read::answer;
 pub use self::resolver::Resolver;
-pub use self::rights::{
-    Denial, DenialKind, MissingRight, PERMISSION_DENIED, Rights, RightsId, TokenRules,
-};
 pub use self::row_filter::RowFilter;
 pub(crate) use self::rows::digest;
 pub use self::rows::*;
 pub use self::rules::{Access, Need, Resource, Rule, to_hcl};
 pub use self::settings::AclSettings;
 pub use self::tables::{AclIndexes, AclTables};
-pub use self::usage::{UsageCounts, UsageReport, UsedRight};
+pub use self::usage::{UsageCounts, UsageReport, UsedPermission};
 pub use self::validate::{is_identity_name, is_name, is_uuid};
 pub use self::write::{AclCommand, CopyChange};
 pub(crate) use self::write::{apply, copy, mark_as_copy};

@@ -5,7 +5,7 @@
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
 
-use super::{AclKind, AclRow, AclTables, Details, Grant, Resource, Rights};
+use super::{AclKind, AclRow, AclTables, Details, Grant, Permissions, Resource};
 use crate::secret::HIDDEN;
 use crate::table::read_ahead;
 use crate::{Body, Index};
@@ -22,14 +22,18 @@ pub enum AclQuery {
     OwnRules,
 }
 
-pub(crate) fn answer(tables: &AclTables, query: &AclQuery, rights: &Rights) -> (Index, Body) {
+pub(crate) fn answer(
+    tables: &AclTables,
+    query: &AclQuery,
+    permissions: &Permissions,
+) -> (Index, Body) {
     let (kind, rows) = match query {
         AclQuery::OwnRules => {
-            let rules = rights.token().map(|token| token.rules.clone());
+            let rules = permissions.token().map(|token| token.rules.clone());
             return (tables.index(), Body::Rules(rules));
         }
         AclQuery::OwnToken => {
-            let token = tables.get(AclKind::Token, rights.accessor());
+            let token = tables.get(AclKind::Token, permissions.accessor());
             (&AclKind::Token, token.into_iter().collect::<Vec<_>>())
         }
         AclQuery::Get(kind, id) => (kind, tables.get(*kind, id).into_iter().collect()),
@@ -37,7 +41,7 @@ pub(crate) fn answer(tables: &AclTables, query: &AclQuery, rights: &Rights) -> (
         AclQuery::List(kind) => (kind, tables.list(*kind).collect()),
     };
 
-    let shows_secrets = *query == AclQuery::OwnToken || rights.allows(Resource::Acl.write(""));
+    let shows_secrets = *query == AclQuery::OwnToken || permissions.allows(Resource::Acl.write(""));
     let mut shown = Vec::with_capacity(rows.len());
     for row in read_ahead(rows.into_iter(), |row| first_bytes(row)) {
         let mut row = with_names(tables, row);

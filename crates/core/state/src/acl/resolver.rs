@@ -4,26 +4,26 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::rights::TokenRights;
+use super::permissions::TokenPermissions;
 use super::rows::digest;
 use super::settings::AclSettings;
 use super::{
-    ANONYMOUS_ID, AclKind, AclTables, Authorizer, Caller, Denial, Rights, TokenRules, UsageCounts,
-    templates,
+    ANONYMOUS_ID, AclKind, AclTables, Authorizer, Caller, Denial, Permissions, TokenRules,
+    UsageCounts, templates,
 };
 use crate::cache::Cache;
 use crate::level::{LEVEL_ACL, Level};
 use crate::{Index, View};
 
 /// The memory limit of each of the two caches: resolved tokens, and compiled rules.
-const RIGHTS_BYTES_MAX: usize = 32 << 20;
+const PERMISSIONS_BYTES_MAX: usize = 32 << 20;
 /// The estimated memory of a cache entry, not counting its rules.
 const ENTRY_BYTES: usize = 512;
 
 /// The permissions of each caller, with the ACL index of the state that they were resolved in.
-type TokenCache = Cache<Caller, (Index, Rights), RIGHTS_BYTES_MAX>;
+type TokenCache = Cache<Caller, (Index, Permissions), PERMISSIONS_BYTES_MAX>;
 /// Compiled rules, keyed by the SHA-256 of their policies and the default policy.
-type AuthorizerCache = Cache<[u8; 32], Arc<Authorizer>, RIGHTS_BYTES_MAX>;
+type AuthorizerCache = Cache<[u8; 32], Arc<Authorizer>, PERMISSIONS_BYTES_MAX>;
 
 /// Finds the permissions of callers, and caches them.
 #[derive(Debug, Default)]
@@ -47,43 +47,47 @@ impl Resolver {
     ///
     /// # Errors
     /// Fails if the caller's token does not exist or has expired.
-    pub fn rights(
+    pub fn permissions(
         &self,
         view: &View,
         caller: &Caller,
         wall_ms: impl FnOnce() -> u64,
-    ) -> Result<Rights, Denial> {
+    ) -> Result<Permissions, Denial> {
         if !self.settings.is_enabled || *caller == Caller::Server {
-            return Ok(Rights::All);
+            return Ok(Permissions::All);
         }
 
         let index = view.acl().index();
-        let cached = self.lock_tokens().find(caller, |(cached_index, rights)| {
-            if *cached_index == index {
-                Some(rights.clone())
-            } else {
-                None
-            }
-        });
-        let rights = match cached {
-            Some(rights) => rights,
+        let cached = self
+            .lock_tokens()
+            .find(caller, |(cached_index, permissions)| {
+                if *cached_index == index {
+                    Some(permissions.clone())
+                } else {
+                    None
+                }
+            });
+        let permissions = match cached {
+            Some(permissions) => permissions,
             None => {
                 let rules = self.rules(view.acl(), caller)?;
-                let rights = self.compile(caller, rules);
+                let permissions = self.compile(caller, rules);
                 self.lock_tokens().insert(
                     caller.clone(),
-                    (index, rights.clone()),
-                    Self::bytes(&rights),
+                    (index, permissions.clone()),
+                    Self::bytes(&permissions),
                 );
-                rights
+                permissions
             }
         };
 
-        let has_expired = rights.expires_ms().is_some_and(|at_ms| at_ms <= wall_ms());
+        let has_expired = permissions
+            .expires_ms()
+            .is_some_and(|at_ms| at_ms <= wall_ms());
         if has_expired {
             Err(Denial::UnknownToken)
         } else {
-            Ok(rights)
+            Ok(permissions)
         }
     }
 
@@ -107,18 +111,18 @@ impl Resolver {
         }
     }
 
-    /// True if `rights`, which were resolved in an earlier state, are unchanged in `view`.
-    pub fn still_hold(&self, view: &View, rights: &Rights, wall_ms: u64) -> bool {
-        let Some(token) = rights.token() else {
+    /// True if `permissions`, which were resolved in an earlier state, are unchanged in `view`.
+    pub fn still_hold(&self, view: &View, permissions: &Permissions, wall_ms: u64) -> bool {
+        let Some(token) = permissions.token() else {
             return true;
         };
-        let current = self.rights(view, &token.caller, || wall_ms);
-        current.as_ref() == Ok(rights)
+        let current = self.permissions(view, &token.caller, || wall_ms);
+        current.as_ref() == Ok(permissions)
     }
 
     /// Compiles rules that a server has sent, but with this agent's default policy instead of the
     /// server's. The agent uses the result to protect its own local data.
-    pub fn with_own_default(&self, caller: &Caller, rules: Option<TokenRules>) -> Rights {
+    pub fn with_own_default(&self, caller: &Caller, rules: Option<TokenRules>) -> Permissions {
         let allows_by_default = !self.settings.denies_by_default;
         let rules = rules.unwrap_or(TokenRules::none(allows_by_default));
         self.compile(
@@ -131,7 +135,7 @@ impl Resolver {
     }
 
     /// Turns a token's rules into permissions, reusing a cached authorizer if there is one.
-    pub fn compile(&self, caller: &Caller, rules: TokenRules) -> Rights {
+    pub fn compile(&self, caller: &Caller, rules: TokenRules) -> Permissions {
         let digest = digest(&(&rules.policies, rules.allows_by_default));
         let cached = self
             .lock_authorizers()
@@ -148,7 +152,7 @@ impl Resolver {
 
         let caller = caller.clone();
         let usage = self.usage.clone();
-        Rights::Of(Arc::new(TokenRights {
+        Permissions::Of(Arc::new(TokenPermissions {
             caller,
             rules,
             digest,
@@ -157,9 +161,9 @@ impl Resolver {
         }))
     }
 
-    /// Estimates how many bytes of memory stay allocated for as long as `rights` is held.
-    pub fn bytes(rights: &Rights) -> usize {
-        let Some(token) = rights.token() else {
+    /// Estimates how many bytes of memory stay allocated for as long as `permissions` is held.
+    pub fn bytes(permissions: &Permissions) -> usize {
+        let Some(token) = permissions.token() else {
             return ENTRY_BYTES;
         };
         let rules =

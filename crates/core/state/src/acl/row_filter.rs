@@ -6,7 +6,7 @@
 use std::cell::Cell;
 
 use super::Resource::{Key, Node, Service};
-use super::{Access, Need, Resource, Rights};
+use super::{Access, Need, Permissions, Resource};
 use crate::catalog::{CheckRow, ServiceRow};
 use crate::history::KeyOrPrefix;
 use crate::txn::{TxnOutcome, TxnResult};
@@ -14,14 +14,14 @@ use crate::txn::{TxnOutcome, TxnResult};
 /// Decides which rows of one answer the caller may see, and remembers whether any were hidden.
 #[derive(Debug)]
 pub struct RowFilter<'a> {
-    rights: &'a Rights,
+    permissions: &'a Permissions,
     has_hidden: Cell<bool>,
 }
 
 impl<'a> RowFilter<'a> {
-    pub fn new(rights: &'a Rights) -> Self {
+    pub fn new(permissions: &'a Permissions) -> Self {
         RowFilter {
-            rights,
+            permissions,
             has_hidden: Cell::new(false),
         }
     }
@@ -33,19 +33,19 @@ impl<'a> RowFilter<'a> {
     /// True if the caller may see a row that needs this permission. Otherwise the answer is marked
     /// as filtered.
     pub fn allows(&self, need: Need<'_>) -> bool {
-        let is_shown = self.rights.allows(need);
+        let is_shown = self.permissions.allows(need);
         self.has_hidden.set(self.has_hidden.get() || !is_shown);
         is_shown
     }
 
     /// Like `shows`, but also records the read permission in the token's usage counts.
     pub fn uses(&self, resource: Resource, name: &(impl AsRef<[u8]> + ?Sized)) -> bool {
-        self.shows(resource, name) && self.rights.require(resource.read(name)).is_ok()
+        self.shows(resource, name) && self.permissions.require(resource.read(name)).is_ok()
     }
 
     /// True if the caller may read every name of this resource.
     pub fn shows_all(&self, resource: Resource) -> bool {
-        self.rights.allows(resource.read("").and_below())
+        self.permissions.allows(resource.read("").and_below())
     }
 
     /// True if the caller may read every node, instance and check. Only then may a client's filter
@@ -95,7 +95,7 @@ impl<'a> RowFilter<'a> {
     pub fn is_filtered(&self) -> bool {
         self.has_hidden.get()
             && self
-                .rights
+                .permissions
                 .token()
                 .is_some_and(|token| !token.caller.is_anonymous())
     }

@@ -201,7 +201,7 @@ impl AclTables {
     }
 
     /// Returns a different row that already uses this row's name or, for a token, its secret.
-    pub fn rival(&self, row: &AclRow) -> Option<&Arc<AclRow>> {
+    pub fn conflicting_row(&self, row: &AclRow) -> Option<&Arc<AclRow>> {
         let holder = match row.token() {
             Some(token) => self.token(&token.secret),
             None => self.named(row.kind(), &row.name),

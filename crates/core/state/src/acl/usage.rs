@@ -32,7 +32,7 @@ pub struct UsageCounts(Mutex<Counts>);
 /// The usage counts. The maps are keyed by hashes, so counting a known use allocates nothing.
 #[derive(Debug, Default)]
 struct Counts {
-    uses: BTreeMap<u64, UsedRight>,
+    uses: BTreeMap<u64, UsedPermission>,
     /// The number of distinct uses for each combination of token, client and resource.
     names: SortedMap<u64, usize>,
     bytes: usize,
@@ -40,7 +40,7 @@ struct Counts {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
-pub struct UsedRight {
+pub struct UsedPermission {
     pub accessor: String,
     /// The sender's address, set when an agent records who sends requests without a token. In that
     /// case `rule` is only an approximation.
@@ -57,7 +57,7 @@ pub struct UsageReport {
     pub since_ms: u64,
     /// Lists what lacks a valid token on this agent: its own token settings, services or checks.
     pub missing_tokens: Vec<String>,
-    pub uses: Vec<UsedRight>,
+    pub uses: Vec<UsedPermission>,
 }
 
 impl UsageCounts {
@@ -83,8 +83,8 @@ impl UsageCounts {
         let need = widened(need, *name_count / NAMES_PER_STEP);
         let used = uses.entry(hash(&(group, need))).or_insert_with(|| {
             *name_count += 1;
-            *bytes += size_of::<UsedRight>() + accessor.len() + need.name.len();
-            UsedRight {
+            *bytes += size_of::<UsedPermission>() + accessor.len() + need.name.len();
+            UsedPermission {
                 accessor: accessor.to_owned(),
                 client,
                 rule: need.rule(),
@@ -101,7 +101,7 @@ impl UsageCounts {
         (counts.restarts, counts.uses.len())
     }
 
-    pub fn all(&self) -> Vec<UsedRight> {
+    pub fn all(&self) -> Vec<UsedPermission> {
         self.lock().uses.values().cloned().collect()
     }
 

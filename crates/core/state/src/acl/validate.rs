@@ -166,7 +166,7 @@ fn check_name(tables: &AclTables, row: &AclRow) -> Result<(), AclWriteError> {
         })
     } else if name.to_lowercase().starts_with("builtin/") && !row.id.starts_with(RESERVED) {
         Err(AclWriteError::NameReserved { noun })
-    } else if tables.rival(row).is_some() {
+    } else if tables.conflicting_row(row).is_some() {
         Err(AclWriteError::NameInUse {
             noun,
             name: name.clone(),

@@ -100,7 +100,7 @@ fn is_global_id(tables: &AclTables, kind: AclKind, id: &str) -> bool {
 fn is_missing(tables: &AclTables, row: &AclRow) -> bool {
     tables
         .get(row.kind(), &row.id)
-        .or(tables.rival(row))
+        .or(tables.conflicting_row(row))
         .is_none()
 }
 
@@ -171,7 +171,7 @@ fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, A
 
 /// Stores a new row. A new token replaces any expired token that has its accessor id or its secret.
 fn create(writer: &mut Writer<'_>, row: &AclRow) -> Result<Outcome, AclWriteError> {
-    let replaced = age::expired_rivals(writer.tables, row);
+    let replaced = age::expired_conflicting_tokens(writer.tables, row);
 
     // The row is validated against a clone, so that a refusal removes nothing.
     let mut remaining = writer.tables.acl.clone();
@@ -209,7 +209,7 @@ pub(crate) fn copy(writer: &mut Writer<'_>, change: &CopyChange) {
     };
     let tables = &mut writer.tables.acl;
     let kind = row.kind();
-    if let Some(conflicting) = tables.rival(&row).cloned() {
+    if let Some(conflicting) = tables.conflicting_row(&row).cloned() {
         tables.remove(kind, &conflicting.id);
         writer.global_rows.push(RowId::acl(kind, &conflicting.id));
     }
@@ -256,13 +256,13 @@ fn put(writer: &mut Writer<'_>, mut row: AclRow) -> Outcome {
         let old = old.and_then(|old| old.token());
         token.created_ms = old.map_or(writer.tables.system.stamp_ms, |old| old.created_ms);
     }
-    let changes_rights = old.is_some() || !tables.is_initialized();
+    let changes_permissions = old.is_some() || !tables.is_initialized();
     if row.is_global() {
         writer.global_rows.push(RowId::acl(row.kind(), &row.id));
     }
     let shown = super::read::with_names(tables, &row);
     tables.put(Arc::new(row));
-    record_change(writer, shown.kind(), changes_rights);
+    record_change(writer, shown.kind(), changes_permissions);
     Outcome::Acl(Box::new(shown))
 }
 
@@ -325,9 +325,11 @@ fn remove(writer: &mut Writer<'_>, kind: AclKind, id: &str) {
 }
 
 /// Raises the index of a kind of row, and emits an event for the entry's first change of that kind.
-fn record_change(writer: &mut Writer<'_>, kind: AclKind, changes_rights: bool) {
+fn record_change(writer: &mut Writer<'_>, kind: AclKind, changes_permissions: bool) {
     let previous_index = writer.tables.acl.indexes.changed.insert(kind, writer.index);
     if previous_index != Some(writer.index) {
-        writer.events.push(Event::Acl { changes_rights });
+        writer.events.push(Event::Acl {
+            changes_permissions,
+        });
     }
 }

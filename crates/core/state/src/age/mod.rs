@@ -14,4 +14,4 @@ mod tokens;
 pub use self::clock::AgeClock;
 pub(crate) use self::clock::RowAges;
 pub use self::due::has_removable_tokens;
-pub(crate) use self::tokens::{expired_rivals, removable_tokens};
+pub(crate) use self::tokens::{expired_conflicting_tokens, removable_tokens};

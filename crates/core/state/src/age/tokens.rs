@@ -17,12 +17,12 @@ pub(crate) fn removable_tokens(tables: &Tables) -> impl Iterator<Item = &String>
 
 /// Returns the accessors of the expired tokens that share their accessor or secret with a new
 /// token. Clients cannot see an expired token, so it must not keep them from reusing its ids.
-pub(crate) fn expired_rivals(tables: &Tables, new: &AclRow) -> Vec<String> {
+pub(crate) fn expired_conflicting_tokens(tables: &Tables, new: &AclRow) -> Vec<String> {
     if tables.system.age_clock.is_none() || new.kind() != AclKind::Token {
         return Vec::new();
     }
     let same_accessor = tables.acl.get(AclKind::Token, &new.id);
-    let same_secret = tables.acl.rival(new);
+    let same_secret = tables.acl.conflicting_row(new);
     same_accessor
         .into_iter()
         .chain(same_secret)

@@ -115,7 +115,7 @@ pub(super) fn only_acl(writer: &mut Writer<'_>, staged: AclTables, highest: Inde
     writer.events.extend([
         Event::Restored,
         Event::Acl {
-            changes_rights: true,
+            changes_permissions: true,
         },
     ]);
 }

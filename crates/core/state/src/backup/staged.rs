@@ -167,7 +167,7 @@ impl StagedRestore {
                 sessions.put(row);
             }
             Row::Key(row) => self.load_key(row),
-            Row::Acl(row) if self.tables.acl.rival(&row).is_some() => {
+            Row::Acl(row) if self.tables.acl.conflicting_row(&row).is_some() => {
                 return Err(RestoreError::DuplicateAcl { id: row.id.clone() });
             }
             Row::Acl(row) => self.tables.acl.put(row),
@@ -203,7 +203,7 @@ impl StagedRestore {
 
     /// Adds a prepared query, unless it belongs to a session that the backup does not contain.
     fn load_prepared(&mut self, row: Arc<PreparedRow>) -> Result<(), RestoreError> {
-        if self.tables.prepared.rival(&row).is_some() {
+        if self.tables.prepared.conflicting_row(&row).is_some() {
             return Err(RestoreError::DuplicateQuery {
                 name: row.name.clone(),
             });

@@ -18,7 +18,7 @@ use super::query::{
 };
 use super::rows::{CheckRow, CheckStatus, NodeRow, ServiceRow};
 use super::tables::CatalogTables;
-use crate::acl::{Resource, Rights, RowFilter};
+use crate::acl::{Permissions, Resource, RowFilter};
 use crate::config_entry::gateways;
 use crate::coordinate::{CoordinateTables, sort_near};
 use crate::filter::Budget;
@@ -28,13 +28,17 @@ use crate::store::Tables;
 use crate::table::section;
 
 /// Computes the answer to a catalog query, without its indexes.
-pub(crate) fn body(tables: &Tables, query: &CatalogQuery, rights: &RowFilter<'_>) -> CatalogBody {
+pub(crate) fn body(
+    tables: &Tables,
+    query: &CatalogQuery,
+    permissions: &RowFilter<'_>,
+) -> CatalogBody {
     let reader = Reader {
         tables: &tables.catalog,
         coordinates: &tables.coordinates,
         gateways: gateways::of(tables, query),
         query,
-        rights,
+        permissions,
         budget: Budget::default(),
     };
     let found = reader.body();
@@ -58,7 +62,7 @@ pub(crate) fn body_of_rows<'a>(
         coordinates: &CoordinateTables::default(),
         gateways: Vec::new(),
         query,
-        rights: &RowFilter::new(&Rights::All),
+        permissions: &RowFilter::new(&Permissions::All),
         budget: Budget::default(),
     };
     let found = match &query.what {
@@ -159,7 +163,7 @@ struct Reader<'a> {
     /// The kind and service name of each gateway that serves the queried service.
     gateways: Vec<(&'static str, ServiceName)>,
     query: &'a CatalogQuery,
-    rights: &'a RowFilter<'a>,
+    permissions: &'a RowFilter<'a>,
     /// The work that the read may still do.
     budget: Budget,
 }
@@ -180,7 +184,7 @@ impl Reader<'_> {
                     .map(|node| self.census(&node.node))
                     .collect(),
             ),
-            Catalog::VirtualAddress(name) if !self.rights.shows(Resource::Service, name) => {
+            Catalog::VirtualAddress(name) if !self.permissions.shows(Resource::Service, name) => {
                 CatalogBody::Address(None)
             }
             Catalog::Service(read) => CatalogBody::Instances(self.service(read)),
@@ -198,7 +202,7 @@ impl Reader<'_> {
                 let rows = self.tables.neighbourhood(wanted);
                 CatalogBody::Instances(self.instances(rows.into_iter()))
             }
-            Catalog::Ingress(read) if !self.rights.shows(Resource::Service, &read.service) => {
+            Catalog::Ingress(read) if !self.permissions.shows(Resource::Service, &read.service) => {
                 CatalogBody::Instances(Vec::new())
             }
             Catalog::Ingress(read) => {
@@ -238,11 +242,11 @@ impl Reader<'_> {
 
     /// True if the read asks for the mesh endpoints of a service that the caller may not read.
     fn hides_mesh(&self, read: &ServiceRead) -> bool {
-        read.connect && !self.rights.shows(Resource::Service, &read.service)
+        read.connect && !self.permissions.shows(Resource::Service, &read.service)
     }
 
     fn shows_node(&self, row: &NodeRow) -> bool {
-        self.rights.shows(Resource::Node, &row.node)
+        self.permissions.shows(Resource::Node, &row.node)
     }
 
     /// Returns a node's instances and checks, with only the fields that are needed to count them.
@@ -289,7 +293,7 @@ impl Reader<'_> {
         let rows = self
             .tables
             .services_on(name)
-            .filter(|row| self.rights.shows_instance(row));
+            .filter(|row| self.permissions.shows_instance(row));
         let rows = rows.filter(|row| self.passes_filter(row));
         Some((node, rows.cloned().collect()))
     }
@@ -299,7 +303,7 @@ impl Reader<'_> {
         let mut services: BTreeMap<ServiceName, Vec<String>> = BTreeMap::new();
         let mut seen: BTreeSet<(&ServiceName, &String)> = BTreeSet::new();
         for row in self.tables.all_services() {
-            let is_included = self.rights.shows_instance(row)
+            let is_included = self.permissions.shows_instance(row)
                 && self.matches_node_meta(&row.node)
                 && self.instance_passes_filter(row);
             if !is_included {
@@ -338,7 +342,7 @@ impl Reader<'_> {
     }
 
     fn instances<'a>(&'a self, rows: impl Iterator<Item = &'a Arc<ServiceRow>>) -> Vec<Instance> {
-        let rows = rows.filter(|row| self.rights.shows_instance(row));
+        let rows = rows.filter(|row| self.permissions.shows_instance(row));
         self.matching(self.tables.with_checks(rows))
     }
 
@@ -360,8 +364,8 @@ impl Reader<'_> {
         read: &ServiceRead,
         rows: impl Iterator<Item = &'a Arc<ServiceRow>>,
     ) -> Vec<InstanceStatus> {
-        let rows =
-            rows.filter(|row| self.rights.shows_instance(row) && self.has_tags(row, &read.tags));
+        let rows = rows
+            .filter(|row| self.permissions.shows_instance(row) && self.has_tags(row, &read.tags));
         self.narrow_statuses(read, self.tables.with_status(rows))
     }
 
@@ -395,10 +399,9 @@ impl Reader<'_> {
         {
             return Some((node.clone(), Vec::new()));
         }
-        let service = self
-            .tables
-            .all_services()
-            .find(|service| is_address(&service.address) && self.rights.shows_instance(service))?;
+        let service = self.tables.all_services().find(|service| {
+            is_address(&service.address) && self.permissions.shows_instance(service)
+        })?;
         Some((
             self.tables.node(&service.node)?.clone(),
             vec![service.clone()],
@@ -406,7 +409,7 @@ impl Reader<'_> {
     }
 
     fn checks<'a>(&self, rows: impl Iterator<Item = &'a Arc<CheckRow>>) -> Vec<Arc<CheckRow>> {
-        let rows = rows.filter(|row| self.rights.shows_check(row) && self.passes_filter(row));
+        let rows = rows.filter(|row| self.permissions.shows_check(row) && self.passes_filter(row));
         let mut rows: Vec<_> = rows.cloned().collect();
         self.sort(&mut rows, |row| &row.node);
         rows
@@ -432,7 +435,7 @@ impl Reader<'_> {
     /// If the filter can match only the checks of certain nodes, returns their lowercase names.
     fn nodes_of_filter(&self) -> Option<BTreeSet<NodeName>> {
         let filter = self.query.filter.as_ref()?;
-        if !self.rights.shows_whole_catalog() {
+        if !self.permissions.shows_whole_catalog() {
             return None;
         }
         let names = filter.possible_values(&["Node"])?;
@@ -466,11 +469,11 @@ impl Reader<'_> {
         NodeInfo {
             node: node.clone(),
             services: services
-                .filter(|row| self.rights.shows_instance(row))
+                .filter(|row| self.permissions.shows_instance(row))
                 .cloned()
                 .collect(),
             checks: checks
-                .filter(|row| self.rights.shows_check(row))
+                .filter(|row| self.permissions.shows_check(row))
                 .cloned()
                 .collect(),
         }

@@ -10,7 +10,7 @@ use tribune_positional::DeserializePositional;
 use super::{EntryKey, EntryRow, EntryTables, WILDCARD, kind};
 use crate::acl::{Access, Denial, Resource, RowFilter};
 use crate::store::Tables;
-use crate::{Body, Index, Rights, Topic};
+use crate::{Body, Index, Permissions, Topic};
 
 /// The maximum number of topics for one blocking query, because each topic takes memory. A query
 /// that would need more waits for a change of any configuration entry instead.
@@ -42,15 +42,15 @@ pub enum EntryQuery {
 }
 
 /// Checks that the caller has the permissions that a query needs.
-pub(crate) fn may_ask(rights: &Rights, query: &EntryQuery) -> Result<(), Denial> {
+pub(crate) fn may_ask(permissions: &Permissions, query: &EntryQuery) -> Result<(), Denial> {
     let require_all = |resource: Resource, names: &[String]| {
         names
             .iter()
-            .try_for_each(|name| rights.require(resource.read(name)))
+            .try_for_each(|name| permissions.require(resource.read(name)))
     };
     match query {
         EntryQuery::Get { kind, name } => match kind::need(kind, name, Access::Read) {
-            Some(need) => rights.require(need),
+            Some(need) => permissions.require(need),
             None => Ok(()),
         },
         EntryQuery::List(_) => Ok(()),
@@ -63,10 +63,10 @@ pub(crate) fn may_ask(rights: &Rights, query: &EntryQuery) -> Result<(), Denial>
         }
         EntryQuery::Intentions { services, .. } => require_all(Resource::Intention, services),
         // A token with `acl:write` could grant itself all other permissions anyway.
-        EntryQuery::Copies if rights.allows(Resource::Acl.write("")) => Ok(()),
+        EntryQuery::Copies if permissions.allows(Resource::Acl.write("")) => Ok(()),
         EntryQuery::Copies => {
-            rights.require(Resource::Operator.write(""))?;
-            rights.require(Resource::Intention.read("").and_below())
+            permissions.require(Resource::Operator.write(""))?;
+            permissions.require(Resource::Intention.read("").and_below())
         }
     }
 }

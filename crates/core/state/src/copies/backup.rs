@@ -7,7 +7,7 @@ use serde::Serialize;
 use tribune_positional::DeserializePositional;
 
 use super::epochs::Epochs;
-use super::{CopyScope, CopyTables, Knowledge, RowFamily, RowId, RowVersion};
+use super::{CopyScope, CopyTables, RowFamily, RowId, RowVersion, VersionVector};
 use crate::Index;
 use crate::table::section;
 
@@ -15,7 +15,7 @@ use crate::table::section;
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum LineageRow {
     Epochs(RowFamily, Epochs),
-    Learned(CopyScope, Knowledge),
+    Learned(CopyScope, VersionVector),
     /// The version of a copied row, and the local index at which the row was stored.
     Version(RowId, RowVersion, Index),
 }

@@ -9,7 +9,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{EpochIndex, Era, Knowledge};
+use super::{EpochIndex, Era, VersionVector};
 use crate::Index;
 
 /// How many of the newest leader epochs are kept before they are folded into one. A datacenter
@@ -72,13 +72,13 @@ impl Epochs {
 
     /// Returns the datacenter's own writes up to the index `last`. Elections after that index are
     /// left out, so that two copies that have seen the same writes have equal knowledge.
-    pub(super) fn knowledge(&self, last: Index) -> Knowledge {
+    pub(super) fn knowledge(&self, last: Index) -> VersionVector {
         let ends = self
             .0
             .iter()
             .skip(1)
             .map(|next| Index(next.index.0.saturating_sub(1)));
-        let mut knowledge = Knowledge::default();
+        let mut knowledge = VersionVector::default();
         let mut previous_era = None;
         for (start, end) in self.0.iter().zip(ends.chain([last])) {
             let begins_era = previous_era != Some(start.era());

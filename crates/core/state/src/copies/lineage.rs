@@ -66,9 +66,9 @@ pub struct RowVersion {
 /// A set of known writes, stored as the last known index of each epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Knowledge(pub SortedMap<u64, Index>);
+pub struct VersionVector(pub SortedMap<u64, Index>);
 
-impl Knowledge {
+impl VersionVector {
     /// True if the write is known. One datacenter may refer to a write by its leader's epoch, and
     /// another by the folded epoch, so both are checked.
     fn has(&self, write: EpochIndex) -> bool {
@@ -105,7 +105,7 @@ impl Knowledge {
 /// The writes that a datacenter has seen, for each set of rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Lineage(SortedMap<CopyScope, Knowledge>);
+pub struct Lineage(SortedMap<CopyScope, VersionVector>);
 
 impl Lineage {
     pub fn is_empty(&self) -> bool {
@@ -121,7 +121,7 @@ impl Lineage {
 
     /// Returns the epochs in which this lineage includes writes that `other` lacks, in any scope.
     pub fn epochs_beyond<'a>(&'a self, other: &'a Lineage) -> impl Iterator<Item = u64> {
-        let ends = self.0.values().flat_map(Knowledge::ends);
+        let ends = self.0.values().flat_map(VersionVector::ends);
         ends.filter(|end| !other.0.values().any(|known| known.has(*end)))
             .map(|end| end.epoch)
     }
@@ -167,7 +167,7 @@ impl Lineage {
         }
     }
 
-    pub(super) fn learn(&mut self, scope: CopyScope, more: &Knowledge) {
+    pub(super) fn learn(&mut self, scope: CopyScope, more: &VersionVector) {
         for (epoch, index) in &more.0 {
             let known = self.0.entry(scope.clone()).or_default();
             let last_index = known.0.entry(*epoch).or_default();
@@ -186,14 +186,14 @@ impl Lineage {
         self.0.retain(|scope, _| scope.family() != family);
     }
 
-    pub(super) fn parts(&self) -> impl Iterator<Item = (&CopyScope, &Knowledge)> {
+    pub(super) fn parts(&self) -> impl Iterator<Item = (&CopyScope, &VersionVector)> {
         self.0.iter()
     }
 
     fn eras(&self) -> SortedSet<Era> {
         self.0
             .values()
-            .flat_map(Knowledge::ends)
+            .flat_map(VersionVector::ends)
             .map(EpochIndex::era)
             .collect()
     }

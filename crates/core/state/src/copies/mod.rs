@@ -35,12 +35,12 @@ pub(crate) use self::find::{find_row, find_rows};
 pub(crate) use self::guard::refusal;
 pub use self::guard::refuse_copied_keys;
 pub(crate) use self::intentions::{forget_undone_deletions, write_entries};
-pub use self::lineage::{EpochIndex, Era, Knowledge, Lineage, RowVersion};
+pub use self::lineage::{EpochIndex, Era, Lineage, RowVersion, VersionVector};
 pub use self::logins::{
     DELETED_METHODS_MAX, is_revoked_login, issued_tokens, method_was_deleted_here,
 };
 pub(crate) use self::logins::{note_deleted_method, queue_revocations};
-pub use self::ownership::{Claim, Ownership, Voucher};
+pub use self::ownership::{Claim, Ownership, SecretProof};
 pub use self::query::{CopyDetail, CopyQuery, KEY_ORIGINS, SourceChanges, SourceHead};
 pub(crate) use self::read::{answer, may_ask};
 pub(crate) use self::records::{CopyRecord, load_record, records};
@@ -48,5 +48,5 @@ pub(crate) use self::restore::{recover, restore};
 pub use self::rows::{CopiedRow, CopyScope, IntentionId, RowFamily, RowId, VersionedRow};
 pub use self::tables::{Conflict, ConflictKind, CopyTables, RowChange, Stream, StreamSettings};
 pub(crate) use self::track::track;
-pub use self::write::{Arrangement, CopyCommand, CopyProgress, PartEnd, PlanPart};
+pub use self::write::{CopyCommand, CopyProgress, OwnershipUpdate, PartEnd, PlanPart};
 pub(crate) use self::write::{admit, apply};

@@ -38,17 +38,17 @@ pub struct Claim {
     pub former: BTreeSet<String>,
     /// The accessor of the token with which a datacenter copies if it has none of its own.
     pub token: Option<String>,
-    pub vouchers: BTreeSet<Voucher>,
+    pub proofs: BTreeSet<SecretProof>,
 }
 
 /// Proves that the author of a claim knows the secret of a token, without showing the secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Voucher([u8; 32]);
+pub struct SecretProof([u8; 32]);
 
 impl Claim {
-    pub fn voucher(&self, secret: &str) -> Voucher {
-        Voucher(digest(&(
+    pub fn proof(&self, secret: &str) -> SecretProof {
+        SecretProof(digest(&(
             self.term,
             &self.primary,
             &self.former,

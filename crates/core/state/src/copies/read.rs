@@ -14,23 +14,23 @@ use crate::config_entry::{self, EntryQuery};
 use crate::feed::{FeedTopic, Position, Row};
 use crate::history::KeyOrPrefix;
 use crate::secret::HIDDEN;
-use crate::{Body, Index, Rights, View};
+use crate::{Body, Index, Permissions, View};
 
-pub(crate) fn may_ask(rights: &Rights, query: &CopyQuery) -> Result<(), Denial> {
+pub(crate) fn may_ask(permissions: &Permissions, query: &CopyQuery) -> Result<(), Denial> {
     if query.detail == CopyDetail::OwnToken {
         return Ok(());
     }
     match &query.scope {
-        CopyScope::Access | CopyScope::Policies => rights.require(Resource::Acl.read("")),
-        CopyScope::Entries => config_entry::may_ask(rights, &EntryQuery::Copies),
-        CopyScope::Keys(prefix) => rights.require(Resource::Key.read(prefix).and_below()),
+        CopyScope::Access | CopyScope::Policies => permissions.require(Resource::Acl.read("")),
+        CopyScope::Entries => config_entry::may_ask(permissions, &EntryQuery::Copies),
+        CopyScope::Keys(prefix) => permissions.require(Resource::Key.read(prefix).and_below()),
     }
 }
 
 /// Answers the query of a copy. The body is empty if this cluster does not record lineage yet. If
 /// anything has changed, the returned index is above the copy's position, even if that position
 /// belongs to another epoch, so that the copy's blocking query returns.
-pub(crate) fn answer(view: &View, query: &CopyQuery, rights: &Rights) -> (Index, Body) {
+pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) -> (Index, Body) {
     let waits_on = query.after.map_or(Index(0), |after| after.index);
     if !view.copies().has_begun() {
         return (Index(waits_on.0.saturating_add(1)), Body::Copies(None));
@@ -68,7 +68,9 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, rights: &Rights) -> (Index,
     };
     match (query.detail, changed) {
         (CopyDetail::OwnToken, _) => {
-            if let Some(token) = view.copied_row(&RowId::acl(AclKind::Token, rights.accessor())) {
+            if let Some(token) =
+                view.copied_row(&RowId::acl(AclKind::Token, permissions.accessor()))
+            {
                 changes.rows.push(token);
             }
         }
@@ -78,7 +80,7 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, rights: &Rights) -> (Index,
         _ => add_all(view, &query.scope, &mut changes),
     }
 
-    if query.detail != CopyDetail::OwnToken && !rights.allows(Resource::Acl.write("")) {
+    if query.detail != CopyDetail::OwnToken && !permissions.allows(Resource::Acl.write("")) {
         for versioned in &mut changes.rows {
             hide_secret(&mut versioned.row);
         }
@@ -150,7 +152,7 @@ fn has_moved(view: &View, query: &CopyQuery, head: &SourceHead, since: EpochInde
         return true;
     }
     match query.scope.family() {
-        RowFamily::Keys => view.journal().turned.max(view.copies().arranged_at) > since.index,
+        RowFamily::Keys => view.journal().turned.max(view.copies().reconciled_at) > since.index,
         _ => head.position.index > since.index,
     }
 }

@@ -96,7 +96,7 @@ pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
     let ownership = CopyRecord::Ownership {
         ownership: tables.ownership.clone(),
         configured: tables.configured.clone(),
-        index: tables.arranged_at,
+        index: tables.reconciled_at,
     };
     let lineage = backup::rows(tables).map(CopyRecord::Lineage);
 
@@ -157,7 +157,7 @@ pub(crate) fn load_record(tables: &mut CopyTables, record: CopyRecord) {
         } => {
             tables.ownership = ownership;
             tables.configured = configured;
-            tables.arranged_at = index;
+            tables.reconciled_at = index;
         }
     }
 }

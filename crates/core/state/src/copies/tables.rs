@@ -44,7 +44,7 @@ pub struct CopyTables {
     /// setting that was last applied.
     pub(super) configured: SortedMap<u64, String>,
     /// The index at which the ownership or the settings of the streams last changed.
-    pub(super) arranged_at: Index,
+    pub(super) reconciled_at: Index,
 }
 
 /// The epochs and the change log of each `RowFamily`.
@@ -161,8 +161,8 @@ impl CopyTables {
         self.ownership.as_ref()
     }
 
-    pub fn arranged_at(&self) -> Index {
-        self.arranged_at
+    pub fn reconciled_at(&self) -> Index {
+        self.reconciled_at
     }
 
     /// What a server has reported as its `primary_datacenter`.

@@ -19,13 +19,13 @@ use crate::level::{LEVEL_DELETIONS, LEVEL_EXPIRY};
 use crate::push::rules::require_no_rollout;
 use crate::store::Writer;
 use crate::table::Queue;
-use crate::{Event, Index, Outcome, Refusal, Rights, history, kv};
+use crate::{Event, Index, Outcome, Permissions, Refusal, history, kv};
 
 /// A write that belongs to copying between datacenters. Its outcome is a flag that says whether its
 /// precondition held. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum CopyCommand {
-    Arrange(Arrangement),
+    SetOwnership(OwnershipUpdate),
     /// A server reports its `primary_datacenter`.
     Configured {
         raft_id: u64,
@@ -51,8 +51,8 @@ pub enum CopyCommand {
 
 /// Sets the ownership and the streams in one step, so that no write falls between two owners.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
-pub struct Arrangement {
-    /// The value of `CopyTables::arranged_at` that this arrangement was planned for.
+pub struct OwnershipUpdate {
+    /// The value of `CopyTables::reconciled_at` that this update was planned for.
     pub checked_at: Index,
     pub ownership: Option<Ownership>,
     pub streams: BTreeMap<CopyScope, StreamSettings>,
@@ -95,21 +95,21 @@ pub struct CopyProgress {
 ///
 /// # Errors
 /// If the command is not an adoption, or the caller may not write every adopted row.
-pub(crate) fn admit(rights: &Rights, command: &CopyCommand) -> Result<(), Denial> {
+pub(crate) fn admit(permissions: &Permissions, command: &CopyCommand) -> Result<(), Denial> {
     let CopyCommand::Adopt { put, delete } = command else {
         return Err(Denial::ServersOnly);
     };
-    rights.require(Resource::Operator.write(""))?;
+    permissions.require(Resource::Operator.write(""))?;
     let ids = put.iter().map(CopiedRow::id).chain(delete.iter().cloned());
     for id in ids {
         match &id {
-            RowId::Acl(..) => rights.require(Resource::Acl.write(""))?,
+            RowId::Acl(..) => permissions.require(Resource::Acl.write(""))?,
             RowId::Entry(key) => {
                 if let Some(need) = kind::need(&key.kind, &key.name, Access::Write) {
-                    rights.require(need)?;
+                    permissions.require(need)?;
                 }
             }
-            RowId::Key(key) => rights.require(Resource::Key.write(key))?,
+            RowId::Key(key) => permissions.require(Resource::Key.write(key))?,
         }
     }
     Ok(())
@@ -117,7 +117,7 @@ pub(crate) fn admit(rights: &Rights, command: &CopyCommand) -> Result<(), Denial
 
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &CopyCommand) -> Outcome {
     let is_applied = match command {
-        CopyCommand::Arrange(arrangement) => arrange(writer, arrangement),
+        CopyCommand::SetOwnership(update) => set_ownership(writer, update),
         CopyCommand::Configured { raft_id, primary } => {
             let servers = writer.tables.members.servers.clone();
             let configured = &mut tables(writer).configured;
@@ -161,21 +161,21 @@ fn begin_epochs(writer: &mut Writer<'_>, random: u64, first_index: Index) {
     writer.events.push(Event::Copies);
 }
 
-fn arrange(writer: &mut Writer<'_>, arrangement: &Arrangement) -> bool {
-    if writer.tables.copies.arranged_at != arrangement.checked_at {
+fn set_ownership(writer: &mut Writer<'_>, update: &OwnershipUpdate) -> bool {
+    if writer.tables.copies.reconciled_at != update.checked_at {
         return false;
     }
     let index = writer.index;
     let tables = tables(writer);
     let configured = |ownership: &Option<Ownership>| Some(ownership.as_ref()?.configured.clone());
-    if configured(&tables.ownership) != configured(&arrangement.ownership) {
+    if configured(&tables.ownership) != configured(&update.ownership) {
         tables.configured.clear();
     }
-    tables.ownership.clone_from(&arrangement.ownership);
-    tables.arranged_at = index;
+    tables.ownership.clone_from(&update.ownership);
+    tables.reconciled_at = index;
 
     for (scope, stream) in std::mem::take(&mut tables.streams) {
-        match arrangement.streams.get(&scope) {
+        match update.streams.get(&scope) {
             Some(settings) if *settings == stream.settings => {
                 tables.streams.insert(scope, stream);
                 continue;
@@ -191,7 +191,7 @@ fn arrange(writer: &mut Writer<'_>, arrangement: &Arrangement) -> bool {
         tables.staged.remove(&scope);
     }
 
-    for (scope, settings) in &arrangement.streams {
+    for (scope, settings) in &update.streams {
         tables
             .streams
             .entry(scope.clone())
@@ -383,7 +383,7 @@ fn adopt(writer: &mut Writer<'_>, rows: &[CopiedRow], ids: &[RowId]) -> Result<(
         later.remove(&row.id());
         if let CopiedRow::Acl(row) = row
             && row.kind() != AclKind::Token
-            && let Some(holder) = writer.tables.acl.rival(row)
+            && let Some(holder) = writer.tables.acl.conflicting_row(row)
             && !later.contains(&RowId::acl(holder.kind(), &holder.id))
         {
             let noun = row.kind().noun();

@@ -219,7 +219,7 @@ impl Batch {
 
     /// Decides whether a reader at the position `reader` can use this batch, which was read from
     /// the position `from`.
-    pub fn fit(&self, from: Position, reader: Position) -> Fit {
+    pub fn fit(&self, from: Position, reader: Position) -> BatchReuse {
         let reader_has_first_change = self
             .changes
             .first()
@@ -229,20 +229,20 @@ impl Batch {
             || self.snapshot.is_some();
         let cluster = |position: Position| position.scope.map(|scope| scope.cluster);
         if from == reader && from != self.end {
-            Fit::Next
+            BatchReuse::Next
         } else if self.end.index <= reader.whole_index() && cluster(self.end) == cluster(reader) {
-            Fit::Known
+            BatchReuse::Known
         } else if is_incompatible || from.index > reader.whole_index() || reader_has_first_change {
-            Fit::Gap
+            BatchReuse::Gap
         } else {
-            Fit::Next
+            BatchReuse::Next
         }
     }
 }
 
 /// Says whether a batch that was read for one reader is of use to another reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fit {
+pub enum BatchReuse {
     /// The reader already has all changes in the batch.
     Known,
     /// The batch continues where the reader has stopped, so the reader can apply it.
@@ -260,7 +260,7 @@ pub enum ResetCause {
     /// at that position.
     TooOld,
     /// The reader's permissions have changed.
-    Rights,
+    Permissions,
     /// The reader's position is in another cluster, or is ahead of the leader.
     UnknownPosition,
 }

@@ -62,7 +62,7 @@ pub struct Scope {
     /// The first 16 bits of the cluster's id.
     pub cluster: u16,
     /// A fingerprint of the reader's ACL rules, or 0 if access control is disabled.
-    pub rights: u64,
+    pub permissions: u64,
 }
 
 /// A position as it is sent, saved and shown. Earlier versions of Tribune use the same form, and
@@ -78,14 +78,14 @@ pub struct EncodedPosition {
 pub struct EncodedScope {
     /// The high half is [`Scope::cluster`], and the low half is [`Position::epoch`].
     pub origin: u32,
-    pub rights: u64,
+    pub permissions: u64,
 }
 
 impl From<Position> for EncodedPosition {
     fn from(position: Position) -> EncodedPosition {
         let scope = position.scope.map(|scope| EncodedScope {
             origin: (u32::from(scope.cluster) << 16) | u32::from(position.epoch),
-            rights: scope.rights,
+            permissions: scope.permissions,
         });
         EncodedPosition {
             index: position.index,
@@ -101,9 +101,16 @@ impl From<EncodedPosition> for Position {
             place: encoded.place,
             ..Position::at(encoded.index)
         };
-        if let Some(EncodedScope { origin, rights }) = encoded.scope {
+        if let Some(EncodedScope {
+            origin,
+            permissions,
+        }) = encoded.scope
+        {
             let [cluster, epoch] = halves(origin);
-            position.scope = Some(Scope { cluster, rights });
+            position.scope = Some(Scope {
+                cluster,
+                permissions,
+            });
             position.epoch = epoch;
         }
         position

@@ -8,7 +8,7 @@ use tribune_ordering::Order;
 
 use super::position::halves;
 use super::{Batch, Change, FeedQuery, FeedTopic, Position, ResetCause, Row, Scope, TopicIndex};
-use crate::acl::{Rights, RowFilter};
+use crate::acl::{Permissions, RowFilter};
 use crate::age::AgeClock;
 use crate::catalog::CatalogBody;
 use crate::ids::Index;
@@ -18,12 +18,16 @@ use crate::view::View;
 use crate::watch::Topic;
 
 /// Returns the index and the batch that answer `query`, or `None` if a snapshot would be too large.
-pub(crate) fn answer(view: &View, query: &FeedQuery, rights: &Rights) -> Option<(Index, Batch)> {
+pub(crate) fn answer(
+    view: &View,
+    query: &FeedQuery,
+    permissions: &Permissions,
+) -> Option<(Index, Batch)> {
     let cluster_id = view.system().cluster_id;
     let [cluster, _] = halves(cluster_id.as_fields().0);
     let scope = Scope {
         cluster,
-        rights: rights.fingerprint(),
+        permissions: permissions.fingerprint(),
     };
     let epoch = epoch_hashes(view, view.index()).next().unwrap_or_default();
     let end = Position {
@@ -35,11 +39,11 @@ pub(crate) fn answer(view: &View, query: &FeedQuery, rights: &Rights) -> Option<
     let read = FeedRead {
         view,
         query,
-        rights,
+        permissions,
     };
     let batch = Batch {
         end,
-        expires_ms: rights.expires_ms(),
+        expires_ms: permissions.expires_ms(),
         ..Batch::default()
     };
 
@@ -62,7 +66,7 @@ pub(crate) fn answer(view: &View, query: &FeedQuery, rights: &Rights) -> Option<
             ));
         }
         Some(known) if known.cluster != scope.cluster => ResetCause::UnknownPosition,
-        Some(known) if known.rights != scope.rights => ResetCause::Rights,
+        Some(known) if known.permissions != scope.permissions => ResetCause::Permissions,
         Some(_) if !has_passed_through(view, after) => ResetCause::TooOld,
         None if after.index > view.index() => ResetCause::UnknownPosition,
         _ if view.journal().reaches(after, end.index) => {
@@ -146,7 +150,7 @@ pub(crate) fn topics(view: &View, query: &FeedQuery) -> Vec<Topic> {
 struct FeedRead<'a> {
     view: &'a View,
     query: &'a FeedQuery,
-    rights: &'a Rights,
+    permissions: &'a Permissions,
 }
 
 impl FeedRead<'_> {
@@ -172,7 +176,7 @@ impl FeedRead<'_> {
         let mut rows = Vec::new();
         let mut topic_index = None;
         for (number, topic) in topics.iter().enumerate() {
-            let answer = self.view.answer(&topic.query(), self.rights);
+            let answer = self.view.answer(&topic.query(), self.permissions);
             let is_new = |row: &Row| !topics.iter().take(number).any(|earlier| earlier.has(row));
             rows.extend(
                 rows_of(answer.body)?
@@ -210,7 +214,7 @@ impl FeedRead<'_> {
             return (journal.turned, batch);
         }
 
-        let filter = RowFilter::new(self.rights);
+        let filter = RowFilter::new(self.permissions);
         // A change counts here even if access control hides it from the reader.
         let mut has_changed = false;
         let mut changes = Vec::new();
@@ -311,12 +315,14 @@ impl FeedRead<'_> {
     fn index(&self, topic: &FeedTopic) -> TopicIndex {
         let query = topic.query();
         match self.view.indexes(&query) {
-            Some(indexes) if *self.rights == Rights::All || !self.query.is_for_view => TopicIndex {
-                index: indexes.answer,
-                is_filtered: false,
-            },
+            Some(indexes) if *self.permissions == Permissions::All || !self.query.is_for_view => {
+                TopicIndex {
+                    index: indexes.answer,
+                    is_filtered: false,
+                }
+            }
             _ => {
-                let answer = self.view.answer(&query, self.rights);
+                let answer = self.view.answer(&query, self.permissions);
                 TopicIndex {
                     index: answer.index,
                     is_filtered: answer.is_filtered,

@@ -6,7 +6,7 @@ use tribune_positional::DeserializePositional;
 
 use super::read::rows_of;
 use super::{FeedTopic, Row};
-use crate::acl::{Rights, digest};
+use crate::acl::{Permissions, digest};
 use crate::ids::{Index, ServiceName};
 use crate::view::View;
 
@@ -25,7 +25,10 @@ impl Seal {
     /// Seals the present instances of a service. Returns `None` if they have too many checks to fit
     /// into an answer.
     pub fn of(view: &View, service: &ServiceName, at_ms: u64) -> Option<Seal> {
-        let answer = view.answer(&FeedTopic::Service(service.clone()).query(), &Rights::All);
+        let answer = view.answer(
+            &FeedTopic::Service(service.clone()).query(),
+            &Permissions::All,
+        );
         let digest = digest(&rows_of(answer.body)?);
         Some(Seal {
             service: service.folded(),

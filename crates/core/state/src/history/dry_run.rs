@@ -12,7 +12,7 @@ use crate::{Index, Key, Outcome, Refusal, push};
 
 /// An undo or a push to try out as a dry run. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
-pub enum Trial {
+pub enum DryRunRequest {
     Undo {
         target: KeyOrPrefix,
         index: Option<Index>,
@@ -22,12 +22,12 @@ pub enum Trial {
     Push { prefix: Key, cas: Option<Index> },
 }
 
-impl Trial {
+impl DryRunRequest {
     /// The keys that the caller must be allowed to write.
     pub(crate) fn target(&self) -> KeyOrPrefix {
         match self {
-            Trial::Undo { target, .. } => target.clone(),
-            Trial::Push { prefix, .. } => KeyOrPrefix::prefix(prefix.clone()),
+            DryRunRequest::Undo { target, .. } => target.clone(),
+            DryRunRequest::Push { prefix, .. } => KeyOrPrefix::prefix(prefix.clone()),
         }
     }
 
@@ -41,10 +41,10 @@ impl Trial {
         let mut copy = tables.clone();
         let mut writer = Writer::new(&mut copy, Index(now.0 + 1));
         match self {
-            Trial::Undo { target, index, cas } => {
+            DryRunRequest::Undo { target, index, cas } => {
                 super::write::undo(&mut writer, target, *index, *cas)?;
             }
-            Trial::Push { prefix, cas } => push::rules::allow_push(tables, prefix, *cas)?,
+            DryRunRequest::Push { prefix, cas } => push::rules::allow_push(tables, prefix, *cas)?,
         }
         Ok(changes(writer))
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::order::{Age, HasAge, OldestFirst};
-use super::rows::{Before, Change, Rule};
+use super::rows::{Change, PreviousState, Rule};
 use crate::ids::Index;
 use crate::kv::KvRow;
 
@@ -174,7 +174,7 @@ pub(super) fn first_change(row: &KvRow) -> Option<Change> {
         previous: Index(0),
         wall_ms: creation.wall_ms,
         by: creation.by.clone(),
-        before: Before::Absent,
+        before: PreviousState::Absent,
         is_quick: false,
     })
 }

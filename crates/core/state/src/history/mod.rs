@@ -20,13 +20,13 @@ mod write;
 pub(crate) use self::cas::{last_changes, newest_change, require_unchanged};
 pub use self::query::{HistoryBody, HistoryQuery, Version};
 pub(crate) use self::read::answer;
-pub use self::rows::{Before, Change, HistoryRow, KeyDiff, KeyOrPrefix, Limits, Rule};
+pub use self::rows::{Change, HistoryRow, KeyDiff, KeyOrPrefix, Limits, PreviousState, Rule};
 pub(crate) use self::tables::{HistoryTables, is_same};
 pub use self::versions::VERSIONS_MAX;
 pub use self::write::HistoryCommand;
 pub(crate) use self::write::apply;
 pub use crate::authorship::{Author, Authorship};
-pub use crate::history::dry_run::Trial;
+pub use crate::history::dry_run::DryRunRequest;
 
 /// The default prefix under which Vault stores its data. The history is off for it by default,
 /// because the history would keep the secrets that Vault destroys.

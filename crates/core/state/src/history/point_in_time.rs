@@ -7,7 +7,7 @@ use tribune_ordering::Order;
 use tribune_sorted::SortedMap;
 
 use super::error::HistoryError;
-use super::rows::{Before, Change, KeyDiff, KeyOrPrefix};
+use super::rows::{Change, KeyDiff, KeyOrPrefix, PreviousState};
 use super::tables::{HistoryTables, is_same};
 use crate::ids::{Index, Key};
 use crate::kv::KvRow;
@@ -131,7 +131,7 @@ fn changed_after<'a>(
             continue;
         };
         let row = match &next.before {
-            Before::Row(row) if row.modify_index <= index => Some(row.clone()),
+            PreviousState::Row(row) if row.modify_index <= index => Some(row.clone()),
             _ if next.previous > index => {
                 return Err(HistoryError::ValueDropped {
                     key: found.key.into(),
@@ -139,9 +139,9 @@ fn changed_after<'a>(
                 });
             }
             _ if next.previous.0 == 0 && index < floor => return Err(too_old()),
-            Before::Row(row) => Some(row.clone()),
-            Before::Absent => None,
-            Before::Purged => {
+            PreviousState::Row(row) => Some(row.clone()),
+            PreviousState::Absent => None,
+            PreviousState::Purged => {
                 return Err(HistoryError::Purged {
                     key: found.key.into(),
                 });

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
 
-use super::dry_run::Trial;
-use super::rows::{Before, KeyDiff, KeyOrPrefix, Rule};
+use super::dry_run::DryRunRequest;
+use super::rows::{KeyDiff, KeyOrPrefix, PreviousState, Rule};
 use crate::authorship::Authorship;
 use crate::ids::{Index, Key};
 use crate::kv::{KvCommand, KvRow};
@@ -37,7 +37,7 @@ pub enum HistoryQuery {
     /// Returns what a write of keys would change, without applying it.
     DryRun(KvCommand),
     /// Checks an undo or a push without applying it, and returns what the undo would change.
-    Trial(Trial),
+    Trial(DryRunRequest),
     /// Returns at most `limit` versions with an index above `after`, newest first.
     VersionsAfter {
         target: KeyOrPrefix,
@@ -71,5 +71,5 @@ pub struct Version {
     /// The time and the author of the change, or `None` if only the value is known.
     pub made: Option<(u64, Arc<Authorship>)>,
     /// The key's value in this version. `Purged` also marks a value that the history has dropped.
-    pub value: Before,
+    pub value: PreviousState,
 }

@@ -70,7 +70,7 @@ pub struct Change {
     pub previous: Index,
     pub wall_ms: u64,
     pub by: Arc<Authorship>,
-    pub before: Before,
+    pub before: PreviousState,
     /// True if this change came within a second of the key's previous change.
     pub is_quick: bool,
 }
@@ -86,13 +86,13 @@ impl Change {
     }
 
     pub(super) fn has_value(&self) -> bool {
-        matches!(self.before, Before::Row(_))
+        matches!(self.before, PreviousState::Row(_))
     }
 
     pub(super) fn bytes(&self) -> u64 {
         let row = match &self.before {
-            Before::Row(row) => ROW_BYTES + (row.key().len() + row.value().len()) as u64,
-            Before::Absent | Before::Purged => 0,
+            PreviousState::Row(row) => ROW_BYTES + (row.key().len() + row.value().len()) as u64,
+            PreviousState::Absent | PreviousState::Purged => 0,
         };
         CHANGE_BYTES + self.by.reason.len() as u64 + row
     }
@@ -100,15 +100,15 @@ impl Change {
 
 /// The state of a key before a change: absent, a row, or a row whose value was purged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
-pub enum Before {
+pub enum PreviousState {
     Absent,
     Row(Arc<KvRow>),
     Purged,
 }
 
-impl From<Option<Arc<KvRow>>> for Before {
-    fn from(row: Option<Arc<KvRow>>) -> Before {
-        row.map_or(Before::Absent, Before::Row)
+impl From<Option<Arc<KvRow>>> for PreviousState {
+    fn from(row: Option<Arc<KvRow>>) -> PreviousState {
+        row.map_or(PreviousState::Absent, PreviousState::Row)
     }
 }
 

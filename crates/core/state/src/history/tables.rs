@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::group::{ChangeList, Changes, Group, KeyHistory, creation_of, first_change};
 use super::order::Age;
-use super::rows::{Before, Change, HistoryRow, KeyOrPrefix, Limits, Rule};
+use super::rows::{Change, HistoryRow, KeyOrPrefix, Limits, PreviousState, Rule};
 use crate::age::RowAges;
 use crate::authorship::{Authorship, Creation};
 use crate::ids::{Index, Key};
@@ -256,7 +256,7 @@ impl HistoryTables {
         let Change {
             index,
             previous: Index(0),
-            before: Before::Absent,
+            before: PreviousState::Absent,
             is_quick: false,
             ..
         } = change
@@ -425,7 +425,7 @@ impl HistoryTables {
         for mut history in found {
             for change in &mut history.changes {
                 if change.has_value() {
-                    change.before = Before::Purged;
+                    change.before = PreviousState::Purged;
                 }
             }
             self.put(history);
@@ -607,7 +607,8 @@ impl HistoryTables {
                 let old = self.get(&key.0, row);
                 let old = old.as_ref().map_or(&[][..], |old| &old.changes);
                 let is_full = old.len() >= self.rule_of(&key.0).limits.changes as usize;
-                let is_other_key = matches!(&change.before, Before::Row(row) if row.key() != key.0);
+                let is_other_key =
+                    matches!(&change.before, PreviousState::Row(row) if row.key() != key.0);
                 let is_out_of_order = old.last().is_some_and(|last| last.index >= change.index);
                 if is_full || is_other_key || is_out_of_order {
                     return false;

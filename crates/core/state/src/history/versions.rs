@@ -9,7 +9,7 @@ use tribune_sorted::SortedMap;
 use super::group::KeyHistory;
 use super::point_in_time::Visible;
 use super::query::Version;
-use super::rows::{Before, Change, KeyOrPrefix};
+use super::rows::{Change, KeyOrPrefix, PreviousState};
 use crate::feed::{FeedJournal, FeedTopic, Position, Row};
 use crate::ids::{Index, Key};
 use crate::store::Tables;
@@ -56,7 +56,7 @@ impl<'a> Search<'a> {
                 key: target.key.clone(),
                 index: row.modify_index,
                 made: None,
-                value: Before::Row(row.clone()),
+                value: PreviousState::Row(row.clone()),
             });
         }
 
@@ -66,7 +66,7 @@ impl<'a> Search<'a> {
 
         let mut bytes = 0;
         versions.retain_mut(|version| {
-            if let Before::Row(row) = &mut version.value {
+            if let PreviousState::Row(row) = &mut version.value {
                 if !has_values {
                     *row = Arc::new(row.without_value());
                 }
@@ -158,10 +158,10 @@ fn newest_version_before(history: &KeyHistory<'_>, before: Index) -> Option<Inde
 
 /// Returns the index and the value of the version that `change` has replaced, or `None` if no
 /// earlier version is known.
-fn replaced(change: &Change) -> Option<(Index, Before)> {
+fn replaced(change: &Change) -> Option<(Index, PreviousState)> {
     let index = if change.previous.0 > 0 {
         change.previous
-    } else if let Before::Row(row) = &change.before {
+    } else if let PreviousState::Row(row) = &change.before {
         row.modify_index
     } else {
         return None;
@@ -193,7 +193,7 @@ fn versions_of(tables: &Tables, history: &KeyHistory<'_>) -> Vec<Version> {
             key: key.clone(),
             index,
             made,
-            value: Before::Purged,
+            value: PreviousState::Purged,
         });
     }
     if let Some(last) = versions.last_mut() {

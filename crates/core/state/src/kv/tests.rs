@@ -281,5 +281,5 @@ fn reaping_removes_the_oldest_tombstones_up_to_its_limit() {
 }
 
 fn answer_all(kv: &KvTables, query: &KvQuery) -> (Index, KvBody) {
-    super::answer(kv, query, &RowFilter::new(&crate::Rights::All))
+    super::answer(kv, query, &RowFilter::new(&crate::Permissions::All))
 }

@@ -16,7 +16,7 @@ use tribune_sorted::SortedMap;
 use super::search::Search;
 use super::sidecars::{Sidecars, is_alias, is_sidecar};
 use super::{List, ListQuery, StatusSelection};
-use crate::acl::{Resource, Rights, RowFilter};
+use crate::acl::{Permissions, Resource, RowFilter};
 use crate::catalog::{
     CHECK_STEPS, CatalogTables, CheckRow, CheckStatus, Folded, Instance, NodeRow, ServiceRow,
 };
@@ -40,7 +40,7 @@ const OUTPUT_BYTES_MAX: usize = 4096;
 pub(super) struct Listing<'a> {
     tables: &'a CatalogTables,
     query: &'a ListQuery,
-    rights: &'a RowFilter<'a>,
+    permissions: &'a RowFilter<'a>,
     search: Search,
     budget: Budget,
     /// The worst check of every node and instance that has a failing check, grouped by node.
@@ -61,7 +61,11 @@ struct Found<T> {
 }
 
 impl<'a> Listing<'a> {
-    pub fn new(tables: &'a CatalogTables, query: &'a ListQuery, rights: &'a RowFilter<'a>) -> Self {
+    pub fn new(
+        tables: &'a CatalogTables,
+        query: &'a ListQuery,
+        permissions: &'a RowFilter<'a>,
+    ) -> Self {
         let mut failing: SortedMap<_, Failing<'a>> = SortedMap::new();
         for (node, row) in tables.failing_checks() {
             let worst = failing
@@ -71,13 +75,13 @@ impl<'a> Listing<'a> {
                 .or_insert(row);
             *worst = worse(worst, row);
         }
-        let shows_all = rights.shows_whole_catalog();
+        let shows_all = permissions.shows_whole_catalog();
         let search = Search::new(&query.search);
         let budget = Budget::default();
         Listing {
             tables,
             query,
-            rights,
+            permissions,
             search,
             budget,
             failing,
@@ -107,13 +111,13 @@ impl<'a> Listing<'a> {
     /// Attributes the worst failing check of each sidecar to the instances that the sidecar serves.
     fn add_failing_sidecars(&mut self) {
         let tables = self.tables;
-        let rights = self.rights;
+        let permissions = self.permissions;
         for (node, failing) in &mut self.failing {
             let rows = failing
                 .values()
                 .filter_map(|check| Some((&**tables.service(node, &check.service_id)?, *check)));
             // Worse health sorts lower, so `keep_lowest_by` keeps the sidecars' worst check.
-            let sidecars = Sidecars::new(rows.filter(|(row, _)| rights.shows_instance(row)))
+            let sidecars = Sidecars::new(rows.filter(|(row, _)| permissions.shows_instance(row)))
                 .keep_lowest_by(|check| health(Some(check)));
             if sidecars.is_empty() {
                 continue;
@@ -178,13 +182,13 @@ impl<'a> Listing<'a> {
     }
 
     fn shows(&self, row: &ServiceRow) -> bool {
-        self.shows_all || self.rights.shows_instance(row)
+        self.shows_all || self.permissions.shows_instance(row)
     }
 
     fn found_services(&self) -> impl Iterator<Item = Found<&'a ServiceName>> {
         let ListQuery { node, service, .. } = self.query;
         let is_whole = node.is_none() && service.is_none() && !self.is_narrowed();
-        let services = if is_whole && self.rights.shows_all(Resource::Node) {
+        let services = if is_whole && self.permissions.shows_all(Resource::Node) {
             self.all_services()
         } else {
             self.matching_services(|row| self.is_searched_service(row))
@@ -278,7 +282,7 @@ impl<'a> Listing<'a> {
         if has_capitalised_instance {
             self.listed_instances(Some(name), |_| true).next().is_some()
         } else {
-            self.rights.shows(Resource::Service, name)
+            self.permissions.shows(Resource::Service, name)
         }
     }
 
@@ -345,7 +349,7 @@ impl<'a> Listing<'a> {
         };
         let candidates = all_nodes.into_iter().flatten().chain(one_node);
         let rows = candidates.filter(|(_, row)| {
-            self.rights.shows(Resource::Node, &row.node)
+            self.permissions.shows(Resource::Node, &row.node)
                 && self
                     .search
                     .accepts([row.node.as_str(), &row.id, &row.address])
@@ -394,7 +398,7 @@ impl<'a> Listing<'a> {
             if !is_for_service(row) {
                 return false;
             }
-            if !self.shows_all && !self.rights.shows_check(row) {
+            if !self.shows_all && !self.permissions.shows_check(row) {
                 return false;
             }
             if wants_flapping && !row.changes.is_flapping(self.query.now_s) {
@@ -427,7 +431,7 @@ impl<'a> Listing<'a> {
         let nodes = self
             .tables
             .instances(service)
-            .filter(|row| self.rights.shows_instance(row))
+            .filter(|row| self.permissions.shows_instance(row))
             .map(|row| row.node.folded())
             .filter(|node| only_node.as_ref().is_none_or(|only_node| only_node == node));
         Some(nodes.collect_set())
@@ -509,7 +513,7 @@ impl<'a> Listing<'a> {
             if self.shows_all && !self.is_narrowed() {
                 return true;
             }
-            self.rights.shows_instance(row) && matches(row) && self.instance_passes(row)
+            self.permissions.shows_instance(row) && matches(row) && self.instance_passes(row)
         })
     }
 
@@ -625,8 +629,8 @@ impl<'a> Listing<'a> {
 /// Counts the instances of every service by their health. The service names keep their exact case.
 pub(crate) fn health_counts(tables: &CatalogTables) -> BTreeMap<&str, HealthCounts> {
     let query = ListQuery::of(List::Services);
-    let rights = RowFilter::new(&Rights::All);
-    let listing = Listing::new(tables, &query, &rights);
+    let permissions = RowFilter::new(&Permissions::All);
+    let listing = Listing::new(tables, &query, &permissions);
     let mut all = BTreeMap::<_, HealthCounts>::new();
     for row in tables.services.iter() {
         all.entry(row.service.as_str())

@@ -5,13 +5,17 @@ use crate::acl::{Resource, RowFilter};
 use crate::store::Tables;
 
 /// Answers a list query. Returns `None` if the query's filter exceeds its budget of steps.
-pub(crate) fn answer(tables: &Tables, query: &ListQuery, rights: &RowFilter<'_>) -> Option<Listed> {
-    let listing = || catalog::Listing::new(&tables.catalog, query, rights);
+pub(crate) fn answer(
+    tables: &Tables,
+    query: &ListQuery,
+    permissions: &RowFilter<'_>,
+) -> Option<Listed> {
+    let listing = || catalog::Listing::new(&tables.catalog, query, permissions);
     let keys_below = |prefix| {
         tables
             .kv
             .scan(prefix)
-            .filter(|row| rights.shows(Resource::Key, row.key()))
+            .filter(|row| permissions.shows(Resource::Key, row.key()))
     };
     Some(match &query.list {
         List::Services => Listed::Services(listing().services()?),

@@ -9,7 +9,7 @@ use super::error::{DefinitionError, QueryWriteError};
 use super::rows::{PreparedRow, QUERY_NAME_BYTES_MAX};
 use super::template;
 use super::write::{PreparedCommand, check_fits, replaced};
-use crate::acl::{Access, Denial, Rights};
+use crate::acl::{Access, Denial, Permissions};
 use crate::outcome::Outcome;
 use crate::secret::HIDDEN;
 use crate::store::Tables;
@@ -26,7 +26,7 @@ pub(super) const VARIABLES_MAX: usize = 256;
 /// and `None` if it should be proposed. An update needs permission for the old and the new name.
 pub(crate) fn admit(
     tables: &Tables,
-    rights: &Rights,
+    permissions: &Permissions,
     command: &PreparedCommand,
 ) -> Result<Option<Outcome>, Denial> {
     let new = match command {
@@ -36,10 +36,10 @@ pub(crate) fn admit(
     let old = replaced(&tables.prepared, command);
 
     if let Some(row) = new {
-        require_write(rights, row)?;
+        require_write(permissions, row)?;
     }
     if let Ok(Some(row)) = &old {
-        require_write(rights, row)?;
+        require_write(permissions, row)?;
     }
 
     let result = match (old, new) {
@@ -50,9 +50,9 @@ pub(crate) fn admit(
     Ok(result.err().map(Outcome::from))
 }
 
-fn require_write(rights: &Rights, row: &PreparedRow) -> Result<(), Denial> {
+fn require_write(permissions: &Permissions, row: &PreparedRow) -> Result<(), Denial> {
     match row.need(Access::Write) {
-        Some(need) => rights.require(need),
+        Some(need) => permissions.require(need),
         None => Ok(()),
     }
 }

@@ -9,7 +9,7 @@ use tribune_positional::DeserializePositional;
 use super::rows::{PreparedRow, PreparedTables};
 use super::template;
 use super::write::NOT_AN_ID;
-use crate::acl::{Access, Resource, Rights, RowFilter, is_uuid};
+use crate::acl::{Access, Permissions, Resource, RowFilter, is_uuid};
 use crate::secret::HIDDEN;
 
 /// A read of prepared query definitions. Variants are appended, never reordered.
@@ -36,10 +36,10 @@ pub enum PreparedError {
 pub(crate) fn answer(
     tables: &PreparedTables,
     read: &PreparedRead,
-    rights: &Rights,
+    permissions: &Permissions,
     filter: &RowFilter<'_>,
 ) -> Result<Vec<PreparedRow>, PreparedError> {
-    let is_management = rights.allows(Resource::Acl.write(""));
+    let is_management = permissions.allows(Resource::Acl.write(""));
     let row = match read {
         PreparedRead::List => {
             let is_readable = |row: &PreparedRow| {
@@ -60,7 +60,9 @@ pub(crate) fn answer(
     };
     let row = row.ok_or(PreparedError::NotFound)?;
     if !is_management && let Some(need) = row.need(Access::Read) {
-        rights.require(need).map_err(|_| PreparedError::Denied)?;
+        permissions
+            .require(need)
+            .map_err(|_| PreparedError::Denied)?;
     }
 
     let row = match read {

@@ -143,7 +143,7 @@ impl PreparedTables {
     }
 
     /// Returns a different query that already uses this row's name.
-    pub(crate) fn rival(&self, row: &PreparedRow) -> Option<&Arc<PreparedRow>> {
+    pub(crate) fn conflicting_row(&self, row: &PreparedRow) -> Option<&Arc<PreparedRow>> {
         self.by_name
             .get(&row.name_key()?)
             .filter(|other| other.id != row.id)

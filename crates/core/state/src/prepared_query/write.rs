@@ -82,7 +82,7 @@ pub(super) const NOT_AN_ID: &str =
 /// Checks that no other query has the row's name as its name or id, and that its session exists.
 pub(super) fn check_fits(tables: &Tables, row: &PreparedRow) -> Result<(), QueryWriteError> {
     let PreparedRow { name, session, .. } = row;
-    if tables.prepared.rival(row).is_some() {
+    if tables.prepared.conflicting_row(row).is_some() {
         if name.is_empty() {
             return Err(QueryWriteError::SecondCatchAll);
         }

@@ -19,7 +19,7 @@ pub use tribune_api::push::{KeysVersion, Listener, NodeProgress, NodeState, Sync
 
 pub use self::errors::{STOPPED_BY_HAND, has_failed};
 pub use self::parts::commands;
-pub use self::progress::{Follower, Goal, HeldReport, NodeReport, progress};
+pub use self::progress::{Follower, HeldReport, NodeReport, TargetVersion, progress};
 pub(crate) use self::read::answer;
 pub use self::read::{NodeSteps, OriginProof, PushBody, PushQuery};
 pub(crate) use self::rows::PushRecord;

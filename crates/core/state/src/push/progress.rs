@@ -111,7 +111,7 @@ impl Follower {
 
 /// The version of the keys that a node is expected to have applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Goal {
+pub enum TargetVersion {
     /// The node should have applied all changes up to this index.
     Index(Index),
     /// The node should have applied the values of the rollout with this id.
@@ -121,14 +121,14 @@ pub enum Goal {
     Replaced(Index),
 }
 
-impl Goal {
+impl TargetVersion {
     /// Returns the goal for a push or an undo. `intact` says how many of the keys that it wrote are
     /// still unchanged.
-    pub fn written(Written { index, keys }: Written, intact: u64) -> Goal {
+    pub fn written(Written { index, keys }: Written, intact: u64) -> TargetVersion {
         if intact < keys {
-            Goal::Replaced(Index(index))
+            TargetVersion::Replaced(Index(index))
         } else {
-            Goal::Index(Index(index))
+            TargetVersion::Index(Index(index))
         }
     }
 
@@ -136,22 +136,26 @@ impl Goal {
     /// of the prefix's newest change, and `running` lists the rollouts that are still running.
     fn is_reached_by(self, version: &KeysVersion, newest: Index, running: &[Index]) -> bool {
         match self {
-            Goal::Index(index) => {
+            TargetVersion::Index(index) => {
                 version.index >= index.min(newest).0
                     && version
                         .pushes
                         .iter()
                         .all(|id| running.contains(&Index(*id)))
             }
-            Goal::Replaced(index) => version.index == index.0 && version.pushes.is_empty(),
-            Goal::Rollout(id) => version.pushes.contains(&id.0),
+            TargetVersion::Replaced(index) => version.index == index.0 && version.pushes.is_empty(),
+            TargetVersion::Rollout(id) => version.pushes.contains(&id.0),
         }
     }
 }
 
 /// Determines whether a node has reached `goal` for all prefixes that it applies. The result has
 /// the worst state among the node's syncs.
-pub fn progress(follower: &Follower, held: Option<&HeldReport>, goal: Goal) -> NodeProgress {
+pub fn progress(
+    follower: &Follower,
+    held: Option<&HeldReport>,
+    goal: TargetVersion,
+) -> NodeProgress {
     let mut found = NodeProgress {
         node: follower.node.to_string(),
         state: NodeState::Current,
@@ -186,7 +190,7 @@ pub fn progress(follower: &Follower, held: Option<&HeldReport>, goal: Goal) -> N
     if follower.is_down && found.state != NodeState::Current {
         found.state = NodeState::Down;
         found.error = "the node is down".to_owned();
-    } else if matches!(goal, Goal::Replaced(_)) && found.state == NodeState::Behind {
+    } else if matches!(goal, TargetVersion::Replaced(_)) && found.state == NodeState::Behind {
         found.state = NodeState::Failed;
         found.error = "a later write has replaced the values".to_owned();
     } else if found.error.is_empty() && found.state == NodeState::Silent {

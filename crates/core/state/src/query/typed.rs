@@ -21,7 +21,9 @@ use crate::config_entry::{EntryQuery, EntryRow};
 use crate::connect::{PublicCaRoot, Trust};
 use crate::coordinate::{CoordinateQuery, CoordinateRow};
 use crate::copies::{CopyQuery, SourceChanges};
-use crate::history::{HistoryBody, HistoryQuery, KeyDiff, KeyOrPrefix, Rule, Trial, Version};
+use crate::history::{
+    DryRunRequest, HistoryBody, HistoryQuery, KeyDiff, KeyOrPrefix, Rule, Version,
+};
 use crate::ids::{Index, Key, NodeName, ServiceName};
 use crate::kv::{KvBody, KvCommand, KvQuery, KvRow};
 use crate::listing::{ListQuery, ListSource, Listed};
@@ -110,7 +112,7 @@ queries! { Query: Body::History(body) => body;
     kv_versions_after(target: KeyOrPrefix, after: Index, limit: usize, has_values: bool)
         = HistoryQuery::VersionsAfter { target, after, limit, has_values }.into()
         => HistoryBody::Versions: Vec<Version>;
-    kv_trial(trial: Trial) = HistoryQuery::Trial(trial).into()
+    kv_trial(trial: DryRunRequest) = HistoryQuery::Trial(trial).into()
         => HistoryBody::Trial: Result<Vec<KeyDiff>, Refusal>;
     session_deletions(after: Index, cause: EndCause)
         = HistoryQuery::SessionDeletions { after, cause }.into()

@@ -11,7 +11,7 @@ use crate::{Command, NodeName, SessionId, View};
 
 /// The effect that a write may have on sessions.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Risk {
+pub struct SessionRisk {
     /// The sessions of every node that the write renames, gives a different id, removes something
     /// from, or gives a critical check.
     pub sessions: Vec<SessionId>,
@@ -21,7 +21,7 @@ pub struct Risk {
 }
 
 /// Finds the sessions that a write may end. Finishing a restore may end any session.
-pub fn at_risk(view: &View, command: &Command) -> Risk {
+pub fn at_risk(view: &View, command: &Command) -> SessionRisk {
     let mut search = Search {
         view,
         nodes: BTreeSet::new(),
@@ -36,14 +36,14 @@ pub fn at_risk(view: &View, command: &Command) -> Risk {
         }
         Command::Backup(BackupCommand::Finish { .. }) => {
             let sessions = view.sessions().iter().map(|row| row.id).collect();
-            return Risk {
+            return SessionRisk {
                 sessions,
                 has_unknown_node_id: false,
             };
         }
         _ => {}
     }
-    Risk {
+    SessionRisk {
         sessions: search
             .nodes
             .iter()

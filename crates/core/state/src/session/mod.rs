@@ -10,7 +10,7 @@ mod rows;
 mod saved_delays;
 mod write;
 
-pub use self::at_risk::{Risk, at_risk};
+pub use self::at_risk::{SessionRisk, at_risk};
 pub use self::deletions::{EndCause, SessionDeletion};
 pub(crate) use self::deletions::{RecentDeletions, deleted_with_sessions};
 pub use self::read::SessionQuery;

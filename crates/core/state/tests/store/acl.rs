@@ -6,7 +6,7 @@ use tribune_state::kv::{KvBody, KvQuery};
 use tribune_state::{Body, Command, Key, Query, Store};
 
 use crate::support::apply;
-use crate::support::cluster::{rights, set};
+use crate::support::cluster::{permissions, set};
 use crate::support::strategies::strings_like;
 
 fn rule() -> impl Strategy<Value = Rule> {
@@ -141,8 +141,8 @@ fn the_names_at_the_top_leave_out_what_the_caller_may_not_read() {
         ("a/1", &["a/", "b/"]),
         ("a/3", &["a/", "b/"]),
     ] {
-        let rights = rights(&[("", Access::Read), (denied, Access::Deny)]);
-        let answer = store.view().answer(&query, &rights);
+        let permissions = permissions(&[("", Access::Read), (denied, Access::Deny)]);
+        let answer = store.view().answer(&query, &permissions);
         let Body::Kv(KvBody::Keys(keys)) = answer.body else {
             panic!("no names")
         };

@@ -7,7 +7,7 @@ use tribune_state::history::{HistoryCommand, KeyOrPrefix, Limits};
 use tribune_state::level::{LEVEL_ADDRESSES, LEVEL_EXPIRY, Level};
 use tribune_state::push::{Edit, PushCommand};
 use tribune_state::system::SystemCommand;
-use tribune_state::{Command, Entry, Index, LogIndex, Outcome, Rights, Stamp, Store, query};
+use tribune_state::{Command, Entry, Index, LogIndex, Outcome, Permissions, Stamp, Store, query};
 
 use crate::support::cluster::set;
 use crate::support::restored;
@@ -65,7 +65,7 @@ impl Cluster {
     /// True if the history can tell what all keys were at an index.
     fn remembers(&self, index: Index) -> bool {
         let typed = query::kv_at(KeyOrPrefix::prefix(""), index);
-        let body = self.store.view().body(&typed.query, &Rights::All);
+        let body = self.store.view().body(&typed.query, &Permissions::All);
         (typed.rows)(&body).unwrap().is_ok()
     }
 

@@ -13,8 +13,8 @@ use tribune_state::level::{LEVEL_HISTORY, LEVEL_SAFETY};
 use tribune_state::session::{SessionCommand, SessionRow};
 use tribune_state::system::SystemCommand;
 use tribune_state::{
-    AppliedEntry, Command, Entry, Event, Index, Key, LogIndex, Outcome, Query, Rights, SessionId,
-    Stamp, Store,
+    AppliedEntry, Command, Entry, Event, Index, Key, LogIndex, Outcome, Permissions, Query,
+    SessionId, Stamp, Store,
 };
 
 use crate::support::restored;
@@ -126,7 +126,7 @@ fn nothing_changes_before_the_last_entry_and_each_may_be_repeated() {
     assert_eq!(rows_of(&store), backup);
     let answer = store
         .view()
-        .answer(&Query::Kv(KvQuery::Get("a".into())), &Rights::All);
+        .answer(&Query::Kv(KvQuery::Get("a".into())), &Permissions::All);
     assert_eq!(answer.index, Index(5001));
     assert!(write(&mut store, Command::Kv(KvCommand::Set(set("a", "next")))).index > answer.index);
 }

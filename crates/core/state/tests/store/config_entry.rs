@@ -10,7 +10,7 @@ use tribune_state::config_entry::kind::{self, EntryKey, WILDCARD};
 use tribune_state::config_entry::{EntryCommand, EntryQuery, EntryRow, TOPICS_MAX};
 use tribune_state::level::LEVEL_ADDRESSES;
 use tribune_state::system::SystemCommand;
-use tribune_state::{Body, Command, Event, Index, Query, Rights, Secret, Store, Topic, View};
+use tribune_state::{Body, Command, Event, Index, Permissions, Query, Secret, Store, Topic, View};
 
 use crate::support::{apply, fresh, restored, wakes};
 
@@ -92,7 +92,7 @@ fn topics_of(view: &View, query: &EntryQuery) -> Vec<Topic> {
 }
 
 fn read(view: &View, query: &EntryQuery) -> (Index, Vec<Arc<EntryRow>>) {
-    let answer = view.answer(&Query::Entries(query.clone().into()), &Rights::All);
+    let answer = view.answer(&Query::Entries(query.clone().into()), &Permissions::All);
     let Body::Entries(rows) = answer.body else {
         panic!("not entries")
     };

@@ -5,7 +5,7 @@ use tribune_state::catalog::{CatalogCommand, Deregister, NodeRow, Register};
 use tribune_state::codec::{decode_entry, encode_entry};
 use tribune_state::coordinate::{Coordinate, CoordinateQuery, CoordinateRow, sort_near};
 use tribune_state::{
-    Body, Command, Entry, Event, Index, LogIndex, NodeName, Query, Rights, Stamp, Store,
+    Body, Command, Entry, Event, Index, LogIndex, NodeName, Permissions, Query, Stamp, Store,
 };
 
 fn at(x: f64) -> Coordinate {
@@ -69,7 +69,7 @@ impl World {
         let answer = self
             .store
             .view()
-            .answer(&Query::Coordinate(query), &Rights::All);
+            .answer(&Query::Coordinate(query), &Permissions::All);
         let Body::Coordinate(rows) = answer.body else {
             panic!("coordinates")
         };

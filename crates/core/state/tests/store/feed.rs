@@ -6,13 +6,13 @@ use serde::Serialize;
 use tribune_state::codec::{append, decode_answer, encode_answer};
 use tribune_state::copies::begin_epoch;
 use tribune_state::feed::{
-    Batch, Change, FeedQuery, FeedTopic, Fit, JOURNAL_BYTES_MAX, Position, ResetCause, Row, Scope,
-    TopicRows,
+    Batch, BatchReuse, Change, FeedQuery, FeedTopic, JOURNAL_BYTES_MAX, Position, ResetCause, Row,
+    Scope, TopicRows,
 };
 use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::level::LEVEL_MAX;
 use tribune_state::system::SystemCommand;
-use tribune_state::{Body, Command, Event, Index, LogIndex, Query, Rights, Store, View};
+use tribune_state::{Body, Command, Event, Index, LogIndex, Permissions, Query, Store, View};
 
 use crate::support::strategies::{command, queries};
 use crate::support::{apply, fresh, restored, wakes};
@@ -30,7 +30,7 @@ fn read(store: &Store, query: &Query) -> (Index, Batch) {
 }
 
 fn read_view(view: &View, query: &Query) -> (Index, Batch) {
-    let sent = encode_answer(&view.answer(query, &Rights::All), usize::MAX).unwrap();
+    let sent = encode_answer(&view.answer(query, &Permissions::All), usize::MAX).unwrap();
     let answer = decode_answer(&sent).unwrap();
     let Body::Feed(batch) = answer.body else {
         panic!("{answer:?}")
@@ -121,7 +121,7 @@ proptest! {
             for (reader, queries) in readers.iter_mut().filter(|_| step < 5) {
                 reader.follow(&view, true);
                 for query in queries.iter() {
-                    let answer = view.answer(query, &Rights::All);
+                    let answer = view.answer(query, &Permissions::All);
                     let body = reader.rows.answer(query).unwrap();
                     prop_assert_eq!(bytes(&body), bytes(&answer.body));
                     let indexes = [answer.index, answer.index_without_wait];
@@ -184,9 +184,9 @@ proptest! {
         let (_, own) = read(until, &feed(&topic, Some(end(reader)), false));
         prop_assume!(from.at() < until.at());
         match batch.fit(end(from), end(reader)) {
-            Fit::Known => prop_assert!(own.changes.is_empty()),
-            Fit::Next => prop_assert_eq!(bytes(&own.changes), bytes(&batch.changes)),
-            Fit::Gap => prop_assert!(from.at() != reader.at()),
+            BatchReuse::Known => prop_assert!(own.changes.is_empty()),
+            BatchReuse::Next => prop_assert_eq!(bytes(&own.changes), bytes(&batch.changes)),
+            BatchReuse::Gap => prop_assert!(from.at() != reader.at()),
         }
     }
 }
@@ -225,7 +225,7 @@ fn views_and_clones_of_a_store_have_only_their_own_changes() {
     let keys = |store: &Store| {
         let answer = store
             .view()
-            .answer(&feed(&topic, Some(start), false), &Rights::All);
+            .answer(&feed(&topic, Some(start), false), &Permissions::All);
         let Body::Feed(batch) = answer.body else {
             panic!("{answer:?}")
         };
@@ -303,10 +303,13 @@ fn the_journal_is_bounded_and_only_a_reader_that_missed_changes_is_reset() {
             Some(ResetCause::UnknownPosition)
         );
     }
-    let scope = start.scope.map(|scope| Scope { rights: 7, ..scope });
+    let scope = start.scope.map(|scope| Scope {
+        permissions: 7,
+        ..scope
+    });
     assert_eq!(
         cause(&quiet, Position { scope, ..start }),
-        Some(ResetCause::Rights)
+        Some(ResetCause::Permissions)
     );
 }
 
@@ -330,7 +333,7 @@ fn a_view_follows_an_index_that_reaping_raises_below_its_position() {
         view.follow(&store.view(), true);
         assert_eq!(
             view.index,
-            store.view().answer(&topic.query(), &Rights::All).index
+            store.view().answer(&topic.query(), &Permissions::All).index
         );
     }
     assert!(view.index > before);

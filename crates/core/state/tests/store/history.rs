@@ -2,13 +2,13 @@
 
 use tribune_state::acl::{self, Access};
 use tribune_state::backup::{BackupCommand, RestoreScope};
-use tribune_state::history::{Before, HistoryCommand, KeyOrPrefix, Limits, Version};
+use tribune_state::history::{HistoryCommand, KeyOrPrefix, Limits, PreviousState, Version};
 use tribune_state::kv::KvCommand;
 use tribune_state::level::LEVEL_HISTORY;
 use tribune_state::system::SystemCommand;
 use tribune_state::{Command, Index, Outcome, Query, Refusal, query};
 
-use crate::support::cluster::{Cluster, rights, set, text};
+use crate::support::cluster::{Cluster, permissions, set, text};
 
 fn limit(cluster: &mut Cluster, prefix: &str, limits: Limits) -> Outcome {
     cluster.run(Command::History(HistoryCommand::Limit(
@@ -37,8 +37,8 @@ fn values(cluster: &Cluster, prefix: &str) -> String {
     let values = versions(cluster, prefix)
         .into_iter()
         .filter_map(|version| match version.value {
-            Before::Row(row) => Some(String::from_utf8_lossy(row.value()).into_owned()),
-            Before::Absent | Before::Purged => None,
+            PreviousState::Row(row) => Some(String::from_utf8_lossy(row.value()).into_owned()),
+            PreviousState::Absent | PreviousState::Purged => None,
         });
     Vec::from_iter(values).join(" ")
 }
@@ -337,7 +337,7 @@ fn the_past_of_a_key_needs_the_rights_of_the_key() {
     cluster.run(Command::History(HistoryCommand::Purge(
         KeyOrPrefix::prefix("a/"),
     )));
-    cluster.rights = rights(&[("a/", Access::Write), ("a/secret", Access::Deny)]);
+    cluster.permissions = permissions(&[("a/", Access::Write), ("a/secret", Access::Deny)]);
     assert_eq!(
         (at(&cluster, "a/", last), values(&cluster, "a/")),
         ("a/1=1".into(), "1".into())
@@ -358,7 +358,8 @@ fn the_past_of_a_key_needs_the_rights_of_the_key() {
         Vec::from_iter(diff.iter().map(|it| it.key.to_string())),
         ["a/1"]
     );
-    let may_ask = |query: Query| acl::may_ask(&Default::default(), &cluster.rights, &query).is_ok();
+    let may_ask =
+        |query: Query| acl::may_ask(&Default::default(), &cluster.permissions, &query).is_ok();
     for (key, is_allowed) in [("a/1", true), ("a/secret", false)] {
         assert_eq!(
             may_ask(query::kv_at(KeyOrPrefix::key(key), last).query),

@@ -9,7 +9,7 @@ use tribune_state::catalog::{
 };
 use tribune_state::filter::{CHECK, Filter, INSTANCE};
 use tribune_state::listing::{List, ListQuery, Listed, PAGE_BYTES_MAX, StatusSelection};
-use tribune_state::{Body, Command, Entry, LogIndex, Query, Rights, Stamp, Store};
+use tribune_state::{Body, Command, Entry, LogIndex, Permissions, Query, Stamp, Store};
 
 use crate::support::apply;
 use crate::support::cluster::set;
@@ -64,7 +64,10 @@ fn register_instance(store: &mut Store, wall_s: u64, [node, id, service, status]
 }
 
 fn ask(store: &Store, query: ListQuery) -> Listed {
-    let Body::List(listed) = store.view().body(&Query::List(query.into()), &Rights::All) else {
+    let Body::List(listed) = store
+        .view()
+        .body(&Query::List(query.into()), &Permissions::All)
+    else {
         panic!("not a list")
     };
     listed
@@ -138,7 +141,7 @@ proptest! {
         let view = store.view();
         let checks = |state: &str| {
             let query = Query::Catalog(Catalog::State(state.to_owned()).into());
-            match view.body(&query, &Rights::All) {
+            match view.body(&query, &Permissions::All) {
                 Body::Catalog(CatalogBody::Checks(rows)) => rows,
                 _ => panic!("no checks"),
             }
@@ -164,7 +167,7 @@ proptest! {
             register_instance(&mut store, 1, [node, id, service, status]);
         }
         let view = store.view();
-        let answer = |query: Query| format!("{:?}", view.body(&query, &Rights::All));
+        let answer = |query: Query| format!("{:?}", view.body(&query, &Permissions::All));
         // No row has this id, but the filter then names no values.
         let filters = |name, id, model| [text.clone(), format!("{text} or # == none")].map(|text| {
             Some(Filter::new(&text.replace('@', name).replace('#', id), model).unwrap())

@@ -9,11 +9,12 @@ use tribune_state::prepared_query::execute::failover_order;
 use tribune_state::prepared_query::{PreparedCommand, PreparedRead, PreparedRefusal, PreparedRow};
 use tribune_state::session::{SessionCommand, SessionCreate};
 use tribune_state::{
-    Command, Entry, Index, LogIndex, Outcome, Restore, Rights, SessionId, Stamp, Store, acl, query,
+    Command, Entry, Index, LogIndex, Outcome, Permissions, Restore, SessionId, Stamp, Store, acl,
+    query,
 };
 
 fn write(store: &mut Store, command: Command) -> Outcome {
-    let refused = acl::admit(&store.view(), &Rights::All, &command).unwrap();
+    let refused = acl::admit(&store.view(), &Permissions::All, &command).unwrap();
     let entry = Entry {
         at: LogIndex(store.at().0 + 1),
         stamp: Stamp::default(),
@@ -45,7 +46,7 @@ fn template(prefix: &str, service: &str) -> Value {
 /// The service that a name stands for.
 fn service(store: &Store, name: &str) -> Option<String> {
     let typed = query::prepared(PreparedRead::Resolve(name.to_owned()));
-    let rows = (typed.rows)(&store.view().body(&typed.query, &Rights::All))?.clone();
+    let rows = (typed.rows)(&store.view().body(&typed.query, &Permissions::All))?.clone();
     Some(rows.ok()?[0].query().service.service)
 }
 

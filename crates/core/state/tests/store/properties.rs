@@ -13,8 +13,8 @@ use tribune_state::level::{LEVEL_MAX, Level};
 use tribune_state::system::SystemCommand;
 use tribune_state::txn::{KvOp, TxnCommand, TxnOp};
 use tribune_state::{
-    Body, Command, Entry, Index, LogIndex, Origin, Outcome, Query, RECOVERY_GAP, Refusal, Rights,
-    Stamp, Store, View,
+    Body, Command, Entry, Index, LogIndex, Origin, Outcome, Permissions, Query, RECOVERY_GAP,
+    Refusal, Stamp, Store, View,
 };
 
 use crate::support::strategies::{command, kv_command, origin, queries};
@@ -29,7 +29,7 @@ enum ComparableBody {
 }
 
 fn answer(view: &View, query: &Query) -> (Index, ComparableBody) {
-    let answer = view.answer(query, &Rights::All);
+    let answer = view.answer(query, &Permissions::All);
     let body = match answer.body {
         Body::Kv(rows) => ComparableBody::Kv(rows),
         Body::Catalog(rows) => ComparableBody::Catalog(rows),

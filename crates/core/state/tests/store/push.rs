@@ -15,7 +15,7 @@ use tribune_state::session::{SessionCommand, SessionCreate};
 use tribune_state::system::SystemCommand;
 use tribune_state::{Command, Index, Outcome, SessionId, Tenancy, query};
 
-use crate::support::cluster::{Cluster, rights, text};
+use crate::support::cluster::{Cluster, permissions, text};
 
 /// An empty value deletes the key.
 fn edit(key: &str, value: &str) -> Edit {
@@ -230,7 +230,7 @@ fn a_stop_undoes_a_rollout_but_no_other_write() {
 fn a_push_needs_all_keys_of_its_prefix_and_only_servers_pass_a_step() {
     let mut cluster = rollout();
     let commands = [part(0, "a/1"), finish("a/", 0, &[], &[]), stop()];
-    cluster.rights = rights(&[("a/", Access::Write)]);
+    cluster.permissions = permissions(&[("a/", Access::Write)]);
     assert!(
         commands
             .iter()
@@ -238,7 +238,7 @@ fn a_push_needs_all_keys_of_its_prefix_and_only_servers_pass_a_step() {
     );
     assert!(!cluster.may_write(pass(1)));
     assert!(!cluster.may_write(Command::Push(PushCommand::Follow(Vec::new()))));
-    cluster.rights = rights(&[("a/", Access::Write), ("a/2", Access::Deny)]);
+    cluster.permissions = permissions(&[("a/", Access::Write), ("a/2", Access::Deny)]);
     assert!(
         !commands
             .iter()

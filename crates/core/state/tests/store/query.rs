@@ -9,13 +9,13 @@ use tribune_state::query::{
     virtual_address,
 };
 use tribune_state::session::SessionQuery;
-use tribune_state::{Query, Rights, Store};
+use tribune_state::{Permissions, Query, Store};
 
 fn fits<T>(typed: TypedQuery<T, impl Into<Query>>) -> bool {
     (typed.rows)(
         &Store::default()
             .view()
-            .body(&typed.query.into(), &Rights::All),
+            .body(&typed.query.into(), &Permissions::All),
     )
     .is_some()
 }

@@ -1,7 +1,7 @@
 //! Which sessions a write to the catalog puts at risk.
 
 use tribune_state::catalog::{CatalogCommand, Deregister, NodeRow, Register};
-use tribune_state::session::{Risk, SessionCommand, SessionCreate, at_risk};
+use tribune_state::session::{SessionCommand, SessionCreate, SessionRisk, at_risk};
 use tribune_state::{Command, Entry, LogIndex, SessionId, Stamp, Store};
 
 fn write(store: &mut Store, command: Command) {
@@ -87,7 +87,7 @@ fn a_node_that_gets_an_id_and_is_renamed_by_it_has_its_sessions_at_risk() {
     let risk = at_risk(&store.view(), &command);
     assert_eq!(
         risk,
-        Risk {
+        SessionRisk {
             sessions: vec![session_id(3)],
             has_unknown_node_id: true
         }
@@ -96,5 +96,5 @@ fn a_node_that_gets_an_id_and_is_renamed_by_it_has_its_sessions_at_risk() {
     write(&mut store, command);
     assert!(store.view().sessions().get(session_id(3)).is_none());
     let unchanged = Command::Catalog(register_with_id("renamed", "x"));
-    assert_eq!(at_risk(&store.view(), &unchanged), Risk::default());
+    assert_eq!(at_risk(&store.view(), &unchanged), SessionRisk::default());
 }

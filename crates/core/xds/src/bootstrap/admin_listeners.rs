@@ -31,7 +31,7 @@ pub(super) fn add(
     let mut add_cluster = |name, address: String| {
         resources
             .clusters
-            .push(OwnOrUsers::Own(link::cluster(name, &address)));
+            .push(GeneratedOrCustom::Own(link::cluster(name, &address)));
     };
     if !options.metrics_backend_port.is_empty() {
         add_cluster(
@@ -49,7 +49,7 @@ pub(super) fn add(
     if !listeners.is_empty() {
         add_cluster(ADMIN_CLUSTER, admin.to_string());
     }
-    resources.listeners = Some(listeners.into_iter().map(OwnOrUsers::Own).collect());
+    resources.listeners = Some(listeners.into_iter().map(GeneratedOrCustom::Own).collect());
     Ok(())
 }
 

@@ -28,7 +28,7 @@ pub(super) struct LinkParts {
 
 #[derive(Deserialize)]
 pub(super) struct StaticClusters {
-    pub clusters: Vec<OwnOrUsers<Cluster>>,
+    pub clusters: Vec<GeneratedOrCustom<Cluster>>,
 }
 
 #[derive(Deserialize)]
@@ -40,7 +40,7 @@ pub(super) struct AdsOnly {
 /// `Config` (`Users`). A user's part can be anything that Envoy accepts.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
-pub(super) enum OwnOrUsers<T> {
+pub(super) enum GeneratedOrCustom<T> {
     Own(T),
     Users(Opaque),
 }
@@ -137,9 +137,9 @@ pub(super) struct RuntimeFlags {
 
 #[derive(Serialize)]
 pub(super) struct StaticResources {
-    pub clusters: Vec<OwnOrUsers<Cluster>>,
+    pub clusters: Vec<GeneratedOrCustom<Cluster>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub listeners: Option<Vec<OwnOrUsers<Listener>>>,
+    pub listeners: Option<Vec<GeneratedOrCustom<Listener>>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -363,8 +363,8 @@ pub(super) struct BackOff {
 
 #[derive(Serialize)]
 pub(super) struct Telemetry {
-    pub stats_config: OwnOrUsers<StatsConfig>,
-    pub stats_sinks: Vec<OwnOrUsers<Extension<Addressed>>>,
+    pub stats_config: GeneratedOrCustom<StatsConfig>,
+    pub stats_sinks: Vec<GeneratedOrCustom<Extension<Addressed>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stats_flush_interval: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -63,7 +63,9 @@ impl BootstrappedProxy {
                 .clusters
                 .into_iter()
                 .find_map(|cluster| match cluster {
-                    OwnOrUsers::Own(cluster) if cluster.name == AGENT_CLUSTER => Some(cluster),
+                    GeneratedOrCustom::Own(cluster) if cluster.name == AGENT_CLUSTER => {
+                        Some(cluster)
+                    }
                     _ => None,
                 });
         let cluster = cluster.ok_or(ForeignBootstrap::OtherContent)?;

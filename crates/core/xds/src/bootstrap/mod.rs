@@ -138,7 +138,7 @@ pub fn for_proxy(
     )?;
     resources
         .clusters
-        .extend(clusters.into_iter().map(OwnOrUsers::Users));
+        .extend(clusters.into_iter().map(GeneratedOrCustom::Users));
     let listeners = embedded(
         "envoy_extra_static_listeners_json",
         &config.extra_listeners_json,
@@ -146,7 +146,7 @@ pub fn for_proxy(
     resources
         .listeners
         .get_or_insert_default()
-        .extend(listeners.into_iter().map(OwnOrUsers::Users));
+        .extend(listeners.into_iter().map(GeneratedOrCustom::Users));
     file.telemetry = Some(stats::telemetry(&proxy.service, &config, options)?);
     Ok(file)
 }
@@ -172,7 +172,7 @@ fn for_envoy(link: &AgentLink, node: Node, admin: SocketAddr) -> EnvoyBootstrap 
             }],
         },
         static_resources: StaticResources {
-            clusters: vec![OwnOrUsers::Own(link.envoy_cluster())],
+            clusters: vec![GeneratedOrCustom::Own(link.envoy_cluster())],
             listeners: None,
         },
         dynamic_resources: DynamicResources {

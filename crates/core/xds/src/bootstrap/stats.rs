@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 
 use tribune_mesh_model::settings::ProxyConfig;
 
-use super::envoy_file::{Addressed, Extension, OwnOrUsers, StatsConfig, StatsTag, Telemetry};
+use super::envoy_file::{
+    Addressed, Extension, GeneratedOrCustom, StatsConfig, StatsTag, Telemetry,
+};
 use super::{BootstrapError, ProxyOptions, embedded, link, listen_address};
 
 /// A template for the regular expressions that extract labels from the name of a cluster's metric.
@@ -29,15 +31,18 @@ pub(super) fn telemetry(
     options: &ProxyOptions<'_>,
 ) -> Result<Telemetry, BootstrapError> {
     let stats_config = match embedded("envoy_stats_config_json", &config.stats_config_json)?.pop() {
-        Some(user_config) => OwnOrUsers::Users(user_config),
-        None => OwnOrUsers::Own(labels(service, config, options)),
+        Some(user_config) => GeneratedOrCustom::Users(user_config),
+        None => GeneratedOrCustom::Own(labels(service, config, options)),
     };
 
     let user_sinks = embedded(
         "envoy_extra_stats_sinks_json",
         &config.extra_stats_sinks_json,
     )?;
-    let mut stats_sinks: Vec<_> = user_sinks.into_iter().map(OwnOrUsers::Users).collect();
+    let mut stats_sinks: Vec<_> = user_sinks
+        .into_iter()
+        .map(GeneratedOrCustom::Users)
+        .collect();
     for (key, url, kind) in [
         ("envoy_statsd_url", &config.statsd_url, "StatsdSink"),
         (
@@ -54,7 +59,7 @@ pub(super) fn telemetry(
             }
         };
         let type_url = format!("type.googleapis.com/envoy.config.metrics.v3.{kind}");
-        stats_sinks.push(OwnOrUsers::Own(Extension::new(
+        stats_sinks.push(GeneratedOrCustom::Own(Extension::new(
             key,
             &type_url,
             Addressed { address },

@@ -9,7 +9,7 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
-use tribune_agent_core::copies::KeeperAccess;
+use tribune_agent_core::cache::KeeperAccess;
 use tribune_agent_core::views::keepers::holders;
 use tribune_agent_core::views::{SealedRows, VIEW_BYTES_MAX};
 use tribune_base::task::join_all;
@@ -18,7 +18,7 @@ use tribune_state::ServiceName;
 use tribune_state::cache::Cache;
 
 use super::credentials;
-use super::credentials::Pass;
+use super::credentials::KeeperCredentials;
 
 /// How long an agent waits for the answer of a keeper.
 const ASK_TIME_MAX: Duration = Duration::from_secs(1);
@@ -48,7 +48,7 @@ pub struct Keepers {
     /// The keepers that were alive when a server was last known. An agent that has left the gossip
     /// pool knows no other keepers.
     pub(super) remembered: ArcSwap<BTreeMap<String, SocketAddr>>,
-    pub(super) pass: ArcSwapOption<Pass>,
+    pub(super) pass: ArcSwapOption<KeeperCredentials>,
     rounds: Mutex<Rounds>,
 }
 
@@ -113,7 +113,11 @@ fn cached_bytes(service: &ServiceName, list: Option<&SealedRows>) -> usize {
 }
 
 /// Asks one keeper for a service. Returns `None` unless it sends a list that a server has signed.
-async fn ask(pass: &Pass, keeper: SocketAddr, service: &ServiceName) -> Option<SealedRows> {
+async fn ask(
+    pass: &KeeperCredentials,
+    keeper: SocketAddr,
+    service: &ServiceName,
+) -> Option<SealedRows> {
     let exchange = async {
         let mut stream = pass.dial(keeper).await?;
         frame::write_frame(&mut stream, &agent_message::encode(service)).await?;

@@ -36,7 +36,7 @@ pub(super) const SHORT_BYTES_MAX: usize = 4 << 10;
 
 /// The credentials with which this agent connects to keepers, or accepts connections as a keeper.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Pass {
+pub(super) struct KeeperCredentials {
     certificate: Vec<u8>,
     key: Vec<u8>,
     pub note: Note,
@@ -44,9 +44,9 @@ pub(super) struct Pass {
     pub servers: ServerKeys,
 }
 
-impl Pass {
+impl KeeperCredentials {
     /// Loads the credentials that an earlier process saved, if the file can be read.
-    pub fn load(data_dir: &Path) -> Option<Pass> {
+    pub fn load(data_dir: &Path) -> Option<KeeperCredentials> {
         cache_file::read(&data_dir.join(FILE), FILE_BYTES_MAX)
     }
 
@@ -60,7 +60,7 @@ impl Pass {
         agent: &dyn Cluster,
         caller: Caller,
         data_dir: Option<PathBuf>,
-    ) -> Result<Pass, ClusterError> {
+    ) -> Result<KeeperCredentials, ClusterError> {
         let generated =
             rcgen::generate_simple_self_signed([]).map_err(|_| ClusterError::Overloaded)?;
         let certificate = generated.cert.der().to_vec();
@@ -69,7 +69,7 @@ impl Pass {
         let CallOutcome::KeeperNote(note, signature, servers) = call.await? else {
             return Err(ClusterError::UnknownRequest);
         };
-        let pass = Pass {
+        let pass = KeeperCredentials {
             certificate,
             key,
             note,
@@ -224,7 +224,7 @@ mod tests {
         };
         let (certificate, key, signature) = Default::default();
         let servers = ServerKeys::of([&ours].into_iter());
-        let pass = Pass {
+        let pass = KeeperCredentials {
             certificate,
             key,
             note: note.clone(),

@@ -19,7 +19,7 @@ use tribune_state::acl::AgentTokens;
 use tribune_state::feed::FeedTopic;
 use tribune_state::{Index, ServiceName, Source, query};
 
-use super::super::store::CopyStore;
+use super::super::store::CacheStore;
 use super::ask::Keepers;
 use super::credentials;
 use super::credentials::SHORT_BYTES_MAX;
@@ -37,7 +37,7 @@ const ASKER_TIME_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub(crate) struct Keeper {
-    pub store: Arc<CopyStore>,
+    pub store: Arc<CacheStore>,
     pub keepers: Arc<Keepers>,
 }
 
@@ -76,9 +76,9 @@ impl Keeper {
                     .filter(is_assigned)
                     .map(|name| FeedTopic::Service(name.folded()));
                 let before = std::mem::replace(&mut held, share.collect());
-                self.store.step(|state, moment| {
-                    let views = &mut state.copies.views;
-                    let now = moment.now;
+                self.store.step(|state, context| {
+                    let views = &mut state.cache.views;
+                    let now = context.now;
                     for topic in held.iter() {
                         views.want(now, topic.clone(), &caller);
                     }
@@ -95,7 +95,7 @@ impl Keeper {
     pub fn held_count(&self) -> usize {
         let living = self.keepers.living.load_full();
         let own_name = self.name();
-        let views = &self.store.lock().copies.views;
+        let views = &self.store.lock().cache.views;
         let is_held = |topic: &&FeedTopic| {
             let FeedTopic::Service(name) = topic else {
                 return false;
@@ -159,7 +159,7 @@ impl Keeper {
         let sealed = self
             .store
             .lock()
-            .copies
+            .cache
             .views
             .hand_out(&service, self.name(), names)
             .cloned();

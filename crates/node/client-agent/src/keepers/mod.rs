@@ -9,7 +9,7 @@
 mod ask;
 mod credentials;
 mod hold;
-mod own_rights;
+mod own_permissions;
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -28,9 +28,9 @@ use tribune_state::acl::AgentTokens;
 pub(super) use self::ask::Keepers;
 pub(super) use self::hold::Keeper;
 use super::link::Dialer;
-use super::store::CopyStore;
+use super::store::CacheStore;
 use crate::cache_file;
-use crate::keepers::credentials::Pass;
+use crate::keepers::credentials::KeeperCredentials;
 
 const FILE: &str = "keepers.bin";
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -57,7 +57,7 @@ pub struct KeeperConfig {
 /// stores and serves its share of the services.
 pub(super) async fn run(
     agent: &dyn Cluster,
-    store: &Arc<CopyStore>,
+    store: &Arc<CacheStore>,
     keepers: &Arc<Keepers>,
     config: KeeperConfig,
 ) {
@@ -68,10 +68,10 @@ pub(super) async fn run(
         listener,
     } = config;
     if let Some(data_dir) = &data_dir
-        && let Some(pass) = Pass::load(data_dir)
+        && let Some(pass) = KeeperCredentials::load(data_dir)
     {
         if wall_ms() < pass.note.until_ms {
-            own_rights::load(store, &tokens.borrow(), data_dir);
+            own_permissions::load(store, &tokens.borrow(), data_dir);
         }
         keepers.pass.store(Some(Arc::new(pass)));
     }
@@ -151,7 +151,7 @@ async fn follow_pool(
 /// Waits until the pool has a keeper, and from then on keeps this agent's signed note valid.
 async fn renew(
     agent: &dyn Cluster,
-    store: &Arc<CopyStore>,
+    store: &Arc<CacheStore>,
     keepers: &Keepers,
     mut has_keepers: watch::Receiver<bool>,
     mut tokens: watch::Receiver<AgentTokens>,
@@ -164,10 +164,10 @@ async fn renew(
         let agent_tokens = tokens.borrow_and_update().clone();
         let caller = agent_tokens.agent.or(&agent_tokens.default);
         let began = Instant::now();
-        let pause = match Pass::request(agent, caller, data_dir.clone()).await {
+        let pause = match KeeperCredentials::request(agent, caller, data_dir.clone()).await {
             Ok(pass) => {
                 keepers.pass.store(Some(Arc::new(pass)));
-                own_rights::renew(store, &agent_tokens, data_dir.as_deref()).await;
+                own_permissions::renew(store, &agent_tokens, data_dir.as_deref()).await;
                 is_reported = false;
                 RENEWAL_INTERVAL
             }
@@ -175,7 +175,7 @@ async fn renew(
                 if matches!(error, ClusterError::Denied(_)) {
                     keepers.pass.store(None);
                     if let Some(data_dir) = &data_dir {
-                        Pass::remove(data_dir);
+                        KeeperCredentials::remove(data_dir);
                     }
                 }
                 if !is_reported {

@@ -22,10 +22,10 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
+use tribune_agent_core::cache::CacheContext;
 use tribune_agent_core::client_agent::{
     ConnectionId, Failure, RequestKind, ServerEffect, ServerRequests, Ticket,
 };
-use tribune_agent_core::copies::Moment;
 use tribune_agent_core::views::Confirmation;
 use tribune_base::clock::{Clock, wall_ms, whole_ms};
 use tribune_base::entropy::random_bytes;
@@ -43,7 +43,7 @@ use tribune_state::{Caller, Query, Source, query};
 pub use self::answer::{ReadResult, ReceivedAnswer, ReceivedRows};
 use self::dialer::CONNECT_TIME_MAX;
 pub use self::dialer::{CLUSTER_NOT_READY, Dialer, NoCertificate, Remote};
-use self::traffic::{Connection, LastContact, Receipt, Recipient, Traffic};
+use self::traffic::{Connection, LastContact, PendingWork, Recipient, Traffic};
 
 /// Sends the requests of a client agent to its servers, and owns the connections to them.
 pub struct ServerLink {
@@ -276,13 +276,13 @@ impl ServerLink {
     }
 
     /// Returns the current time and connection state, which decide whether a local copy is usable.
-    pub fn moment(&self) -> Moment {
+    pub fn context(&self) -> CacheContext {
         let state = self.state();
         let contact = state.contact;
         let is_connected = state.requests.is_connected();
         drop(state);
         let age = Duration::from_millis(contact.last_contact_ms);
-        Moment {
+        CacheContext {
             now: self.clock.now(),
             wall_ms: wall_ms(),
             heard: Confirmation {
@@ -440,9 +440,9 @@ impl ServerLink {
         while let Some(length) = frame::read_length(&mut reader).await? {
             let content = frame::read_content(&mut reader, length).await?;
             match self.step(|state, now| state.receive(now, id, content))? {
-                Receipt::Handled => {}
-                Receipt::Status => *lock(&self.dialer.refusal) = None,
-                Receipt::Answer(recipients, result) => {
+                PendingWork::Handled => {}
+                PendingWork::Status => *lock(&self.dialer.refusal) = None,
+                PendingWork::Answer(recipients, result) => {
                     for recipient in recipients {
                         recipient.finish(result.clone());
                     }

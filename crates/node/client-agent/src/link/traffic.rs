@@ -61,7 +61,7 @@ impl Traffic {
         now: Duration,
         id: ConnectionId,
         content: Vec<u8>,
-    ) -> io::Result<Receipt> {
+    ) -> io::Result<PendingWork> {
         let (head, rest) =
             agent_message::decode_begin::<AnswerHead>(&content).map_err(io::Error::other)?;
         let head_bytes = content.len() - rest.len();
@@ -90,19 +90,19 @@ impl Traffic {
             // When a request is cancelled, the earlier parts of its answer are dropped. The last
             // part then cannot be decoded, which is not an error.
             if reply.is_err() && self.requests.kind(head.number).is_none() {
-                return Ok(Receipt::Handled);
+                return Ok(PendingWork::Handled);
             }
             match reply.map_err(io::Error::other)? {
                 Reply::Unchanged => {
                     self.requests.unchanged(now, id, head.number);
-                    return Ok(Receipt::Handled);
+                    return Ok(PendingWork::Handled);
                 }
                 Reply::Status(status) => {
                     self.status = *status;
                     self.status_leader = head.leader;
                     self.requests
                         .answered_status(now, head.number, head.leader != 0);
-                    return Ok(Receipt::Status);
+                    return Ok(PendingWork::Status);
                 }
                 reply => ReceivedAnswer::Reply(Arc::new(reply)),
             }
@@ -112,7 +112,7 @@ impl Traffic {
             Some(Recipient::Stream(stream)) => {
                 let sent = stream.try_send(received.clone());
                 if sent.is_ok() {
-                    return Ok(Receipt::Handled);
+                    return Ok(PendingWork::Handled);
                 }
                 true
             }
@@ -132,10 +132,10 @@ impl Traffic {
             self.send_work(id, head.number, &AgentWork::Cancel);
         }
         let Some(answered) = answered else {
-            return Ok(Receipt::Handled);
+            return Ok(PendingWork::Handled);
         };
         let result = received.into_result(answered.is_uncertain);
-        Ok(Receipt::Answer(answered.callers, result))
+        Ok(PendingWork::Answer(answered.callers, result))
     }
 
     /// Handles a status that the agent has not asked for.
@@ -145,17 +145,17 @@ impl Traffic {
         id: ConnectionId,
         head: &AnswerHead,
         bytes: &[u8],
-    ) -> io::Result<Receipt> {
+    ) -> io::Result<PendingWork> {
         let Reply::Status(status) = agent_message::decode(bytes).map_err(io::Error::other)? else {
-            return Ok(Receipt::Handled);
+            return Ok(PendingWork::Handled);
         };
         let has_same_leader = head.leader != 0 && head.leader == self.contact.leader;
         if !self.requests.reported_status(now, id, has_same_leader) {
-            return Ok(Receipt::Handled);
+            return Ok(PendingWork::Handled);
         }
         self.note_contact(now, id, head);
         self.status = *status;
-        Ok(Receipt::Status)
+        Ok(PendingWork::Status)
     }
 
     /// Stores a part of a long answer until the rest arrives. If there is no memory for the part, a
@@ -166,14 +166,14 @@ impl Traffic {
         id: ConnectionId,
         number: u64,
         part: &[u8],
-    ) -> io::Result<Receipt> {
+    ) -> io::Result<PendingWork> {
         // The caller may have stopped waiting while the server was sending this part.
         let is_wanted = self.requests.received_part(now, id, number);
         if !is_wanted {
-            return Ok(Receipt::Handled);
+            return Ok(PendingWork::Handled);
         }
         let Some(Connection { parts, .. }) = self.connections.get_mut(&id) else {
-            return Ok(Receipt::Handled);
+            return Ok(PendingWork::Handled);
         };
         let answer = parts.entry(number).or_default();
         answer.add(part);
@@ -189,7 +189,7 @@ impl Traffic {
                 .requests
                 .answered(id, number)
                 .map(|request| request.callers);
-            return Ok(Receipt::Answer(
+            return Ok(PendingWork::Answer(
                 callers.unwrap_or_default(),
                 Err(ClusterError::Overloaded),
             ));
@@ -201,7 +201,7 @@ impl Traffic {
                 "the server sends too many long answers at a time",
             ));
         }
-        Ok(Receipt::Handled)
+        Ok(PendingWork::Handled)
     }
 
     fn note_contact(&mut self, now: Duration, id: ConnectionId, head: &AnswerHead) {
@@ -261,7 +261,7 @@ impl Traffic {
 }
 
 /// What remains to be done about a received message once the lock on `Traffic` is released.
-pub enum Receipt {
+pub enum PendingWork {
     Handled,
     /// The server has sent its status, so it accepts this agent.
     Status,

@@ -134,7 +134,7 @@ fn start_with(datacenter: &str, servers: &[SocketAddr], server_wait: Duration) -
         server_wait,
         access,
         metrics,
-        rights: Default::default(),
+        permissions: Default::default(),
     };
     let (agent, run) = ClientAgent::start(config, servers);
     let mut tasks = JoinSet::new();

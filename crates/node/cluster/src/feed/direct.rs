@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
-use tribune_state::feed::{Batch, Fit, Position};
+use tribune_state::feed::{Batch, BatchReuse, Position};
 
 use crate::shared_answer::Rows;
 
@@ -98,8 +98,8 @@ impl DirectReaders {
 impl SleepingReader {
     fn offer(&mut self, from: Position, batch: &Batch, bytes: Option<&[u8]>) {
         match batch.fit(from, self.position) {
-            Fit::Known => {}
-            Fit::Next if self.waker.is_some() => {
+            BatchReuse::Known => {}
+            BatchReuse::Next if self.waker.is_some() => {
                 let is_sent = bytes.is_some_and(&*self.send_now);
                 if is_sent {
                     self.position = batch.end;
@@ -107,7 +107,7 @@ impl SleepingReader {
                     self.waker = None;
                 }
             }
-            Fit::Next | Fit::Gap => self.waker = None,
+            BatchReuse::Next | BatchReuse::Gap => self.waker = None,
         }
     }
 }

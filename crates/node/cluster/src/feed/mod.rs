@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
 use tribune_base::task::{boxed, spawn};
-use tribune_state::feed::{Batch, FeedQuery, Fit, Position};
+use tribune_state::feed::{Batch, BatchReuse, FeedQuery, Position};
 use tribune_state::{Body, Caller, Query, Source};
 
 use self::direct::DirectReaders;
@@ -255,12 +255,12 @@ impl FeedReader {
         }
         let fit = match last_batch {
             Some((from, batch)) => match batch.fit(from, self.position) {
-                Fit::Next => return Ok(Some(batch)),
+                BatchReuse::Next => return Ok(Some(batch)),
                 fit => fit,
             },
-            None => Fit::Known,
+            None => BatchReuse::Known,
         };
-        if fit == Fit::Gap {
+        if fit == BatchReuse::Gap {
             let source = self.group.source.clone();
             let after = self.position;
             self.catching_up = Some(Box::pin(async move { source.read(after, None).await }));

@@ -34,7 +34,7 @@ use tribune_local_services::{
 };
 use tribune_state::catalog::{CheckRow, CheckStatus, NodeRow};
 use tribune_state::ids::{Index, LogIndex};
-use tribune_state::{Caller, Command, Entry, Outcome, Query, Rights, Stamp, Store, View};
+use tribune_state::{Caller, Command, Entry, Outcome, Permissions, Query, Stamp, Store, View};
 
 #[derive(Default)]
 struct OneServer(Mutex<Store>);
@@ -58,7 +58,7 @@ impl Cluster for OneServer {
     }
 
     fn ask(&self, query: Query, _: Read) -> Pending<'_, Result<Arc<SharedAnswer>, ClusterError>> {
-        let answer = self.view().answer(&query, &Rights::All);
+        let answer = self.view().answer(&query, &Permissions::All);
         Box::pin(async move { Ok(Arc::new(CountedAnswer::from(answer).into())) })
     }
 
@@ -67,11 +67,15 @@ impl Cluster for OneServer {
     }
 
     fn memory(&self, _: &Caller) -> Arc<dyn Memory> {
-        Arc::new((Arc::new(self.view()), Rights::All))
+        Arc::new((Arc::new(self.view()), Permissions::All))
     }
 
-    fn rights(&self, _: Caller, _: Consistency) -> Pending<'_, Result<Rights, ClusterError>> {
-        Box::pin(async { Ok(Rights::All) })
+    fn permissions(
+        &self,
+        _: Caller,
+        _: Consistency,
+    ) -> Pending<'_, Result<Permissions, ClusterError>> {
+        Box::pin(async { Ok(Permissions::All) })
     }
 }
 

@@ -36,13 +36,13 @@ use tribune_state::backup::tokens::{NEW_NODE_POLICY, REPORT_EVENT, is_new_node_p
 use tribune_state::connect::{CaRoot, ConnectCommand, LeafKind, ROOTS_MAX, Trust};
 use tribune_state::ids::is_same_datacenter;
 use tribune_state::level::LEVEL_MESH;
-use tribune_state::{Caller, Command, NodeName, Outcome, Rights, query};
+use tribune_state::{Caller, Command, NodeName, Outcome, Permissions, query};
 
 pub use self::diagnosis::keep_diagnosing;
 pub use self::diagnosis::state::DiagnosisState;
 pub use self::mode::{NEW_LEADER_EVENT, await_current};
 pub use self::settings::{BackupRequest, CallSettings};
-use super::copies::{self, CurrentSite};
+use super::copies::{self, CurrentContext};
 use super::datacenters::{self, LocalServer, links};
 use super::{Server, access, mesh};
 
@@ -94,7 +94,7 @@ pub(super) async fn call(
     let settings = &server.profile.calls;
     let local = local_server(server);
     // The permissions are resolved only by the calls that await this future.
-    let rights = server.rights(caller.clone(), Consistency::Stale);
+    let permissions = server.permissions(caller.clone(), Consistency::Stale);
     match call {
         ServerCall::Execute(..)
         | ServerCall::ExecuteForWatch(..)
@@ -102,26 +102,26 @@ pub(super) async fn call(
         | ServerCall::ExecuteForDns(..) => prepared_query::call(&local, call, &caller).await,
         ServerCall::NameConflicts => Ok(CallOutcome::NameConflicts(settings.name_conflicts())),
         ServerCall::Report(prefix) => {
-            let rights = rights.await.ok();
+            let permissions = permissions.await.ok();
             Ok(CallOutcome::Report(copies::status::report(
                 server,
                 &prefix,
-                rights.as_ref(),
+                permissions.as_ref(),
             )))
         }
         ServerCall::WhyDatacenter(name) => {
-            rights.await?.require(Resource::Operator.read(""))?;
+            permissions.await?.require(Resource::Operator.read(""))?;
             Ok(CallOutcome::Links(
                 Box::pin(links::test_all(&local, &name, &caller)).await,
             ))
         }
         ServerCall::TestLinks(name) => Ok(CallOutcome::Links(links::test_own(&local, &name).await)),
         ServerCall::RemoveDatacenter(name) => {
-            rights.await?.require(Resource::Operator.write(""))?;
+            permissions.await?.require(Resource::Operator.write(""))?;
             Box::pin(remove_datacenter(server, &name, caller)).await
         }
         ServerCall::Replication => {
-            let status = copies::status::of_tokens(server, rights.await.ok().as_ref());
+            let status = copies::status::of_tokens(server, permissions.await.ok().as_ref());
             Ok(CallOutcome::Replication(status))
         }
         ServerCall::Copies(call) => copies::calls::call(server, *call, caller).await,
@@ -131,20 +131,20 @@ pub(super) async fn call(
         })),
         ServerCall::SendEvent { name, payload } => {
             let consul_name = ConsulEvent::decode(&name, &payload).map(|event| event.name);
-            rights
+            permissions
                 .await?
                 .require(Resource::Event.write(consul_name.unwrap_or(&name)))?;
             send_event(settings, name, payload).await
         }
-        ServerCall::Diagnose(audience) => diagnosis::answer(server, audience, rights.await?)
+        ServerCall::Diagnose(audience) => diagnosis::answer(server, audience, permissions.await?)
             .await
             .map(CallOutcome::Diagnosis),
         ServerCall::Mode(change) => mode::call(server, change, caller).await,
         ServerCall::ForceMode(change) => mode::force(server, change, caller).await,
         ServerCall::SignAgent(request) => Box::pin(sign_agent(server, &request, caller)).await,
-        ServerCall::Keyring(request) => change_keys(settings, &request, &rights.await?).await,
+        ServerCall::Keyring(request) => change_keys(settings, &request, &permissions.await?).await,
         ServerCall::SaveBackup(id) => {
-            rights.await?.require(Resource::Acl.write(""))?;
+            permissions.await?.require(Resource::Acl.write(""))?;
             Ok(save_backup(server, id).await)
         }
         ServerCall::Mesh(call) => mesh::call(server, *call, caller, false).await,
@@ -155,18 +155,21 @@ pub(super) async fn call(
                 .server(server.profile.raft_id)
                 .map(|row| row.name.to_string());
             let name = name.unwrap_or_else(|| server.profile.rpc_address.clone());
-            trends::cluster(trends_of(server), name, &rights.await?)
+            trends::cluster(trends_of(server), name, &permissions.await?)
         }
-        ServerCall::ServiceTrend(name) => trends::service(trends_of(server), &name, &rights.await?),
+        ServerCall::ServiceTrend(name) => {
+            trends::service(trends_of(server), &name, &permissions.await?)
+        }
         ServerCall::RotateRoot => {
-            rights.await?.require(Resource::Operator.write(""))?;
+            permissions.await?.require(Resource::Operator.write(""))?;
             rotate_root(server).await
         }
         ServerCall::KeeperNote(certificate) => {
-            let rights = rights.await?;
-            rights.require(Resource::Service.read("").and_below())?;
-            rights.require(Resource::Node.read("").and_below())?;
-            keeper_note(server, certificate, rights != Rights::All).ok_or(ClusterError::NoLeader)
+            let permissions = permissions.await?;
+            permissions.require(Resource::Service.read("").and_below())?;
+            permissions.require(Resource::Node.read("").and_below())?;
+            keeper_note(server, certificate, permissions != Permissions::All)
+                .ok_or(ClusterError::NoLeader)
         }
     }
 }
@@ -194,8 +197,8 @@ impl mesh::MeshHost for Server {
         datacenters::in_wan_pool(&local_server(self))
     }
 
-    fn site(&self) -> CurrentSite {
-        CurrentSite::of(self)
+    fn context(&self) -> CurrentContext {
+        CurrentContext::of(self)
     }
 
     fn is_own(&self, id: &tribune_state::copies::RowId) -> bool {
@@ -221,7 +224,7 @@ fn local_server(server: &Server) -> LocalServer<'_> {
     LocalServer {
         cluster: server,
         datacenter,
-        primary: copies::status::primary(&CurrentSite::of(server)),
+        primary: copies::status::primary(&CurrentContext::of(server)),
         raft_id: server.profile.raft_id,
         view: server.view(),
         wan: settings.wan.as_ref(),
@@ -284,14 +287,14 @@ pub(crate) async fn ask_for_tokens(server: &Server) {
 async fn change_keys(
     settings: &CallSettings,
     request: &KeyringRequest,
-    rights: &Rights,
+    permissions: &Permissions,
 ) -> Result<CallOutcome, ClusterError> {
     let access = if request.action == KeyAction::List {
         Access::Read
     } else {
         Access::Write
     };
-    rights.require(Resource::Keyring.need(access, ""))?;
+    permissions.require(Resource::Keyring.need(access, ""))?;
 
     // Each pool is paired with a flag that is true for the WAN pool.
     let mut pools = Vec::new();
@@ -405,15 +408,16 @@ async fn allow_signing(server: &Server, request: &CertificateRequest) -> Result<
     }
 
     let caller = caller.clone().of_client_agent();
-    let rights = || server.rights(caller.clone(), Consistency::Default);
-    let rights = match (rights().await, new_node) {
+    let permissions = || server.permissions(caller.clone(), Consistency::Default);
+    let permissions = match (permissions().await, new_node) {
         (Err(ClusterError::Denied(_)), Some((token, id))) => {
             add_node(server, request, &token.clone().of_client_agent(), id).await?;
-            rights().await
+            permissions().await
         }
-        (rights, _) => rights,
+        (permissions, _) => permissions,
     };
-    let allowed = rights.and_then(|rights| Ok(rights.require(Resource::Node.write(node))?));
+    let allowed =
+        permissions.and_then(|permissions| Ok(permissions.require(Resource::Node.write(node))?));
     if let Err(error) = allowed {
         if let Some(refusal) = not_ready(server, &error) {
             return Err(refusal);

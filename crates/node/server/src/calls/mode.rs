@@ -18,7 +18,7 @@ use tribune_gossip::{Member, MemberStatus, Members};
 use tribune_gossip_driver::PoolHandle;
 use tribune_replica::agents::{ROLE, ROLE_SERVER, SERVES_CONSUL, TRIBUNE_ROLE, server_address};
 use tribune_replica::clusters::ClusterTag;
-use tribune_replica::consul_members::{Census, ConsulServer, Duty, awaits_data};
+use tribune_replica::consul_members::{ConsulServer, PoolCensus, ServingPolicy, awaits_data};
 use tribune_state::acl::Resource;
 use tribune_state::level::LEVEL_STANDBY;
 use tribune_state::system::{Mode, SystemCommand};
@@ -95,16 +95,18 @@ fn answer(
     caller: Caller,
 ) -> PendingResult<'_, CallOutcome> {
     Box::pin(async move {
-        let rights = server.rights(caller.clone(), Consistency::Stale).await?;
+        let permissions = server
+            .permissions(caller.clone(), Consistency::Stale)
+            .await?;
         match change {
             Some(change) => {
-                rights.require(Resource::Operator.write(""))?;
+                permissions.require(Resource::Operator.write(""))?;
                 if let Err(error) = carry_out(server, &change, needs_data, caller).await? {
                     return Ok(CallOutcome::Failed(error.to_string()));
                 }
             }
             None => {
-                rights.require(Resource::Operator.read(""))?;
+                permissions.require(Resource::Operator.read(""))?;
                 if server.contact().known_leader {
                     catch_up(server).await?;
                 }
@@ -191,7 +193,7 @@ async fn prepare_pool(
     change: &ModeChange,
 ) -> Result<(), ModeRefusal> {
     let members = pool.watch().borrow().clone();
-    let census = Census::of(&members, datacenter);
+    let census = PoolCensus::of(&members, datacenter);
     let tribune_servers = servers(&members);
     let stopped = stopped_servers(change, &census, &tribune_servers)?;
     let probes = stopped
@@ -215,7 +217,7 @@ async fn prepare_pool(
 /// serving, and otherwise those that the operator has listed as stopped.
 fn stopped_servers<'a>(
     change: &ModeChange,
-    census: &'a Census,
+    census: &'a PoolCensus,
     tribune_servers: &[ModeServer],
 ) -> Result<Vec<&'a ConsulServer>, ModeRefusal> {
     let all = census.consul_servers.iter();
@@ -314,9 +316,9 @@ fn has_switched(server: &ModeServer, serves: bool) -> bool {
 fn report(server: &Server) -> ModeReport {
     let row = server.view().mode_row();
     let census = census(server);
-    let duty = Duty {
+    let policy = ServingPolicy {
         mode: row.map(|row| row.mode),
-        rivals: census.rivals,
+        consul_quorum: census.consul_quorum,
     };
     let view = server.view();
     let current: Vec<_> = view
@@ -324,13 +326,13 @@ fn report(server: &Server) -> ModeReport {
         .map(|row| row.name.as_str())
         .collect();
     ModeReport {
-        mode: match duty.mode {
+        mode: match policy.mode {
             None | Some(Mode::Serving) => api::Mode::Serving,
             Some(Mode::Standby) => api::Mode::Standby,
             Some(Mode::Withdrawn) => api::Mode::Withdrawn,
         },
         index: row.map_or(0, |row| row.index.0),
-        accepts_writes: duty.accepts_writes(),
+        accepts_writes: policy.accepts_writes(),
         has_leader: server.contact().known_leader,
         restored_backup_index: row.and_then(|row| row.restored_backup).map(|index| index.0),
         servers: match &server.profile.calls.lan {
@@ -358,10 +360,10 @@ fn reported_consul_server(server: &ConsulServer) -> api::ConsulServer {
     }
 }
 
-fn census(server: &Server) -> Census {
+fn census(server: &Server) -> PoolCensus {
     match &server.profile.calls.lan {
-        Some(pool) => Census::of(&pool.watch().borrow(), &server.profile.datacenter),
-        None => Census::default(),
+        Some(pool) => PoolCensus::of(&pool.watch().borrow(), &server.profile.datacenter),
+        None => PoolCensus::default(),
     }
 }
 
@@ -439,10 +441,10 @@ mod tests {
     #[test]
     fn serving_needs_every_living_server_named_and_servers_for_the_agents() {
         use api::Mode::{Serving, Withdrawn};
-        let census = Census {
+        let census = PoolCensus {
             consul_servers: vec![consul_server("a", true), consul_server("b", false)],
             consul_clients: vec![([10, 0, 0, 1], 8301).into()],
-            ..Census::default()
+            ..PoolCensus::default()
         };
         for (mode, named, serves_consul_agents, expected) in [
             (

@@ -6,15 +6,15 @@ use tribune_base::clock::wall_ms;
 use tribune_cluster::ClusterError;
 use tribune_cluster::server_call::CallOutcome;
 use tribune_metrics::Trends;
-use tribune_state::Rights;
+use tribune_state::Permissions;
 use tribune_state::acl::Resource;
 
 pub(super) fn cluster(
     trends: &Trends,
     server: String,
-    rights: &Rights,
+    permissions: &Permissions,
 ) -> Result<CallOutcome, ClusterError> {
-    rights.require(Resource::Operator.read(""))?;
+    permissions.require(Resource::Operator.read(""))?;
     Ok(CallOutcome::ClusterTrend(ClusterTrend {
         server,
         points: trends.cluster(),
@@ -25,12 +25,12 @@ pub(super) fn cluster(
 pub(super) fn service(
     trends: &Trends,
     name: &str,
-    rights: &Rights,
+    permissions: &Permissions,
 ) -> Result<CallOutcome, ClusterError> {
-    rights.require(Resource::Service.read(name))?;
+    permissions.require(Resource::Service.read(name))?;
     // Trends do not record which nodes the instances ran on, so they cannot be filtered by node. A
     // caller who may not read every node gets no points.
-    let is_filtered = !rights.allows(Resource::Node.read("").and_below());
+    let is_filtered = !permissions.allows(Resource::Node.read("").and_below());
     let now = wall_ms() / 1000;
     let points = if is_filtered {
         Vec::new()

@@ -40,7 +40,7 @@ use tribune_state::{Caller, Command, Index, Outcome, Query, Source};
 use self::frames::Frames;
 pub(super) use self::memory::AgentsMemory;
 use super::Server;
-use super::access::known_rights;
+use super::access::known_permissions;
 use super::copies::writes::WriteSender;
 use crate::backup_export::AgentExports;
 
@@ -387,14 +387,14 @@ impl RequestHandler {
 
         // If the caller's permissions change during a blocking query, the answer may differ
         // although its index is the same.
-        let rights = || {
+        let permissions = || {
             if is_blocking {
-                known_rights(&self.agent.server, &caller)
+                known_permissions(&self.agent.server, &caller)
             } else {
                 None
             }
         };
-        let rights_before = rights();
+        let permissions_before = permissions();
         // A blocking query has its own deadline in `wait`, and still answers when that passes.
         let limit = if is_blocking {
             Duration::MAX
@@ -404,7 +404,9 @@ impl RequestHandler {
         match timeout(limit, self.ask(query, read, seen_at)).await {
             Err(_) => {}
             Ok(Err(error)) => self.fail(error).await,
-            Ok(Ok(answer)) if answer.answer().index <= after && rights() == rights_before => {
+            Ok(Ok(answer))
+                if answer.answer().index <= after && permissions() == permissions_before =>
+            {
                 self.reply(&Reply::Unchanged).await;
             }
             Ok(Ok(answer)) => self.send_rows(answer).await,

@@ -16,7 +16,7 @@ use tribune_state::codec::decode_query;
 use tribune_state::feed::{FeedTopic, Seal};
 use tribune_state::{Caller, Query, ServiceName, Source};
 
-use super::super::access::known_rights;
+use super::super::access::known_permissions;
 use super::RequestHandler;
 use crate::Server;
 
@@ -119,10 +119,10 @@ fn signed_seal(server: &Server, service: &ServiceName, caller: &Caller) -> Optio
     let contact = server.contact();
     let role = server.shared.role();
     let view = server.shared.view();
-    let rights = known_rights(server, caller)?;
+    let permissions = known_permissions(server, caller)?;
     // A server that is not in step with a leader cannot tell how old its state is.
     let is_current = contact.known_leader && role.caught_up && !role.is_stuck();
-    if !is_current || !rights.reads_catalog() {
+    if !is_current || !permissions.reads_catalog() {
         return None;
     }
 

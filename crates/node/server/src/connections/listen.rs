@@ -26,7 +26,7 @@ use tribune_rpc::{
 
 use super::inbox::Channel;
 use super::peers::Peers;
-use super::snapshot::{SNAPSHOTS, SnapshotCopies};
+use super::snapshot::{SNAPSHOTS, SnapshotTransfers};
 
 /// The maximum number of open connections, counting those of servers and those still in their
 /// handshake. Further connections are closed.
@@ -64,7 +64,7 @@ pub(crate) enum FirstMessage {
 
 pub(super) struct ServerPort {
     peers: Arc<Peers>,
-    snapshots: Arc<SnapshotCopies>,
+    snapshots: Arc<SnapshotTransfers>,
     agents: mpsc::Sender<ClientConnection>,
     /// Counts accepted connections.
     ///
@@ -76,7 +76,7 @@ pub(super) struct ServerPort {
 impl ServerPort {
     pub fn new(
         peers: Arc<Peers>,
-        snapshots: Arc<SnapshotCopies>,
+        snapshots: Arc<SnapshotTransfers>,
         agents: mpsc::Sender<ClientConnection>,
         registry: &Registry,
     ) -> ServerPort {

@@ -36,7 +36,7 @@ use self::inbox::{Inbox, MESSAGE_FIXED_BYTES};
 use self::listen::ServerPort;
 pub(crate) use self::listen::{ClientConnection, FirstMessage};
 use self::peers::Peers;
-use self::snapshot::SnapshotCopies;
+use self::snapshot::SnapshotTransfers;
 pub(crate) use self::snapshot::{FetchError, FetchedSnapshot, RemoteSnapshot};
 use crate::job_queue::JobSender;
 
@@ -73,7 +73,7 @@ pub struct RpcConfig {
 /// The connections of a server. Dropping this value closes them.
 pub(crate) struct Connections {
     peers: Arc<Peers>,
-    snapshots: Arc<SnapshotCopies>,
+    snapshots: Arc<SnapshotTransfers>,
     /// Limits the total size of the unanswered queries from other servers.
     queries: Arc<Semaphore>,
     /// Limits the number of threads that answer queries from other servers.
@@ -112,7 +112,7 @@ impl Connections {
             let _context = runtime.enter();
             tokio::net::TcpListener::from_std(listener)?
         };
-        let snapshots = Arc::new(SnapshotCopies::new(id, access.clone(), disk));
+        let snapshots = Arc::new(SnapshotTransfers::new(id, access.clone(), disk));
         let handle = runtime.handle().clone();
         let inbox = Inbox::new(replica);
         let peers = Arc::new(Peers::new(id, access, handle, inbox, registry));

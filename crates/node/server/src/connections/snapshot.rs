@@ -82,7 +82,7 @@ enum Progress {
 }
 
 /// Copies snapshots to and from other servers.
-pub(super) struct SnapshotCopies {
+pub(super) struct SnapshotTransfers {
     /// The Raft id of this server.
     id: u64,
     access: Arc<PortAccess>,
@@ -92,10 +92,10 @@ pub(super) struct SnapshotCopies {
     fetches: tokio::sync::Mutex<()>,
 }
 
-impl SnapshotCopies {
-    pub fn new(id: u64, access: Arc<PortAccess>, disk: Option<Box<dyn Disk>>) -> SnapshotCopies {
+impl SnapshotTransfers {
+    pub fn new(id: u64, access: Arc<PortAccess>, disk: Option<Box<dyn Disk>>) -> SnapshotTransfers {
         let disk = disk.map(|disk| Arc::new(Mutex::new(disk)));
-        SnapshotCopies {
+        SnapshotTransfers {
             id,
             access,
             disk,

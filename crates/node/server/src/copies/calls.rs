@@ -11,16 +11,16 @@ use tribune_cluster::server_call::{
     CallOutcome, CopyCall, CopyOutcome, PromoteOptions, ServerCall,
 };
 use tribune_cluster::{Cluster, ClusterError, Consistency, PendingResult, Read};
-use tribune_federation::{Peer, Standing, promotion};
+use tribune_federation::{FederationStatus, Peer, promotion};
 use tribune_state::acl::{Denial, Resource};
 use tribune_state::backup::tokens::fingerprint;
 use tribune_state::copies::Claim;
-use tribune_state::{Caller, Query, Rights, Source};
+use tribune_state::{Caller, Permissions, Query, Source};
 
-use super::arrange::{self, ATTEMPTS_MAX};
+use super::reconcile::{self, ATTEMPTS_MAX};
 use super::settlement::{list, settle};
 use super::{
-    CallError, CurrentSite, follow, link, purge_progress, state, store, wait_briefly_while,
+    CallError, CurrentContext, follow, link, purge_progress, state, store, wait_briefly_while,
 };
 use crate::{Server, mesh};
 
@@ -48,11 +48,11 @@ async fn carry_out(
     };
     server.ask(Query::System, read).await?;
 
-    let rights = || server.rights(caller.clone(), Consistency::Default);
+    let permissions = || server.permissions(caller.clone(), Consistency::Default);
     Ok(match call {
-        CopyCall::Standing => {
-            CopyOutcome::Standing(Standing::of(CurrentSite::of(server).site()).map(Box::new))
-        }
+        CopyCall::FederationStatus => CopyOutcome::FederationStatus(
+            FederationStatus::of(CurrentContext::of(server).context()).map(Box::new),
+        ),
         CopyCall::AwaitWrite {
             source,
             keys,
@@ -62,37 +62,43 @@ async fn carry_out(
             CopyOutcome::Done
         }
         CopyCall::Unreached(keys) => {
-            rights().await?.require(Resource::Key.read(&keys))?;
+            permissions().await?.require(Resource::Key.read(&keys))?;
             CopyOutcome::Unreached(purge_progress::unreached(server, &keys, &caller).await)
         }
         CopyCall::Differences => {
-            let rights = rights().await?;
-            rights.require(Resource::Operator.read(""))?;
-            CopyOutcome::Differences(list(server, &rights, &|_| true))
+            let permissions = permissions().await?;
+            permissions.require(Resource::Operator.read(""))?;
+            CopyOutcome::Differences(list(server, &permissions, &|_| true))
         }
-        CopyCall::Settle(settlement) => {
-            CopyOutcome::Differences(settle(server, &caller, &rights().await?, &settlement).await?)
-        }
+        CopyCall::Settle(settlement) => CopyOutcome::Differences(
+            settle(server, &caller, &permissions().await?, &settlement).await?,
+        ),
         CopyCall::Promote(options) => {
-            let rights = rights().await?;
-            check_may_promote(&rights)?;
-            CopyOutcome::Promotion(promote(server, &caller, &rights, options).await?.into())
+            let permissions = permissions().await?;
+            check_may_promote(&permissions)?;
+            CopyOutcome::Promotion(
+                promote(server, &caller, &permissions, options)
+                    .await?
+                    .into(),
+            )
         }
         CopyCall::HandOver(claim) => {
-            check_may_promote(&rights().await?)?;
+            check_may_promote(&permissions().await?)?;
             follow_claim(server, &claim).await?;
             CopyOutcome::Done
         }
         CopyCall::TokenFingerprint => {
-            rights().await?.require(Resource::Acl.write(""))?;
-            CopyOutcome::Fingerprint(fingerprint(CurrentSite::of(server).site().token().expose()))
+            permissions().await?.require(Resource::Acl.write(""))?;
+            CopyOutcome::Fingerprint(fingerprint(
+                CurrentContext::of(server).context().token().expose(),
+            ))
         }
     })
 }
 
-fn check_may_promote(rights: &Rights) -> Result<(), Denial> {
-    rights.require(Resource::Operator.write(""))?;
-    rights.require(Resource::Acl.write(""))
+fn check_may_promote(permissions: &Permissions) -> Result<(), Denial> {
+    permissions.require(Resource::Operator.write(""))?;
+    permissions.require(Resource::Acl.write(""))
 }
 
 /// Collects the fingerprints of the other datacenters' replication tokens, so that a restore can
@@ -106,16 +112,16 @@ pub async fn replication_tokens(server: &Server, caller: &Caller) -> Vec<u64> {
             _ => None,
         }
     };
-    let all = join_all(arrange::other_datacenters(server).into_iter().map(ask)).await;
+    let all = join_all(reconcile::other_datacenters(server).into_iter().map(ask)).await;
     all.into_iter().flatten().collect()
 }
 
 /// Checks whether this datacenter can become the primary, and starts the promotion. In a planned
-/// promotion the old primary hands over, and the arranger completes the move later.
+/// promotion the old primary hands over, and the reconciler completes the move later.
 async fn promote(
     server: &Server,
     caller: &Caller,
-    rights: &Rights,
+    permissions: &Permissions,
     options: PromoteOptions,
 ) -> Result<Promotion, CallError> {
     if !server.view().copies().has_begun() {
@@ -124,28 +130,28 @@ async fn promote(
     }
 
     // Before a planned promotion, give the copies a moment to find out which rows differ.
-    let peers = arrange::survey(server).await;
+    let peers = reconcile::survey(server).await;
     wait_briefly_while(|| {
-        let current = CurrentSite::of(server);
-        let site = current.site();
-        promotion::is_planned(site, &peers) && promotion::is_comparing(site)
+        let current = CurrentContext::of(server);
+        let context = current.context();
+        promotion::is_planned(context, &peers) && promotion::is_comparing(context)
     })
     .await;
-    let report = check(server, caller, rights, &peers).await;
+    let report = check(server, caller, permissions, &peers).await;
     let is_blocked = !report.obstacles.is_empty() && !options.is_forced;
     if options.is_dry_run || is_blocked {
         return Ok(report);
     }
 
-    let current = CurrentSite::of(server);
-    if promotion::is_outdated(current.site(), &report) {
+    let current = CurrentContext::of(server);
+    if promotion::is_outdated(current.context(), &report) {
         return Err(PRIMARY_CHANGED.into());
     }
-    let Some(claim) = promotion::claim(current.site(), &peers) else {
+    let Some(claim) = promotion::claim(current.context(), &peers) else {
         return Ok(report);
     };
     let previous = &report.previous;
-    if promotion::is_planned(current.site(), &peers) {
+    if promotion::is_planned(current.context(), &peers) {
         match hand_over(server, previous, &claim, caller).await {
             Ok(()) if !options.is_forced => {
                 return follow_claim(server, &claim).await.map(|()| report);
@@ -154,9 +160,9 @@ async fn promote(
                 // A broken replication token may be the reason for forcing the promotion, so fall
                 // back to the operator's token.
                 let has_caught_up =
-                    arrange::catch_up(server, previous, &current.site().token()).await;
+                    reconcile::catch_up(server, previous, &current.context().token()).await;
                 if !has_caught_up {
-                    arrange::catch_up(server, previous, caller).await;
+                    reconcile::catch_up(server, previous, caller).await;
                 }
             }
             Err(error) if !options.is_forced => return Err(error.to_string().into()),
@@ -165,7 +171,8 @@ async fn promote(
     }
 
     for _ in 0..ATTEMPTS_MAX {
-        let command = promotion::take_over(CurrentSite::of(server).site(), Some(claim.clone()));
+        let command =
+            promotion::take_over(CurrentContext::of(server).context(), Some(claim.clone()));
         let is_stored = store(server, "", vec![command])
             .await
             .map_err(|error| error.to_string())?;
@@ -178,25 +185,30 @@ async fn promote(
 }
 
 /// Reports what a promotion of this datacenter would lose, and what stands in its way.
-async fn check(server: &Server, caller: &Caller, rights: &Rights, peers: &[Peer]) -> Promotion {
-    let current = CurrentSite::of(server);
+async fn check(
+    server: &Server,
+    caller: &Caller,
+    permissions: &Permissions,
+    peers: &[Peer],
+) -> Promotion {
+    let current = CurrentContext::of(server);
     let mut statuses = current
-        .site()
+        .context()
         .owned_scopes()
         .filter_map(|scope| state(server).status(&scope));
     let error = statuses.find_map(|status| status.error);
-    let mut report = promotion::check(current.site(), peers, error.as_ref());
-    let is_planned = promotion::is_planned(current.site(), peers);
+    let mut report = promotion::check(current.context(), peers, error.as_ref());
+    let is_planned = promotion::is_planned(current.context(), peers);
     report
         .obstacles
         .extend(mesh::promotion::obstacles(server, caller, is_planned).await);
 
     // Compare this datacenter's rows with those of every peer that may have newer ones.
-    let peers_to_compare = promotion::rivals(current.site(), peers);
+    let peers_to_compare = promotion::peers_with_newer_rows(current.context(), peers);
     let mut fetches = Vec::new();
     for name in &peers_to_compare {
-        for scope in current.site().owned_scopes() {
-            let query = promotion::query(current.site(), &scope, name);
+        for scope in current.context().owned_scopes() {
+            let query = promotion::query(current.context(), &scope, name);
             let name = name.clone();
             fetches.push(async move {
                 let answer = follow::changes(server, &name, query, caller, None).await;
@@ -208,8 +220,8 @@ async fn check(server: &Server, caller: &Caller, rights: &Rights, peers: &[Peer]
         let failure = match answer {
             Ok(Some(answer)) => {
                 let compared = promotion::compare(
-                    current.site(),
-                    rights,
+                    current.context(),
+                    permissions,
                     &mut report,
                     (&name, &scope),
                     &answer,
@@ -265,13 +277,13 @@ async fn hand_over(
 /// Records in this datacenter's state that the datacenter in `claim` is the new primary.
 async fn follow_claim(server: &Server, claim: &Claim) -> Result<(), CallError> {
     for _ in 0..ATTEMPTS_MAX {
-        let current = CurrentSite::of(server);
-        if current.site().claim() == Some(claim) {
+        let current = CurrentContext::of(server);
+        if current.context().claim() == Some(claim) {
             state(server).changed.notify_one();
             return Ok(());
         }
         let command =
-            promotion::follow(current.site(), claim).ok_or("another promotion came first")?;
+            promotion::follow(current.context(), claim).ok_or("another promotion came first")?;
         store(server, "", vec![command])
             .await
             .map_err(|error| error.to_string())?;

@@ -14,7 +14,8 @@ use tribune_state::copies::{CopyQuery, CopyScope, SourceChanges};
 use tribune_state::{Caller, Command, Index, query};
 
 use super::{
-    CurrentSite, POLL_INTERVAL, arrange, link, lock, rolling_upgrade, source_error, state, status,
+    CurrentContext, POLL_INTERVAL, link, lock, reconcile, rolling_upgrade, source_error, state,
+    status,
 };
 use crate::Server;
 
@@ -34,11 +35,11 @@ pub(super) async fn run(server: Server, scope: CopyScope, source: String) {
         source: &source,
     };
     loop {
-        let current = CurrentSite::of(&server);
+        let current = CurrentContext::of(&server);
         let began = Instant::now();
         // Comparing all rows can take long, so it runs on a thread for blocking work.
         let step = if has_all_rows(&input) {
-            let work = move || (follower.step(current.site(), input), follower);
+            let work = move || (follower.step(current.context(), input), follower);
             let Ok((step, returned)) = spawn_blocking(work).await else {
                 return;
             };
@@ -48,7 +49,7 @@ pub(super) async fn run(server: Server, scope: CopyScope, source: String) {
             sleep(began.elapsed().min(POLL_INTERVAL)).await;
             step
         } else {
-            follower.step(current.site(), input)
+            follower.step(current.context(), input)
         };
         lock(&state(&server).statuses).insert(scope.clone(), follower.status().clone());
         logger.report(&copy, follower.status().error.as_ref());
@@ -84,10 +85,10 @@ impl ScopeCopy<'_> {
             scope,
             source,
         } = *self;
-        let token = CurrentSite::of(server).site().token();
+        let token = CurrentContext::of(server).context().token();
         let is_interruptible = follower.is_interruptible();
         let outdated = async |interval| {
-            while !follower.is_outdated(CurrentSite::of(server).site()) {
+            while !follower.is_outdated(CurrentContext::of(server).context()) {
                 sleep(interval).await;
             }
         };
@@ -110,8 +111,8 @@ impl ScopeCopy<'_> {
                 }
                 FollowInput::Earlier(rolling_upgrade::rows(&*remote, scope, &token).await?)
             }
-            FollowStep::AskStanding => match arrange::standing(server, source).await {
-                Ok(standing) => FollowInput::Standing(standing),
+            FollowStep::AskStatus => match reconcile::federation_status(server, source).await {
+                Ok(source_status) => FollowInput::FederationStatus(source_status),
                 Err(_) => {
                     sleep(POLL_INTERVAL * 5).await;
                     FollowInput::Woken

@@ -4,10 +4,10 @@
 //! A secondary datacenter decides every request with its own copies, so it keeps working while the
 //! primary is unreachable.
 
-mod arrange;
 pub(super) mod calls;
 mod follow;
 mod purge_progress;
+mod reconcile;
 mod rolling_upgrade;
 mod settlement;
 mod shared;
@@ -24,7 +24,7 @@ use tribune_base::task::{BoxFuture, Task, boxed};
 use tribune_client_agent::ClientAgent;
 use tribune_cluster::{ClusterError, Write, WriteNote};
 pub use tribune_federation::Settings;
-use tribune_federation::{CopyError, Site};
+use tribune_federation::{CopyError, ServerContext};
 use tribune_metrics::Registry;
 use tribune_replica::requests::ServerAccess as _;
 use tribune_state::acl::Denial;
@@ -32,7 +32,7 @@ use tribune_state::copies::{CopyDetail, CopyQuery, CopyScope};
 use tribune_state::level::LEVEL_DELETIONS;
 use tribune_state::{Command, Outcome, View};
 
-pub(crate) use self::arrange::known_datacenters;
+pub(crate) use self::reconcile::known_datacenters;
 use self::shared::lock;
 pub use self::shared::{Announcement, CopiesState};
 use super::Server;
@@ -85,26 +85,26 @@ pub fn state(server: &Server) -> &CopiesState {
 
 /// True if this server's datacenter owns the tokens and the mesh's entries.
 pub fn is_primary(server: &Server) -> bool {
-    CurrentSite::of(server).site().is_primary()
+    CurrentContext::of(server).context().is_primary()
 }
 
 /// True if this datacenter is a primary that others may copy from, and its format level allows it
 /// to record deletions for them.
 pub fn is_source(server: &Server) -> bool {
-    let current = CurrentSite::of(server);
-    current.site().is_primary()
+    let current = CurrentContext::of(server);
+    current.context().is_primary()
         && current.view.system().level >= LEVEL_DELETIONS
-        && !arrange::is_alone(server, current.site())
+        && !reconcile::is_alone(server, current.context())
 }
 
 /// Returns the task that keeps this server's copies up to date. The task runs until it is dropped.
 pub fn run(server: Server, registry: &Registry) -> Task {
     status::register_gauges(&server, registry);
-    boxed(arrange::run(server))
+    boxed(reconcile::run(server))
 }
 
-/// This server's settings, state and role at one moment. It owns the data that a [`Site`] borrows.
-pub(super) struct CurrentSite {
+/// This server's settings, state and role at one moment. It owns the data that a [`ServerContext`] borrows.
+pub(super) struct CurrentContext {
     settings: Arc<Settings>,
     view: Arc<View>,
     raft_id: u64,
@@ -113,10 +113,10 @@ pub(super) struct CurrentSite {
     wall_ms: u64,
 }
 
-impl CurrentSite {
-    pub fn of(server: &Server) -> CurrentSite {
+impl CurrentContext {
+    pub fn of(server: &Server) -> CurrentContext {
         let shared = &server.shared;
-        CurrentSite {
+        CurrentContext {
             settings: state(server).settings.load_full(),
             is_leader: shared.role().is_leader,
             view: shared.view(),
@@ -126,8 +126,8 @@ impl CurrentSite {
         }
     }
 
-    pub fn site(&self) -> Site<'_> {
-        Site {
+    pub fn context(&self) -> ServerContext<'_> {
+        ServerContext {
             settings: &self.settings,
             view: &self.view,
             raft_id: self.raft_id,
@@ -151,9 +151,9 @@ pub(super) async fn link(server: &Server, name: &str) -> Result<Arc<ClientAgent>
 /// Waits while it is unclear which datacenter is the primary.
 pub(super) async fn await_owner(server: &Server, until: Instant) {
     let is_moving = || {
-        let current = CurrentSite::of(server);
-        !arrange::is_alone(server, current.site())
-            && lock(&state(server).arranger).is_moving(current.site())
+        let current = CurrentContext::of(server);
+        !reconcile::is_alone(server, current.context())
+            && lock(&state(server).reconciler).is_moving(current.context())
     };
     let _ = timeout_at(until, wait_while(is_moving)).await;
 }
@@ -172,11 +172,11 @@ async fn wait_while(condition: impl Fn() -> bool) {
 
 /// True if this datacenter's copies include every change that the primary has made so far.
 pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
-    let current = CurrentSite::of(server);
-    let site = current.site();
-    let token = current.site().token();
-    for scope in site.owned_scopes() {
-        let after = site
+    let current = CurrentContext::of(server);
+    let context = current.context();
+    let token = current.context().token();
+    for scope in context.owned_scopes() {
+        let after = context
             .view
             .copies()
             .streams()
@@ -189,7 +189,8 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
                     after,
                     detail: CopyDetail::Position,
                 };
-                let answer = follow::changes(server, site.primary(), query, &token, None).await?;
+                let answer =
+                    follow::changes(server, context.primary(), query, &token, None).await?;
                 answer.is_some_and(|answer| !answer.has_news)
             }
             // The mesh need not wait for the first copy of the tokens.

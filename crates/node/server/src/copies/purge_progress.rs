@@ -12,7 +12,7 @@ use tribune_cluster::{Cluster as _, ClusterError};
 use tribune_state::copies::{CopyScope, EpochIndex, RowId};
 use tribune_state::{Caller, Key};
 
-use super::{COPY_WAIT_MAX, CurrentSite, arrange, link, state, wait_briefly_while};
+use super::{COPY_WAIT_MAX, CurrentContext, link, reconcile, state, wait_briefly_while};
 use crate::Server;
 
 const ASK_TIME_MAX: Duration = DIAL_LONGEST.saturating_add(COPY_WAIT_MAX);
@@ -30,7 +30,7 @@ pub(super) async fn unreached(server: &Server, keys: &Key, caller: &Caller) -> V
             why: reason,
         })
     };
-    let all = join_all(arrange::other_datacenters(server).into_iter().map(check)).await;
+    let all = join_all(reconcile::other_datacenters(server).into_iter().map(check)).await;
     all.into_iter().flatten().collect()
 }
 
@@ -101,9 +101,9 @@ fn is_any_copy_behind(
     wanted: &CopyScope,
     write: EpochIndex,
 ) -> bool {
-    let current = CurrentSite::of(server);
+    let current = CurrentContext::of(server);
     let copies = current.view.copies();
-    for (scope, direct_source) in current.site().sources() {
+    for (scope, direct_source) in current.context().sources() {
         let Some(CopyScope::Keys(shared)) = scope.shared_with(wanted) else {
             continue;
         };

@@ -13,21 +13,21 @@ use tribune_federation::settle::{self, SettleError};
 use tribune_federation::{CopyError, differences};
 use tribune_state::acl::Denial;
 use tribune_state::copies::{CopyDetail, CopyQuery, CopyScope, RowId, SourceHead};
-use tribune_state::{Caller, Command, Outcome, Refusal, Rights, Source};
+use tribune_state::{Caller, Command, Outcome, Permissions, Refusal, Source};
 
-use super::arrange::{self, ATTEMPTS_MAX};
-use super::{CallError, CurrentSite, follow, link, source_error, store, wait_briefly_while};
+use super::reconcile::{self, ATTEMPTS_MAX};
+use super::{CallError, CurrentContext, follow, link, source_error, store, wait_briefly_while};
 use crate::Server;
 
 pub(super) fn list(
     server: &Server,
-    rights: &Rights,
+    permissions: &Permissions,
     is_wanted: &dyn Fn(&RowId) -> bool,
 ) -> Differences {
     let datacenter = server.profile.datacenter.clone();
     Differences {
         datacenter,
-        ..differences::list(&server.view(), rights, is_wanted)
+        ..differences::list(&server.view(), permissions, is_wanted)
     }
 }
 
@@ -35,10 +35,10 @@ pub(super) fn list(
 pub(super) async fn settle(
     server: &Server,
     caller: &Caller,
-    rights: &Rights,
+    permissions: &Permissions,
     settlement: &Settlement,
 ) -> Result<Differences, CallError> {
-    let (mut current, mut chosen) = choose(server, rights, settlement)?;
+    let (mut current, mut chosen) = choose(server, permissions, settlement)?;
     if settlement.keep == Side::Copy {
         let mut heads = Vec::new();
         let is_for_all_rows = settlement.names.is_empty();
@@ -59,25 +59,29 @@ pub(super) async fn settle(
         }
 
         // The differences may have changed while the copies caught up, so choose again.
-        (current, chosen) = choose(server, rights, settlement)?;
+        (current, chosen) = choose(server, permissions, settlement)?;
         heads.retain(|(scope, ..)| is_for_all_rows && has_any(scope, &chosen));
         for (scope, source, source_head, peer_heads) in heads {
-            settle::check_source(current.site(), (&scope, &chosen), (&source, &source_head))?;
+            settle::check_source(
+                current.context(),
+                (&scope, &chosen),
+                (&source, &source_head),
+            )?;
             for (peer, head) in peer_heads? {
-                settle::check_peer(current.site(), (&scope, &chosen), (&peer, &head))?;
+                settle::check_peer(current.context(), (&scope, &chosen), (&peer, &head))?;
             }
         }
-        settle::check_links(current.site(), &chosen)?;
-        settle::check_entries(current.site(), &chosen)?;
+        settle::check_links(current.context(), &chosen)?;
+        settle::check_entries(current.context(), &chosen)?;
     } else {
-        settle::check_users(current.site(), &chosen)?;
+        settle::check_users(current.context(), &chosen)?;
     }
 
-    let settled = list(server, rights, &|id| chosen.contains(id));
+    let settled = list(server, permissions, &|id| chosen.contains(id));
     for (scope, stream) in current.view.copies().streams() {
         let source = &stream.settings.source;
         if settlement.keep == Side::Copy {
-            let commands = settle::for_source(current.site(), scope, &chosen);
+            let commands = settle::for_source(current.context(), scope, &chosen);
             adopt(server, source, commands, caller).await?;
         }
         settle_here(server, scope, source, &chosen, settlement.keep).await?;
@@ -92,7 +96,7 @@ pub(super) async fn settle(
     if settled.count > 0 {
         let rows = settled.count;
         let keep = settlement.keep;
-        let accessor = rights.accessor();
+        let accessor = permissions.accessor();
         tracing::info!(
             rows,
             ?keep,
@@ -105,11 +109,11 @@ pub(super) async fn settle(
 
 fn choose(
     server: &Server,
-    rights: &Rights,
+    permissions: &Permissions,
     settlement: &Settlement,
-) -> Result<(CurrentSite, BTreeSet<RowId>), SettleError> {
-    let current = CurrentSite::of(server);
-    settle::choose(current.site(), rights, settlement).map(|chosen| (current, chosen))
+) -> Result<(CurrentContext, BTreeSet<RowId>), SettleError> {
+    let current = CurrentContext::of(server);
+    settle::choose(current.context(), permissions, settlement).map(|chosen| (current, chosen))
 }
 
 fn has_any(scope: &CopyScope, chosen: &BTreeSet<RowId>) -> bool {
@@ -145,7 +149,7 @@ async fn await_changes(
         after: cursor(),
         detail: CopyDetail::Position,
     };
-    let token = CurrentSite::of(server).site().token();
+    let token = CurrentContext::of(server).context().token();
     let answer = follow::changes(server, source, query, &token, None).await;
     let advice = match scope {
         CopyScope::Keys(_) => "",
@@ -181,7 +185,7 @@ async fn heads_of_other_copies(
     source: &str,
     caller: &Caller,
 ) -> Result<Vec<(String, SourceHead)>, SettleError> {
-    let mut names = arrange::known_datacenters(server);
+    let mut names = reconcile::known_datacenters(server);
     names.remove(source);
     let ask = |name: String| async move {
         let query = CopyQuery {
@@ -250,7 +254,7 @@ async fn settle_here(
     keep: Side,
 ) -> Result<(), CallError> {
     for _ in 0..ATTEMPTS_MAX {
-        let commands = settle::for_copy(CurrentSite::of(server).site(), scope, chosen, keep);
+        let commands = settle::for_copy(CurrentContext::of(server).context(), scope, chosen, keep);
         let is_stored = store(server, source, commands)
             .await
             .map_err(|error| error.to_string())?;

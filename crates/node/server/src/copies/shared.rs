@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
 use tokio::sync::{Notify, Semaphore, watch};
-use tribune_federation::{Arranger, CopyError, CopyStatus, Settings};
+use tribune_federation::{CopyError, CopyStatus, OwnershipReconciler, Settings};
 use tribune_state::View;
 use tribune_state::copies::{CopyScope, RowId};
 
@@ -16,9 +16,9 @@ const LOOKUPS_MAX: usize = 256;
 #[derive(Debug)]
 pub struct CopiesState {
     pub(super) settings: ArcSwap<Settings>,
-    /// Wakes the task that arranges the copies, after the settings or the primary have changed.
+    /// Wakes the task that reconciles the copies, after the settings or the primary have changed.
     pub(super) changed: Notify,
-    pub(super) arranger: Mutex<Arranger>,
+    pub(super) reconciler: Mutex<OwnershipReconciler>,
     pub(super) statuses: Mutex<HashMap<CopyScope, CopyStatus>>,
     pub(super) announcement: watch::Sender<Announcement>,
     pub(super) lookups: Semaphore,
@@ -41,7 +41,7 @@ impl CopiesState {
         CopiesState {
             settings: ArcSwap::from_pointee(settings),
             changed: Notify::new(),
-            arranger: Mutex::default(),
+            reconciler: Mutex::default(),
             statuses: Mutex::default(),
             announcement: watch::Sender::new(Announcement {
                 primary,

@@ -12,11 +12,11 @@ use tribune_federation::differences;
 use tribune_gossip::MemberStatus;
 use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
 use tribune_replica::agents::{PRIMARY, has_acl};
-use tribune_state::Rights;
+use tribune_state::Permissions;
 use tribune_state::acl::Resource;
 use tribune_state::copies::CopyScope;
 
-use super::{CurrentSite, arrange, lock, state};
+use super::{CurrentContext, lock, reconcile, state};
 use crate::Server;
 
 /// The health of one copy, as this server sees it.
@@ -29,10 +29,10 @@ struct Condition {
 
 fn condition(
     server: &Server,
-    current: &CurrentSite,
+    current: &CurrentContext,
     scope: &CopyScope,
     source: &str,
-    rights: Option<&Rights>,
+    permissions: Option<&Permissions>,
 ) -> Condition {
     let status = state(server)
         .status(scope)
@@ -43,8 +43,8 @@ fn condition(
         .map_or(Some(current.now), |status| status.behind_since);
     let follows_primary = !matches!(scope, CopyScope::Keys(_));
     let copy_error = status.and_then(|status| status.error).map(|error| {
-        let text = error.text(rights);
-        match current.site().ignored_setting() {
+        let text = error.text(permissions);
+        match current.context().ignored_setting() {
             Some(advice) if follows_primary => format!("{text}; {advice}"),
             _ => text,
         }
@@ -54,7 +54,9 @@ fn condition(
     // roots.
     let mut failure = None;
     if follows_primary {
-        failure = lock(&state(server).arranger).obstacle().map(str::to_owned);
+        failure = lock(&state(server).reconciler)
+            .obstacle()
+            .map(str::to_owned);
     }
     if failure.is_none() {
         failure = copy_error;
@@ -69,9 +71,13 @@ fn condition(
 }
 
 /// Summarises the rows in which a copy differs, and names them only if the caller may read them.
-fn summary(current: &CurrentSite, scope: &CopyScope, rights: Option<&Rights>) -> Option<String> {
+fn summary(
+    current: &CurrentContext,
+    scope: &CopyScope,
+    permissions: Option<&Permissions>,
+) -> Option<String> {
     let ids = current.view.copies().conflicts(scope).map(|(id, _)| id);
-    let may_name = rights.is_some_and(|rights| differences::may_name(rights, ids));
+    let may_name = permissions.is_some_and(|permissions| differences::may_name(permissions, ids));
     differences::summary(&current.view, scope, may_name)
 }
 
@@ -96,13 +102,17 @@ pub(super) fn subject(scope: &CopyScope) -> String {
 
 /// Reports the state of this datacenter, and of its copies that overlap the key prefix `wanted`. A
 /// caller without permissions sees only what `/v1/acl/replication` shows to everybody.
-pub fn report(server: &Server, wanted: &str, rights: Option<&Rights>) -> DatacenterReport {
-    let current = CurrentSite::of(server);
-    let allows = |need| rights.is_some_and(|rights| rights.allows(need));
+pub fn report(
+    server: &Server,
+    wanted: &str,
+    permissions: Option<&Permissions>,
+) -> DatacenterReport {
+    let current = CurrentContext::of(server);
+    let allows = |need| permissions.is_some_and(|permissions| permissions.allows(need));
     let mut replication = Vec::new();
     let mut incomplete = false;
     let mut others_failure = other_servers_failure(server, allows(Resource::Operator.read("")));
-    for (scope, source) in current.site().sources() {
+    for (scope, source) in current.context().sources() {
         let prefix = prefix(&scope);
         let is_operator = allows(Resource::Operator.read(""));
         match scope {
@@ -113,7 +123,9 @@ pub fn report(server: &Server, wanted: &str, rights: Option<&Rights>) -> Datacen
             CopyScope::Keys(_) => {
                 // If one prefix extends the other, their overlap is the longer, which sorts last.
                 let permission = Resource::Key.read(prefix.as_str().max(wanted));
-                if !is_operator && !rights.is_some_and(|rights| rights.allows(permission)) {
+                if !is_operator
+                    && !permissions.is_some_and(|permissions| permissions.allows(permission))
+                {
                     incomplete = true;
                     continue;
                 }
@@ -121,12 +133,12 @@ pub fn report(server: &Server, wanted: &str, rights: Option<&Rights>) -> Datacen
             _ => {}
         }
 
-        let Condition { lag, failure } = condition(server, &current, &scope, &source, rights);
+        let Condition { lag, failure } = condition(server, &current, &scope, &source, permissions);
         // The bad tokens of other servers are reported once, on the first copy without a failure.
         let failure = failure.or_else(|| others_failure.take());
         let problems: Vec<String> = failure
             .into_iter()
-            .chain(summary(&current, &scope, rights))
+            .chain(summary(&current, &scope, permissions))
             .collect();
         let lag_ms = lag.map_or(0, |lag| whole_ms(lag).max(1));
         replication.push(Replication {
@@ -139,7 +151,7 @@ pub fn report(server: &Server, wanted: &str, rights: Option<&Rights>) -> Datacen
     DatacenterReport {
         has_leader: server.contact().known_leader,
         primary: if should_report_primary(server, &current) {
-            current.site().primary().to_owned()
+            current.context().primary().to_owned()
         } else {
             String::new()
         },
@@ -150,11 +162,11 @@ pub fn report(server: &Server, wanted: &str, rights: Option<&Rights>) -> Datacen
 
 /// Returns the state of every copy, for the diagnosis. The messages do not name individual rows.
 pub(crate) fn states(server: &Server) -> Vec<CopyState> {
-    let current = CurrentSite::of(server);
+    let current = CurrentContext::of(server);
     let now_ms = wall_ms();
     let mut others_failure = other_servers_failure(server, true);
     let mut states = Vec::new();
-    for (scope, source) in current.site().sources() {
+    for (scope, source) in current.context().sources() {
         let Condition { lag, failure } = condition(server, &current, &scope, &source, None);
         let revocations = differences::summary_of_revocations(&current.view, &scope);
         states.push(CopyState {
@@ -170,13 +182,13 @@ pub(crate) fn states(server: &Server) -> Vec<CopyState> {
 }
 
 pub(crate) fn is_primary_disputed(server: &Server) -> bool {
-    is_disputed(server, &CurrentSite::of(server)) == Some(true)
+    is_disputed(server, &CurrentContext::of(server)) == Some(true)
 }
 
 /// Reports the other servers of this datacenter whose replication token does not work. Only the
 /// leader fetches rows, so the copies fall behind while one of those servers leads.
 fn other_servers_failure(server: &Server, may_name: bool) -> Option<String> {
-    let names = arrange::servers_with_bad_token(server);
+    let names = reconcile::servers_with_bad_token(server);
     if names.is_empty() {
         return None;
     }
@@ -193,52 +205,52 @@ fn other_servers_failure(server: &Server, may_name: bool) -> Option<String> {
 /// Decides whether a report states the primary. Without access control, each datacenter may be its
 /// own primary. The primary then matters only to a mesh, after a move or if datacenters disagree
 /// about it.
-fn should_report_primary(server: &Server, current: &CurrentSite) -> bool {
+fn should_report_primary(server: &Server, current: &CurrentContext) -> bool {
     if current.settings.has_acl {
         return true;
     }
     if !current.settings.has_mesh {
         return false;
     }
-    let has_moved = current.site().was_primary() || current.site().claim().is_some();
+    let has_moved = current.context().was_primary() || current.context().claim().is_some();
     has_moved || is_disputed(server, current) == Some(true)
 }
 
 /// Returns whether a living server of another datacenter announces a different primary. Only
 /// servers with the same `acl.enabled` count. Returns `None` if none of them announces a primary,
 /// or if this datacenter has neither access control nor a mesh.
-fn is_disputed(server: &Server, current: &CurrentSite) -> Option<bool> {
+fn is_disputed(server: &Server, current: &CurrentContext) -> Option<bool> {
     if !current.settings.has_acl && !current.settings.has_mesh {
         return None;
     }
-    arrange::other_members(server)
+    reconcile::other_members(server)
         .iter()
         .filter(|member| member.status == MemberStatus::Alive)
         .filter(|member| has_acl(member) == current.settings.has_acl)
         .filter_map(|member| member.tags.get(PRIMARY))
-        .map(|primary| primary != current.site().primary())
+        .map(|primary| primary != current.context().primary())
         .max()
 }
 
 /// The name of the primary datacenter, or `None` if access control is disabled.
-pub fn primary(current: &CurrentSite) -> Option<String> {
+pub fn primary(current: &CurrentContext) -> Option<String> {
     current
         .settings
         .has_acl
-        .then(|| current.site().primary().to_owned())
+        .then(|| current.context().primary().to_owned())
 }
 
 /// Returns the status of token replication, for `/v1/acl/replication`. Replication still counts as
 /// running if some rows differ, because all other rows are copied.
-pub fn of_tokens(server: &Server, rights: Option<&Rights>) -> ReplicationStatus {
-    let current = CurrentSite::of(server);
+pub fn of_tokens(server: &Server, permissions: Option<&Permissions>) -> ReplicationStatus {
+    let current = CurrentContext::of(server);
     let scope = CopyScope::Access;
-    let site = current.site();
-    if site.is_primary() {
+    let context = current.context();
+    if context.is_primary() {
         return ReplicationStatus::default();
     }
-    let primary = site.primary().to_owned();
-    let has_all_tokens = !site.lacks_tokens();
+    let primary = context.primary().to_owned();
+    let has_all_tokens = !context.lacks_tokens();
     let mut shown = ReplicationStatus {
         primary,
         has_all_tokens,
@@ -254,17 +266,17 @@ pub fn of_tokens(server: &Server, rights: Option<&Rights>) -> ReplicationStatus 
     shown.last_success_ms = status.last_success_ms;
     if let Some((at_ms, reason)) = status.last_error {
         shown.last_error_ms = at_ms;
-        shown.error = reason.text(rights);
+        shown.error = reason.text(permissions);
     }
 
-    let differences = summary(&current, &scope, rights);
+    let differences = summary(&current, &scope, permissions);
     let is_foreign = current
         .view
         .copies()
         .streams()
         .get(&scope)
         .is_some_and(|stream| stream.is_foreign);
-    let mut failure = condition(server, &current, &scope, &status.source, rights).failure;
+    let mut failure = condition(server, &current, &scope, &status.source, permissions).failure;
     // Differences count as a failure only if the source shares no history with this copy.
     if failure.is_none() && is_foreign {
         failure = differences.clone();
@@ -289,7 +301,7 @@ pub fn of_tokens(server: &Server, rights: Option<&Rights>) -> ReplicationStatus 
 pub(super) fn register_gauges(server: &Server, registry: &Registry) {
     let server = server.clone();
     registry.compute(move |gauges| {
-        let current = CurrentSite::of(&server);
+        let current = CurrentContext::of(&server);
         if let Some(is_disputed) = is_disputed(&server, &current) {
             gauges.push(ComputedGauge {
                 name: "copies.primary_disputed",
@@ -297,7 +309,7 @@ pub(super) fn register_gauges(server: &Server, registry: &Registry) {
                 value: is_disputed.into(),
             });
         }
-        for (scope, source) in current.site().sources() {
+        for (scope, source) in current.context().sources() {
             let Condition { lag, failure } = condition(&server, &current, &scope, &source, None);
             let labels = vec![("copy", subject(&scope)), ("source", source)];
             let mut put = |name, value| {

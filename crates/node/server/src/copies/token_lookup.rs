@@ -11,7 +11,7 @@ use tribune_state::acl::{AclKind, AclQuery};
 use tribune_state::copies::{CopyDetail, CopyQuery, CopyScope};
 use tribune_state::{Caller, Query, Source, query};
 
-use super::{COPY_WAIT_MAX, CurrentSite, REQUEST_POLL_INTERVAL, follow, link, state, store};
+use super::{COPY_WAIT_MAX, CurrentContext, REQUEST_POLL_INTERVAL, follow, link, state, store};
 use crate::Server;
 
 /// True if a request needs [`look_up`] first. Most requests do not, because they carry a known
@@ -19,7 +19,7 @@ use crate::Server;
 pub fn is_needed(server: &Server, caller: &Caller) -> bool {
     matches!(caller, Caller::Token(_))
         && server.shared.view().has_acl_copies()
-        && token_lookup::is_needed(CurrentSite::of(server).site(), caller)
+        && token_lookup::is_needed(CurrentContext::of(server).context(), caller)
 }
 
 /// True if a read must go through [`prepare`] before it is answered.
@@ -34,19 +34,19 @@ pub async fn prepare(
     query: &Query,
     read: &Read,
 ) -> Result<Option<Arc<dyn Cluster>>, ClusterError> {
-    let current = CurrentSite::of(server);
+    let current = CurrentContext::of(server);
     let caller = &read.caller;
-    let site = current.site();
+    let context = current.context();
     if let Query::Acl(AclQuery::Get(AclKind::Token, id)) = query
-        && !site.is_primary()
-        && site.lacks_tokens()
+        && !context.is_primary()
+        && context.lacks_tokens()
         && *caller != Caller::Server
-        && site.view.has_acl_copies()
-        && site.view.acl().get(AclKind::Token, id).is_none()
+        && context.view.has_acl_copies()
+        && context.view.acl().get(AclKind::Token, id).is_none()
         // A read from an agent may already have been forwarded by another datacenter.
         && read.source != Source::Agent
     {
-        return Ok(Some(link(server, site.primary()).await?));
+        return Ok(Some(link(server, context.primary()).await?));
     }
     look_up(server, caller).await;
     Ok(None)
@@ -73,7 +73,7 @@ fn is_following(server: &Server) -> bool {
 
 /// Reads the caller's token from the primary and stores it here. Returns `None` if it gives up.
 async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
-    let primary = CurrentSite::of(server).site().primary().to_owned();
+    let primary = CurrentContext::of(server).context().primary().to_owned();
     let query = CopyQuery {
         scope: CopyScope::Access,
         after: None,
@@ -99,10 +99,10 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
             earlier = rows.first().cloned();
         }
         loop {
-            let current = CurrentSite::of(server);
+            let current = CurrentContext::of(server);
             let step = match &answer {
-                Some(answer) => token_lookup::step(current.site(), answer),
-                None => token_lookup::earlier_step(current.site(), earlier.as_ref()?),
+                Some(answer) => token_lookup::step(current.context(), answer),
+                None => token_lookup::earlier_step(current.context(), earlier.as_ref()?),
             };
             match step {
                 Lookup::Done => return Some(()),

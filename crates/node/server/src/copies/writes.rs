@@ -12,7 +12,7 @@ use tribune_state::acl::{AclCommand, AclKind, AclTables};
 use tribune_state::{Caller, Command, Origin, Outcome, Refusal};
 
 use super::{
-    COPY_WAIT_MAX, CurrentSite, MOVE_WAIT_MAX, POLL_INTERVAL, await_owner, link, state,
+    COPY_WAIT_MAX, CurrentContext, MOVE_WAIT_MAX, POLL_INTERVAL, await_owner, link, state,
     token_lookup, wait_briefly_while,
 };
 use crate::Server;
@@ -91,11 +91,11 @@ async fn attempt(
     sender: WriteSender,
 ) -> Result<Outcome, ClusterError> {
     let (route, primary) = {
-        let current = CurrentSite::of(server);
+        let current = CurrentContext::of(server);
         let is_own = |id: &_| state(server).is_own(&current.view, id);
         (
-            route(current.site(), command, &write.caller, &is_own),
-            current.site().primary().to_owned(),
+            route(current.context(), command, &write.caller, &is_own),
+            current.context().primary().to_owned(),
         )
     };
     let here = async || {
@@ -183,7 +183,7 @@ async fn await_copy(server: &Server, command: &Command, outcome: &Outcome) {
     let Command::Acl(change) = command else {
         return;
     };
-    let lacks_tokens = CurrentSite::of(server).site().lacks_tokens();
+    let lacks_tokens = CurrentContext::of(server).context().lacks_tokens();
     wait_briefly_while(|| !is_copied(server.view().acl(), change, outcome, lacks_tokens)).await;
 }
 
@@ -212,7 +212,7 @@ async fn await_token_deletion(
     method: &str,
     until: Instant,
 ) -> Option<RemainingTokens> {
-    let remaining = || remaining_tokens(CurrentSite::of(server).site(), method);
+    let remaining = || remaining_tokens(CurrentContext::of(server).context(), method);
     let waiting = async {
         while matches!(remaining(), Some(RemainingTokens::AwaitingPrimary { .. })) {
             sleep(POLL_INTERVAL).await;

@@ -312,12 +312,12 @@ async fn test_data(server: &LocalServer<'_>, out: Direction<'_>, caller: &Caller
     let ask = async {
         let federation = server.federation.as_ref().ok_or(ClusterError::Stopping)?;
         let remote = federation.cluster(out.to).await?;
-        let rights = remote.rights(caller.clone(), Consistency::Stale);
+        let permissions = remote.permissions(caller.clone(), Consistency::Stale);
         match tokio::join!(
             remote.call(ServerCall::Report(String::new()), caller.clone()),
-            rights
+            permissions
         ) {
-            (Ok(CallOutcome::Report(report)), rights) => Ok((report, rights.err())),
+            (Ok(CallOutcome::Report(report)), permissions) => Ok((report, permissions.err())),
             (outcome, _) => Err(outcome.err().unwrap_or(ClusterError::UnknownRequest)),
         }
     };

@@ -12,7 +12,7 @@ use tribune_base::entropy::random_u64;
 use tribune_cluster::server_call::{LeafRequest, MeshOutcome};
 use tribune_mesh_ca::rotation::X509Reader;
 use tribune_mesh_ca::{CaSettings, rotation, signing};
-use tribune_mesh_ca_core::CaSite;
+use tribune_mesh_ca_core::CaContext;
 use tribune_mesh_ca_core::chains::{self, INTERMEDIATE_NAME_START, LaggingDatacenters};
 use tribune_mesh_ca_core::datacenters::PrimaryReport;
 use tribune_mesh_model::entry::{IngressGateway, StoredEntries as _};
@@ -74,8 +74,8 @@ pub(super) fn settings(server: &dyn MeshHost, view: &View) -> CaSettings {
 }
 
 /// Bundles the state and the settings of the CA for the decisions of `tribune-mesh-ca-core`.
-pub(super) fn site<'a>(server: &dyn MeshHost, view: &'a View) -> CaSite<'a> {
-    CaSite {
+pub(super) fn context<'a>(server: &dyn MeshHost, view: &'a View) -> CaContext<'a> {
+    CaContext {
         view,
         reader: &X509Reader,
         has_mesh: server.mesh().settings.is_enabled,
@@ -219,12 +219,12 @@ async fn change(
 /// In a secondary, checks that the primary can sign a new key. Until the primary has done so, the
 /// secondary cannot sign for services with that key.
 async fn check_primary_can_sign(server: &dyn MeshHost, view: &View) -> Result<(), MeshError> {
-    let current = server.site();
-    let has_joined = view.mesh_ca().primary.is_some() || current.site().was_primary();
-    if current.site().is_primary() || !has_joined || !server.mesh().settings.is_enabled {
+    let current = server.context();
+    let has_joined = view.mesh_ca().primary.is_some() || current.context().was_primary();
+    if current.context().is_primary() || !has_joined || !server.mesh().settings.is_enabled {
         return Ok(());
     }
-    let primary = current.site().primary();
+    let primary = current.context().primary();
     let Some(report) = ledger::ask_for_report(server, primary).await else {
         let message = format!(
             "cannot replace the root: the primary datacenter {primary:?} must sign the new key, \
@@ -238,7 +238,7 @@ async fn check_primary_can_sign(server: &dyn MeshHost, view: &View) -> Result<()
         secondary,
         report: &report,
     };
-    Ok(chains::check_new_key(site(server, view), received)?)
+    Ok(chains::check_new_key(context(server, view), received)?)
 }
 
 /// Cross-signs a new root, and returns the chain of certificates that leads from it to the earlier
@@ -273,7 +273,7 @@ fn plan_rotation(
     signature: &str,
 ) -> Result<String, LaggingDatacenters> {
     chains::plan_rotation(
-        site(server, view),
+        context(server, view),
         &server.wan_datacenters(),
         signature.to_owned(),
     )
@@ -304,7 +304,8 @@ pub(super) async fn store(
 /// secondary.
 pub(super) async fn signing_view(server: &dyn MeshHost) -> Result<View, MeshError> {
     let view = newest_view(server).await?;
-    let can_inherit = server.site().site().is_primary() && view.system().level >= LEVEL_COPIES;
+    let can_inherit =
+        server.context().context().is_primary() && view.system().level >= LEVEL_COPIES;
     if !can_inherit {
         return Ok(view);
     }
@@ -380,10 +381,10 @@ pub(super) async fn sign_leaf(
     }
 
     // A secondary signs with the intermediate certificate that the primary has issued for its key.
-    let current = server.site();
+    let current = server.context();
     let certificate = match &view.mesh_ca().primary {
         Some(trust) => trust.chain.first(),
-        None if current.site().is_primary() || current.site().was_primary() => {
+        None if current.context().is_primary() || current.context().was_primary() => {
             Some(&local_root.root_cert)
         }
         None => None,

@@ -26,7 +26,7 @@ const HOLD_WAIT_MAX: Duration = Duration::from_secs(2);
 /// must still sign. Such a cluster cannot retire a root either, and its leader renews the hold once
 /// it can write again.
 pub(crate) async fn hold_root(server: &dyn MeshHost, view: &View, kind: LeafKind) {
-    let Some(command) = holds::before_signing(ca::site(server, view), kind) else {
+    let Some(command) = holds::before_signing(ca::context(server, view), kind) else {
         return;
     };
     let reason = match timeout(HOLD_WAIT_MAX, write(server, vec![command])).await {
@@ -54,7 +54,7 @@ pub(super) async fn survey(
         .into_iter()
         .flatten()
         .collect_map();
-    let commands = datacenters::writes_to_confirm(ca::site(server, &server.state()), &reports);
+    let commands = datacenters::writes_to_confirm(ca::context(server, &server.state()), &reports);
     write(server, commands).await?;
     Ok(reports)
 }
@@ -101,7 +101,7 @@ pub(super) async fn copy_from_primary(
         report: &report,
     };
     let commands = datacenters::writes_to_copy(
-        ca::site(server, &server.state()),
+        ca::context(server, &server.state()),
         &server.wan_datacenters(),
         received,
     );
@@ -119,12 +119,12 @@ pub(crate) async fn forget(
     caller: Caller,
 ) -> Result<(), ClusterError> {
     forget_here(server, name).await?;
-    let current = server.site();
-    if current.site().is_primary() || !server.mesh().settings.is_enabled {
+    let current = server.context();
+    if current.context().is_primary() || !server.mesh().settings.is_enabled {
         return Ok(());
     }
     let call = MeshCall::ForgetDatacenter(name.to_owned());
-    match ask_datacenter(server, current.site().primary(), call, caller).await {
+    match ask_datacenter(server, current.context().primary(), call, caller).await {
         Ok(_) | Err(MeshError::Cluster(ClusterError::UnknownRequest)) => {}
         Err(error) => tracing::warn!(
             datacenter = name,

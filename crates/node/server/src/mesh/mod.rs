@@ -31,7 +31,7 @@ use tribune_state::copies::RowId;
 use tribune_state::{Caller, Command, Outcome, Refusal, Source, View, query};
 
 pub use self::state::{MeshSettings, MeshState};
-use super::copies::{CurrentSite, MOVE_WAIT_MAX};
+use super::copies::{CurrentContext, MOVE_WAIT_MAX};
 
 /// How long a write of configuration entries waits for other such writes to finish.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -50,7 +50,7 @@ pub(super) trait MeshHost: Cluster {
     /// Waits briefly until all servers support the mesh. Returns false if one still runs an earlier
     /// version.
     fn await_upgrade(&self) -> BoxFuture<'_, bool>;
-    fn site(&self) -> CurrentSite;
+    fn context(&self) -> CurrentContext;
     /// The names of this datacenter and of all others that this server knows of.
     fn datacenter_names(&self) -> BTreeSet<String>;
     fn wan_datacenters(&self) -> WanDatacenters;
@@ -132,7 +132,7 @@ pub(super) fn call(
             if is_passed_on || matches!(call, MeshCall::Write(_)) {
                 server.await_owner(until).await;
             }
-            if is_passed_on && !server.site().site().is_primary() {
+            if is_passed_on && !server.context().context().is_primary() {
                 return MeshError::NotPrimary(server.mesh().settings.datacenter.clone())
                     .into_outcome();
             }
@@ -163,7 +163,7 @@ async fn carry_out(
     }
     if call == MeshCall::RootReport {
         let view = newest_view(server).await?;
-        let report = RootReport::of(ca::site(server, &view));
+        let report = RootReport::of(ca::context(server, &view));
         return Ok(MeshOutcome::RootReport(Box::new(report)));
     }
 
@@ -177,57 +177,57 @@ async fn carry_out(
         return Err("the service mesh needs this version on all servers".into());
     }
     if let MeshCall::Write(write) = &call
-        && !server.site().site().is_primary()
+        && !server.context().context().is_primary()
     {
         return pass_on::write(server, write, caller).await;
     }
 
-    let rights = server.rights(caller, Consistency::Default).await?;
+    let permissions = server.permissions(caller, Consistency::Default).await?;
     match call {
-        MeshCall::Write(write) => store_as_primary(server, &rights, write.into()).await,
-        MeshCall::DryRun(write) => dry_run(server, &rights, write.into()).await,
+        MeshCall::Write(write) => store_as_primary(server, &permissions, write.into()).await,
+        MeshCall::DryRun(write) => dry_run(server, &permissions, write.into()).await,
         MeshCall::SignLeaf(request) => {
-            rights.require(Resource::Service.write(&request.service))?;
+            permissions.require(Resource::Service.write(&request.service))?;
             ca::sign_leaf(server, &request).await
         }
         MeshCall::SignIntermediate(request) => {
-            require_secondary(&rights)?;
+            require_secondary(&permissions)?;
             ca::sign_intermediate(server, &request).await
         }
         MeshCall::SharedSettings => {
-            require_secondary(&rights)?;
+            require_secondary(&permissions)?;
             let shared = promotion::own_settings(server, &newest_view(server).await?)?;
             Ok(MeshOutcome::SharedSettings(Box::new(shared)))
         }
         MeshCall::ForgetDatacenter(name) => {
-            require_operator(&rights)?;
+            require_operator(&permissions)?;
             ledger::forget_here(server, &name).await?;
             Ok(MeshOutcome::Written(Vec::new()))
         }
         MeshCall::SetCaConfig(config) => {
-            require_operator(&rights)?;
+            require_operator(&permissions)?;
             ca::configure(server, config)
                 .await
                 .map(|()| MeshOutcome::Written(Vec::new()))
         }
         // `Status` and `RootReport` cannot get here: they were answered above, without a token.
         MeshCall::CaConfig | MeshCall::Status | MeshCall::RootReport => {
-            require_operator(&rights)?;
+            require_operator(&permissions)?;
             ca::configuration(server, &newest_view(server).await?)
         }
     }
 }
 
-fn require_operator(rights: &tribune_state::Rights) -> Result<(), Denial> {
-    rights.require(Resource::Operator.write(""))
+fn require_operator(permissions: &tribune_state::Permissions) -> Result<(), Denial> {
+    permissions.require(Resource::Operator.write(""))
 }
 
 /// Checks the permissions for a call that secondary datacenters make with their replication token.
 /// Either `acl:write` or `operator:write` is enough.
-fn require_secondary(rights: &tribune_state::Rights) -> Result<(), Denial> {
-    rights
+fn require_secondary(permissions: &tribune_state::Permissions) -> Result<(), Denial> {
+    permissions
         .require(Resource::Acl.write(""))
-        .or_else(|_| require_operator(rights))
+        .or_else(|_| require_operator(permissions))
 }
 
 /// Stores a write, and fails with `NotPrimary` if it changed nothing and this datacenter is no
@@ -235,13 +235,17 @@ fn require_secondary(rights: &tribune_state::Rights) -> Result<(), Denial> {
 /// taken over.
 async fn store_as_primary(
     server: &dyn MeshHost,
-    rights: &tribune_state::Rights,
+    permissions: &tribune_state::Permissions,
     write: Arc<EntryWrite>,
 ) -> Result<MeshOutcome, MeshError> {
-    match store(server, rights, write).await? {
-        MeshOutcome::Written(keys) if keys.is_empty() && !server.site().site().is_primary() => Err(
-            MeshError::NotPrimary(server.mesh().settings.datacenter.clone()),
-        ),
+    match store(server, permissions, write).await? {
+        MeshOutcome::Written(keys)
+            if keys.is_empty() && !server.context().context().is_primary() =>
+        {
+            Err(MeshError::NotPrimary(
+                server.mesh().settings.datacenter.clone(),
+            ))
+        }
         outcome => Ok(outcome),
     }
 }
@@ -250,7 +254,7 @@ async fn store_as_primary(
 /// between.
 fn store<'a>(
     server: &'a dyn MeshHost,
-    rights: &'a tribune_state::Rights,
+    permissions: &'a tribune_state::Permissions,
     write: Arc<EntryWrite>,
 ) -> BoxFuture<'a, Result<MeshOutcome, MeshError>> {
     Box::pin(async move {
@@ -260,7 +264,7 @@ fn store<'a>(
         let guard = timeout_at(until, server.mesh().writing.lock()).await;
         let _guard = guard.or(Err(ClusterError::Overloaded))?;
         loop {
-            let Some(command) = check(server, rights, write.clone()).await? else {
+            let Some(command) = check(server, permissions, write.clone()).await? else {
                 return Ok(MeshOutcome::NotNow);
             };
             let keys = changed_keys(&command);
@@ -292,12 +296,12 @@ fn store<'a>(
 /// checks cannot occupy all cores.
 async fn dry_run(
     server: &dyn MeshHost,
-    rights: &tribune_state::Rights,
+    permissions: &tribune_state::Permissions,
     write: Arc<EntryWrite>,
 ) -> Result<MeshOutcome, MeshError> {
     let guard = timeout(LOCK_WAIT_MAX, server.mesh().writing.lock()).await;
     let _guard = guard.or(Err(ClusterError::Overloaded))?;
-    match check(server, rights, write).await? {
+    match check(server, permissions, write).await? {
         Some(command) => Ok(MeshOutcome::Written(changed_keys(&command))),
         None => Ok(MeshOutcome::NotNow),
     }
@@ -307,13 +311,13 @@ async fn dry_run(
 /// Returns `None` if its `cas` index does not match.
 async fn check(
     server: &dyn MeshHost,
-    rights: &tribune_state::Rights,
+    permissions: &tribune_state::Permissions,
     write: Arc<EntryWrite>,
 ) -> Result<Option<EntryCommand>, MeshError> {
     let entries = newest_view(server).await?.entries().clone();
-    let rights = rights.clone();
+    let permissions = permissions.clone();
     let datacenter = server.mesh().settings.datacenter.clone();
-    let planned = spawn_blocking(move || write::plan(&entries, &rights, &datacenter, &write));
+    let planned = spawn_blocking(move || write::plan(&entries, &permissions, &datacenter, &write));
     let command = match planned.await.or(Err(ClusterError::Stopping))? {
         Ok(command) => command,
         Err(WriteError::Denied(denial)) => return Err(denial.into()),

@@ -24,7 +24,7 @@ pub(super) async fn write(
     write: &EntryWrite,
     caller: Caller,
 ) -> Result<MeshOutcome, MeshError> {
-    let route = || entry_route(server.site().site(), write, &|id| server.is_own(id));
+    let route = || entry_route(server.context().context(), write, &|id| server.is_own(id));
     let at_primary = send(server, write, caller.clone());
     match route() {
         // This datacenter became the primary a moment ago. The error makes the caller start again.
@@ -46,8 +46,8 @@ pub(super) async fn write(
     if route() == EntryRoute::Primary {
         return Ok(MeshOutcome::Written(Vec::new()));
     }
-    let rights = server.rights(caller, Consistency::Default).await?;
-    store(server, &rights, Arc::new(write.clone())).await
+    let permissions = server.permissions(caller, Consistency::Default).await?;
+    store(server, &permissions, Arc::new(write.clone())).await
 }
 
 /// Sends a write to the primary, and then waits until the change is copied back, so that the
@@ -58,7 +58,7 @@ async fn send(
     caller: Caller,
 ) -> Result<MeshOutcome, MeshError> {
     let before = server.state();
-    let primary = server.site().site().primary().to_owned();
+    let primary = server.context().context().primary().to_owned();
     let ask = async {
         let write = with_index_of(server, &primary, write.clone(), &caller).await?;
         ask_primary(server, &primary, MeshCall::Write(write), caller.clone()).await

@@ -43,7 +43,9 @@ pub(super) async fn fetch_and_store_settings(
         return Err(ClusterError::UnknownRequest.into());
     };
     let view = server.state();
-    if ca::site(server, &view).has_ledger() && view.connect().ledger().primary_settings != *shared {
+    if ca::context(server, &view).has_ledger()
+        && view.connect().ledger().primary_settings != *shared
+    {
         let change = LedgerChange::PutPrimarySettings((*shared).clone());
         ledger::write(server, vec![change_ledger(change)]).await?;
     }
@@ -57,11 +59,11 @@ pub(crate) async fn obstacles(
     caller: &Caller,
     is_planned: bool,
 ) -> Vec<String> {
-    let current = server.site();
-    if current.site().is_primary() || !server.mesh().settings.is_enabled {
+    let current = server.context();
+    if current.context().is_primary() || !server.mesh().settings.is_enabled {
         return Vec::new();
     }
-    let primary = current.site().primary();
+    let primary = current.context().primary();
     let fetched = if is_planned {
         settings_of_primary(server, primary, caller).await
     } else {
@@ -170,12 +172,12 @@ pub(super) async fn inherit(
     view: &View,
     our_trust: &Trust,
 ) -> Result<(), MeshError> {
-    let site = ca::site(server, view);
+    let context = ca::context(server, view);
     let SettingsAfterPromotion {
         config,
         settings,
         conflicts,
-    } = settings_after_promotion(server, view, &site.ledger().primary_settings)?;
+    } = settings_after_promotion(server, view, &context.ledger().primary_settings)?;
     let mut ca = MeshCa {
         primary: None,
         ..view.mesh_ca().clone()
@@ -183,13 +185,13 @@ pub(super) async fn inherit(
     if let Some(config) = config {
         ca.config = Some(Secret::new(Value::from(config).to_string()));
     }
-    let end_s = site
+    let end_s = context
         .now_s
-        .saturating_add_unsigned(2 * site.service_life.as_secs());
+        .saturating_add_unsigned(2 * context.service_life.as_secs());
     ca.earlier_leaves_end_s = ca.earlier_leaves_end_s.max(end_s);
 
     let mut root = None;
-    if let Some(successor) = promotion::successor(site)
+    if let Some(successor) = promotion::successor(context)
         && let Some(earlier) = our_trust.active()
     {
         let local_root = rotation::active_root(view)?;

@@ -21,7 +21,7 @@ use tribune_state::level::LEVEL_MESH;
 use tribune_state::{Caller, Index, Query, View, query};
 
 use super::{MeshError, MeshHost, ask_primary, ca, ledger};
-use crate::copies::CurrentSite;
+use crate::copies::CurrentContext;
 use crate::{Server, copies};
 
 /// The pause after an error, and how often the task checks this server's state for changes.
@@ -87,18 +87,18 @@ async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
         return Ok(());
     }
 
-    let current = CurrentSite::of(server);
-    let site = current.site();
+    let current = CurrentContext::of(server);
+    let context = current.context();
     let began = Instant::now();
-    if site.view.system().level < LEVEL_MESH {
+    if context.view.system().level < LEVEL_MESH {
         return Err("the service mesh needs this version on all servers".into());
     }
-    let source = site.primary().to_owned();
-    let token = site.token();
+    let source = context.primary().to_owned();
+    let token = context.token();
     let primary = server.link(&source).await?;
     let trust = primary.read(query::trust(), Read::of(&token)).await?;
     // Only the leader changes the chain, so the other servers need no report.
-    let report = if site.is_leader {
+    let report = if context.is_leader {
         ledger::copy_from_primary(server, &source, &token).await
     } else {
         None
@@ -122,7 +122,7 @@ async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     let known = RoundInputs {
         ca_index: server.view().connect().index,
         primary: source.clone(),
-        is_leader: site.is_leader,
+        is_leader: context.is_leader,
     };
     drop(current);
     let local_change = async {
@@ -132,7 +132,7 @@ async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     };
     sleep(began.elapsed().min(INTERVAL)).await;
     let leaf_life = ca::settings(server, &server.view()).lifetimes.leaf;
-    let is_early = chains::has_early_signer(ca::site(server, &server.view()), &trust);
+    let is_early = chains::has_early_signer(ca::context(server, &server.view()), &trust);
     let quiet_time = if is_early {
         EARLY_SIGNER_PAUSE
     } else {
@@ -160,12 +160,12 @@ struct RoundInputs {
 
 impl RoundInputs {
     fn of(server: &Server) -> RoundInputs {
-        let current = CurrentSite::of(server);
-        let site = current.site();
+        let current = CurrentContext::of(server);
+        let context = current.context();
         RoundInputs {
-            ca_index: site.view.connect().index,
-            primary: site.primary().to_owned(),
-            is_leader: site.is_leader,
+            ca_index: context.view.connect().index,
+            primary: context.primary().to_owned(),
+            is_leader: context.is_leader,
         }
     }
 }
@@ -180,25 +180,25 @@ async fn wanted_trust(
     primary_trust: &Trust,
     may_be_lagging: bool,
 ) -> Result<Option<Trust>, MeshError> {
-    let current = CurrentSite::of(server);
-    let view = current.site().view;
+    let current = CurrentContext::of(server);
+    let view = current.context().view;
     check_origin(server, view, primary_trust).await?;
     if primary_trust.active().is_none() {
         return Err("the primary datacenter has no root yet".into());
     }
 
-    let kept = chains::reusable_chain(ca::site(server, view), primary_trust, may_be_lagging);
+    let kept = chains::reusable_chain(ca::context(server, view), primary_trust, may_be_lagging);
     let kept = kept.map(|chain| Trust {
         roots: primary_trust.roots.clone(),
         chain,
     });
     let is_stored = kept.is_some() && kept == view.mesh_ca().primary;
-    let needs_valid_signer =
-        current.site().is_leader && chains::has_early_signer(ca::site(server, view), primary_trust);
+    let needs_valid_signer = current.context().is_leader
+        && chains::has_early_signer(ca::context(server, view), primary_trust);
     if is_stored && !needs_valid_signer {
         return Ok(None);
     }
-    if !current.site().is_leader {
+    if !current.context().is_leader {
         return Err(
             "this datacenter's leader has not stored the primary's roots: see its log".into(),
         );
@@ -215,15 +215,15 @@ async fn wanted_trust(
         .ownership()
         .is_some_and(|owner| owner.is_taking_over)
         && view.mesh_ca().primary.is_none()
-        && !current.site().was_primary();
+        && !current.context().was_primary();
     match ask_primary(server, source, call, token.clone()).await {
         Ok(MeshOutcome::Signed { pem, .. })
-            if is_stored && ca::site(server, view).is_early(&pem) =>
+            if is_stored && ca::context(server, view).is_early(&pem) =>
         {
             Ok(None)
         }
         Ok(MeshOutcome::Signed { pem, trust, .. }) => {
-            let chain = chains::chain_for_intermediate(ca::site(server, view), pem, &trust);
+            let chain = chains::chain_for_intermediate(ca::context(server, view), pem, &trust);
             Ok(Some(Trust {
                 chain,
                 roots: trust.roots,

@@ -18,7 +18,7 @@ use crate::Server;
 
 /// The state of the task, which is reset whenever this server is not the leader.
 #[derive(Default)]
-struct Upkeep {
+struct RootMaintenance {
     enrollment: Enrollment,
     countdown: Countdown,
     renewal: RootRenewal,
@@ -32,12 +32,12 @@ struct Upkeep {
 pub fn run(server: Server) -> Task {
     boxed(async move {
         let clock = Clock::start();
-        let mut upkeep = Upkeep::default();
+        let mut upkeep = RootMaintenance::default();
         loop {
-            let interval = renewal::interval(ca::site(&server, &server.view()));
+            let interval = renewal::interval(ca::context(&server, &server.view()));
             sleep(interval).await;
             if !server.status().is_leader {
-                upkeep = Upkeep::default();
+                upkeep = RootMaintenance::default();
             } else if let Err(error) = upkeep.step(&server, clock).await {
                 tracing::debug!(%error, "cannot change the roots of the built-in CA");
             }
@@ -47,22 +47,25 @@ pub fn run(server: Server) -> Task {
 
 /// The datacenters without whose answer the primary cannot retire an old root.
 pub(crate) fn awaited_datacenters(server: &Server) -> Vec<String> {
-    retirement::awaited_datacenters(ca::site(server, &server.view()), &server.wan_datacenters())
+    retirement::awaited_datacenters(
+        ca::context(server, &server.view()),
+        &server.wan_datacenters(),
+    )
 }
 
-impl Upkeep {
+impl RootMaintenance {
     async fn step(&mut self, server: &Server, clock: Clock) -> Result<(), ClusterError> {
         let view = server.view();
         self.report_invalid_config(server, &view);
-        let site = ca::site(server, &view);
-        let mut commands = self.enrollment.step(site, &server.wan_datacenters());
-        commands.extend(self.countdown.step(site, clock.now()));
+        let context = ca::context(server, &view);
+        let mut commands = self.enrollment.step(context, &server.wan_datacenters());
+        commands.extend(self.countdown.step(context, clock.now()));
         ledger::write(server, commands).await?;
         self.retire_roots(server).await?;
 
         let is_renewal_due = self
             .renewal
-            .is_due(ca::site(server, &server.view()), clock.now());
+            .is_due(ca::context(server, &server.view()), clock.now());
         if !is_renewal_due {
             return Ok(());
         }
@@ -85,9 +88,9 @@ impl Upkeep {
 
     async fn retire_roots(&mut self, server: &Server) -> Result<(), ClusterError> {
         let wan = server.wan_datacenters();
-        let surveyed = retirement::datacenters_to_ask(ca::site(server, &server.view()), &wan);
+        let surveyed = retirement::datacenters_to_ask(ca::context(server, &server.view()), &wan);
         let reports = ledger::survey(server, surveyed.clone()).await?;
-        let mut decided = retirement::decide(ca::site(server, &server.view()), &wan, &reports);
+        let mut decided = retirement::decide(ca::context(server, &server.view()), &wan, &reports);
         // The state may have changed during the survey, so the decision may list a datacenter that
         // was never asked. Do not report such a datacenter as silent.
         decided.silent.retain(|name| surveyed.contains(name));

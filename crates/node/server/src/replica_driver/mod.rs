@@ -28,7 +28,7 @@ use crate::connections::{Connections, FetchError, FetchedSnapshot, RemoteSnapsho
 use crate::fatal_errors::ServerFailure;
 use crate::job_queue::{JobQueue, JobSender, ReplicaJob, Responder};
 use crate::replica_driver::meter::Meter;
-use crate::replica_driver::turns::Drive;
+use crate::replica_driver::turns::TurnRunner;
 use crate::shared_state::Shared;
 
 /// The number of inputs for which the driver keeps memory between turns. Most turns have fewer.
@@ -111,7 +111,7 @@ impl<D> Drop for Driver<D> {
     }
 }
 
-impl<D: Disk + Clone + 'static> Drive for Driver<D> {
+impl<D: Disk + Clone + 'static> TurnRunner for Driver<D> {
     fn turn(&mut self) -> Result<Option<Duration>, ServerFailure> {
         let began = self.clock.now();
         while self.inputs.len() < INPUTS_PER_STEP_MAX

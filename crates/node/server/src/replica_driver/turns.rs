@@ -18,7 +18,7 @@ const DISK_WAIT_MAX: Duration = Duration::from_millis(5);
 
 pub(crate) const REPLICA_THREAD: &str = "replica";
 
-pub(crate) trait Drive: Send {
+pub(crate) trait TurnRunner: Send {
     /// Processes the queued jobs. Returns the time until the next turn is due, or `None` to stop.
     fn turn(&mut self) -> Result<Option<Duration>, ServerFailure>;
 }
@@ -40,14 +40,14 @@ struct DiskActivity {
 
 #[derive(Default)]
 struct State {
-    driver: Option<Box<dyn Drive>>,
+    driver: Option<Box<dyn TurnRunner>>,
     /// The result with which the replica has stopped. Once this is set, no thread takes a turn.
     end: Option<Result<(), ServerFailure>>,
 }
 
 impl Turns {
     /// Runs the replica on the calling thread, until the server stops or fails.
-    pub(crate) fn run(&self, driver: Box<dyn Drive>) -> Result<(), ServerFailure> {
+    pub(crate) fn run(&self, driver: Box<dyn TurnRunner>) -> Result<(), ServerFailure> {
         let state = || self.state.lock().unwrap_or_else(PoisonError::into_inner);
         self.thread.get_or_init(thread::current);
         state().driver = Some(driver);
@@ -142,7 +142,7 @@ mod tests {
     /// Reports each turn, and fails on request.
     struct TestDriver(Sender<()>, Receiver<()>);
 
-    impl Drive for TestDriver {
+    impl TurnRunner for TestDriver {
         fn turn(&mut self) -> Result<Option<Duration>, ServerFailure> {
             let fails = self.1.try_recv().is_ok();
             self.0.send(()).unwrap();

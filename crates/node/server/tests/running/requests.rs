@@ -13,7 +13,7 @@ use tribune_fixtures::log::TestLog;
 use tribune_fixtures::pool::{self, access_with_old};
 use tribune_gossip::{MemberStatus, PoolConfig};
 use tribune_gossip_driver::{Gossip, GossipSockets};
-use tribune_replica::consul_members::Rivals;
+use tribune_replica::consul_members::ConsulQuorum;
 use tribune_rpc::agent_message::{
     AgentRequest, AgentWork, AnswerHead, Greeting, Welcome, decode_begin, encode,
 };
@@ -79,7 +79,7 @@ async fn standby_is_the_cause_of_a_failure_while_a_leader_answers() {
     while server.why_no_leader().await.is_some() {
         tokio::task::yield_now().await;
     }
-    server.set_rivals(Rivals::Electable);
+    server.set_consul_quorum(ConsulQuorum::Electable);
     let cause = server.why_no_leader().await.expect("a cause");
     assert!(cause.contains("in standby"), "{cause}");
     stopped.stop().await.expect("stops");

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail, ensure};
 use tribune_bench::report::Report;
 use tribune_federation::{
-    ArrangeStep, Arranger, FollowInput, FollowStep, Follower, Settings, Site,
+    FollowInput, FollowStep, Follower, OwnershipReconciler, ReconcileStep, ServerContext, Settings,
 };
 use tribune_state::acl::{AclCommand, AclKind, AclRow, Details, TokenDetails};
-use tribune_state::copies::{Arrangement, CopyCommand, CopyScope, Ownership};
+use tribune_state::copies::{CopyCommand, CopyScope, Ownership, OwnershipUpdate};
 use tribune_state::level::LEVEL_MAX;
 use tribune_state::system::SystemCommand;
-use tribune_state::{Body, Command, Entry, LogIndex, Query, Rights, Stamp, Store, View};
+use tribune_state::{Body, Command, Entry, LogIndex, Permissions, Query, Stamp, Store, View};
 
 use crate::Options;
 
@@ -81,18 +81,19 @@ impl Pair {
             claim: None,
             is_taking_over: false,
         };
-        let checked_at = copy.view().copies().arranged_at();
-        let start = Arrangement {
+        let checked_at = copy.view().copies().reconciled_at();
+        let start = OwnershipUpdate {
             checked_at,
             ownership: Some(ownership),
             streams: [].into(),
         };
         write(
             &mut copy,
-            Command::Copies(CopyCommand::Arrange(start).into()),
+            Command::Copies(CopyCommand::SetOwnership(start).into()),
         );
-        let step = Arranger::default().step(site(&settings, &copy.view()), None, false);
-        let ArrangeStep::Write(streams) = step else {
+        let step =
+            OwnershipReconciler::default().step(context(&settings, &copy.view()), None, false);
+        let ReconcileStep::Write(streams) = step else {
             bail!("the secondary adds no stream")
         };
         write(&mut copy, streams);
@@ -136,13 +137,13 @@ impl Pair {
         loop {
             // A server's readers keep a view, so a write must copy what it changes.
             let view = self.copy.view();
-            input = match self.follower.step(site(&self.settings, &view), input) {
+            input = match self.follower.step(context(&self.settings, &view), input) {
                 FollowStep::Ask(_, Some(_)) if has_stored => return Ok(()),
                 FollowStep::Ask(query, _) => {
                     match self
                         .source
                         .view()
-                        .body(&Query::Copies(query.into()), &Rights::All)
+                        .body(&Query::Copies(query.into()), &Permissions::All)
                     {
                         Body::Copies(Some(changes)) if changes.has_news => {
                             FollowInput::Changes(Some(changes))
@@ -163,10 +164,10 @@ impl Pair {
     }
 }
 
-fn site<'a>(settings: &'a Settings, view: &'a View) -> Site<'a> {
+fn context<'a>(settings: &'a Settings, view: &'a View) -> ServerContext<'a> {
     let now = Duration::ZERO;
     let random = view.chain();
-    Site {
+    ServerContext {
         settings,
         view,
         raft_id: 1,

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use tribune_agent_core::client_agent::{ConnectionId, RequestKind, SentRequest};
-use tribune_federation::Standing;
+use tribune_federation::FederationStatus;
 use tribune_mesh_rules::write::EntryWrite;
 use tribune_state::acl::Denial;
 use tribune_state::copies::{Claim, CopyQuery, SourceChanges};
@@ -26,7 +26,7 @@ pub enum Call {
     Adopt(Command),
     HandOver(Claim),
     Copies(CopyQuery, Caller, Option<Index>),
-    Standing,
+    FederationStatus,
 }
 
 impl Call {
@@ -35,7 +35,7 @@ impl Call {
             Call::Forward(Write::Entry(_)) => RequestKind::Once,
             Call::PlainWrite | Call::Forward(_) | Call::Adopt(_) => RequestKind::Write,
             Call::Copies(.., Some(_)) => RequestKind::Wait,
-            Call::Copies(..) | Call::Standing | Call::HandOver(_) => RequestKind::Read,
+            Call::Copies(..) | Call::FederationStatus | Call::HandOver(_) => RequestKind::Read,
         }
     }
 
@@ -54,7 +54,7 @@ pub enum Reply {
     /// With the time of the state that they are from.
     Changes(Option<Box<SourceChanges>>, Duration),
     Denied(Denial),
-    Standing(Option<Standing>),
+    FederationStatus(Option<FederationStatus>),
 }
 
 impl Reply {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tribune_federation::Site;
+use tribune_federation::ServerContext;
 use tribune_federation::route::{
     EntryRoute, Route, absent_deletion, earlier_outcome, entry_route, may_send_on, route,
 };
@@ -14,7 +14,7 @@ use tribune_state::acl::{AclCommand, AclKind, AclRow};
 use tribune_state::copies::{CopyDetail, CopyQuery, CopyScope, RowId};
 use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::stamp::Origin;
-use tribune_state::{Caller, Command, Key, Outcome, Refusal, Rights};
+use tribune_state::{Caller, Command, Key, Outcome, Permissions, Refusal};
 
 use super::calls::{Call, Reply, Sender, Write};
 use super::datacenter::{NAMES, Process, place_of};
@@ -87,10 +87,10 @@ fn use_token(world: &mut World, process: Process) -> RuleResult {
 }
 
 pub fn look_up(world: &mut World, process: Process, caller: Caller, round: usize) -> RuleResult {
-    let (is_needed, primary) = world.ask(process, |site| {
+    let (is_needed, primary) = world.ask(process, |context| {
         (
-            token_lookup::is_needed(site, &caller),
-            place_of(site.primary()),
+            token_lookup::is_needed(context, &caller),
+            place_of(context.primary()),
         )
     });
     if !is_needed || round == LOOKUPS_MAX {
@@ -110,7 +110,7 @@ pub fn look_up(world: &mut World, process: Process, caller: Caller, round: usize
             let (Ok(Reply::Changes(Some(answer), _)), true) = (reply, world.runs(process)) else {
                 return Ok(());
             };
-            match world.ask(process, |site| token_lookup::step(site, &answer)) {
+            match world.ask(process, |context| token_lookup::step(context, &answer)) {
                 Lookup::Done => {}
                 Lookup::Wait | Lookup::AskAgain => {
                     world.resume(process, RETRY_PAUSE, move |world| {
@@ -203,8 +203,8 @@ pub fn submit(
         });
         return Ok(());
     }
-    let (way, primary) = world.ask(process, |site| {
-        (way_of(site, &mut write), place_of(site.primary()))
+    let (way, primary) = world.ask(process, |context| {
+        (way_of(context, &mut write), place_of(context.primary()))
     });
     let Some(way) = way else {
         world.stats.count("writes into a copy refused", 1);
@@ -225,12 +225,12 @@ pub fn submit(
 }
 
 /// None if the write is refused.
-fn way_of(site: Site<'_>, write: &mut Write) -> Option<EntryRoute> {
-    let is_own = |id: &RowId| site.view.copies().is_only_here(id);
+fn way_of(context: ServerContext<'_>, write: &mut Write) -> Option<EntryRoute> {
+    let is_own = |id: &RowId| context.view.copies().is_only_here(id);
     match write {
-        Write::Entry(write) => Some(entry_route(site, write, &is_own)),
+        Write::Entry(write) => Some(entry_route(context, write, &is_own)),
         Write::Command(command) => {
-            match route(site, command, &rows::management_token(0), &is_own) {
+            match route(context, command, &rows::management_token(0), &is_own) {
                 Route::Refuse(_) => None,
                 Route::Here => Some(EntryRoute::Here),
                 Route::Primary => Some(EntryRoute::Primary),
@@ -265,9 +265,9 @@ fn write_here(world: &mut World, forwarding: Forwarding) {
 
 /// The primary's deletion from an entry may have arrived meanwhile.
 fn write_here_too(world: &mut World, mut forwarding: Forwarding) {
-    let site = world.datacenters[forwarding.process.datacenter].lead();
+    let context = world.datacenters[forwarding.process.datacenter].lead();
     let is_entry = matches!(forwarding.write, Write::Entry(_));
-    if is_entry && way_of(site, &mut forwarding.write) == Some(EntryRoute::Primary) {
+    if is_entry && way_of(context, &mut forwarding.write) == Some(EntryRoute::Primary) {
         world.stats.done("copied row written")
     } else {
         write_here(world, forwarding)
@@ -339,11 +339,11 @@ fn receive_since(
     }
     // Entries are sent only once, and carry no origin.
     let origin = matches!(write, Write::Command(_)).then_some(sender.origin);
-    let site = world.datacenters[process.datacenter].site(process.server, world.now(), 0);
-    if !site.is_primary() {
-        let refusal = Outcome::Refused(Refusal::NotOwner(site.primary().to_owned()));
+    let context = world.datacenters[process.datacenter].context(process.server, world.now(), 0);
+    if !context.is_primary() {
+        let refusal = Outcome::Refused(Refusal::NotOwner(context.primary().to_owned()));
         let outcome = origin
-            .and_then(|it| earlier_outcome(site.view, &it))
+            .and_then(|it| earlier_outcome(context.view, &it))
             .unwrap_or(refusal);
         network::answer(world, &sender, Reply::Written(outcome));
         return Ok(());
@@ -379,8 +379,8 @@ fn must_wait(world: &World, process: Process, write: &Write, began: Duration) ->
     !matches!(write, Write::Command(Command::Kv(_)))
         && now < began + SERVER_WAIT
         && own.servers[process.server]
-            .arranger
-            .is_moving(own.site(process.server, now, 0))
+            .reconciler
+            .is_moving(own.context(process.server, now, 0))
 }
 
 pub fn apply(
@@ -393,7 +393,7 @@ pub fn apply(
         Write::Command(command) => command.clone(),
         Write::Entry(write) => {
             let entries = world.datacenters[place].view.entries();
-            let planned = plan(entries, &Rights::All, NAMES[place], write);
+            let planned = plan(entries, &Permissions::All, NAMES[place], write);
             let Ok(Some(command)) = planned else {
                 return Err(Violation {
                     rule: "an entry is valid",

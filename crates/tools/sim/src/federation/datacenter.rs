@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use tribune_federation::{Arranger, Follower, Settings, Site};
+use tribune_federation::{Follower, OwnershipReconciler, ServerContext, Settings};
 use tribune_sorted::SortedMap;
 use tribune_state::acl::{AclSettings, Denial, Resolver};
 use tribune_state::copies::CopyScope;
 use tribune_state::stamp::Origin;
 use tribune_state::{
-    AppliedEntry, Caller, Command, Entry, LogIndex, Restore, Rights, Stamp, Store, View,
+    AppliedEntry, Caller, Command, Entry, LogIndex, Permissions, Restore, Stamp, Store, View,
 };
 
 use super::calls::ParkedRead;
@@ -50,10 +50,10 @@ pub struct Datacenter {
 
 pub struct Server {
     pub settings: Settings,
-    pub arranger: Arranger,
-    /// True while a step of the arranger is under way.
-    pub is_arranging: bool,
-    /// The datacenters that it saw in the pool at the last step of the arranger.
+    pub reconciler: OwnershipReconciler,
+    /// True while a step of the reconciler is under way.
+    pub is_reconciling: bool,
+    /// The datacenters that it saw in the pool at the last step of the reconciler.
     pub pool: [bool; 3],
     pub followers: SortedMap<CopyScope, RunningFollower>,
     started_at: Duration,
@@ -64,8 +64,8 @@ impl Server {
     fn new(settings: Settings, started_at: Duration, starts: u64) -> Server {
         Server {
             settings,
-            arranger: Arranger::default(),
-            is_arranging: false,
+            reconciler: OwnershipReconciler::default(),
+            is_reconciling: false,
             pool: [false; 3],
             followers: SortedMap::new(),
             started_at,
@@ -124,7 +124,7 @@ impl Datacenter {
         }
     }
 
-    pub fn site(&self, server: usize, now: Duration, random: u64) -> Site<'_> {
+    pub fn context(&self, server: usize, now: Duration, random: u64) -> ServerContext<'_> {
         let Server {
             settings,
             started_at,
@@ -134,7 +134,7 @@ impl Datacenter {
         let raft_id = raft_id(server);
         let is_leader = server == self.leader;
         let (now, wall_ms) = (now - *started_at, wall_ms(now));
-        Site {
+        ServerContext {
             settings,
             view,
             raft_id,
@@ -145,11 +145,16 @@ impl Datacenter {
         }
     }
 
-    /// A server's site, with its arranger and its followers.
-    pub fn split(&mut self, server: usize, now: Duration, random: u64) -> (Site<'_>, Machines<'_>) {
+    /// A server's site, with its reconciler and its followers.
+    pub fn split(
+        &mut self,
+        server: usize,
+        now: Duration,
+        random: u64,
+    ) -> (ServerContext<'_>, Machines<'_>) {
         let Server {
             settings,
-            arranger,
+            reconciler,
             followers,
             started_at,
             ..
@@ -158,7 +163,7 @@ impl Datacenter {
         let raft_id = raft_id(server);
         let is_leader = server == self.leader;
         let (now, wall_ms) = (now - *started_at, wall_ms(now));
-        let site = Site {
+        let context = ServerContext {
             settings,
             view,
             raft_id,
@@ -168,17 +173,17 @@ impl Datacenter {
             random,
         };
         (
-            site,
+            context,
             Machines {
-                arranger,
+                reconciler,
                 followers,
             },
         )
     }
 
     /// The site of its leader, for questions that need no clock.
-    pub fn lead(&self) -> Site<'_> {
-        self.site(self.leader, self.servers[self.leader].started_at, 0)
+    pub fn lead(&self) -> ServerContext<'_> {
+        self.context(self.leader, self.servers[self.leader].started_at, 0)
     }
 
     pub fn apply(
@@ -198,8 +203,8 @@ impl Datacenter {
         applied
     }
 
-    pub fn rights(&self, caller: &Caller) -> Result<Rights, Denial> {
-        self.resolver.rights(&self.view, caller, || 0)
+    pub fn permissions(&self, caller: &Caller) -> Result<Permissions, Denial> {
+        self.resolver.permissions(&self.view, caller, || 0)
     }
 
     pub fn access(&self) -> &AclSettings {
@@ -269,7 +274,7 @@ pub enum Wait {
 
 /// The state machines of one server.
 pub struct Machines<'a> {
-    pub arranger: &'a mut Arranger,
+    pub reconciler: &'a mut OwnershipReconciler,
     pub followers: &'a mut SortedMap<CopyScope, RunningFollower>,
 }
 

@@ -26,13 +26,13 @@ struct StepId {
 /// Starts and stops followers, and wakes those that wait on an outdated state.
 pub fn review(world: &mut World, process: Process) -> RuleResult {
     let now = world.now();
-    let (site, machines) = world.datacenters[process.datacenter].split(process.server, now, 0);
-    let sources = site.sources();
+    let (context, machines) = world.datacenters[process.datacenter].split(process.server, now, 0);
+    let sources = context.sources();
     let mut ended = Vec::new();
     let mut woken = Vec::new();
     machines.followers.retain(|scope, running| {
         let stays = sources.get(scope) == Some(&running.follower.status().source);
-        let is_woken = stays && running.wait != Wait::Busy && running.follower.is_outdated(site);
+        let is_woken = stays && running.wait != Wait::Busy && running.follower.is_outdated(context);
         if let (Wait::Read(number), true) = (running.wait, is_woken || !stays) {
             ended.push(number);
         }
@@ -45,7 +45,7 @@ pub fn review(world: &mut World, process: Process) -> RuleResult {
     });
     for (scope, source) in sources {
         machines.followers.entry(scope.clone()).or_insert_with(|| {
-            let follower = Follower::new(scope.clone(), &source, site.now);
+            let follower = Follower::new(scope.clone(), &source, context.now);
             woken.push(StepId {
                 process,
                 scope,
@@ -83,7 +83,7 @@ fn advance(
     let Process {
         datacenter, server, ..
     } = id.process;
-    let (site, machines) = world.datacenters[datacenter].split(server, now, random);
+    let (context, machines) = world.datacenters[datacenter].split(server, now, random);
     let Some(running) = machines
         .followers
         .get_mut(&id.scope)
@@ -92,7 +92,7 @@ fn advance(
         return Ok(());
     };
     let has_no_news = matches!(&input, FollowInput::Changes(Some(answer)) if !answer.has_news);
-    let step = running.follower.step(site, input);
+    let step = running.follower.step(context, input);
     let status = running.follower.status();
     if let Some(read_at) = read_at.filter(|_| has_no_news && status.behind_since.is_none()) {
         running.current_as_of = read_at;
@@ -108,10 +108,10 @@ fn advance(
         _ => Wait::Busy,
     };
     let ends = (datacenter, place_of(&status.source));
-    let token = site.token();
+    let token = context.token();
     let call = match step {
         FollowStep::Ask(query, index) => Call::Copies(query, token, index),
-        FollowStep::AskStanding => Call::Standing,
+        FollowStep::AskStatus => Call::FederationStatus,
         FollowStep::AskEarlier(_) => {
             return hold("all record lineage", false, || format!("{:?}", id.scope));
         }
@@ -132,7 +132,9 @@ fn advance(
     network::call(world, ends, call, |world, reply| {
         let (input, read_at) = match reply {
             Ok(Reply::Changes(changes, read_at)) => (FollowInput::Changes(changes), Some(read_at)),
-            Ok(Reply::Standing(Some(standing))) => (FollowInput::Standing(standing), None),
+            Ok(Reply::FederationStatus(Some(status))) => {
+                (FollowInput::FederationStatus(status), None)
+            }
             Ok(Reply::Denied(why)) => (
                 FollowInput::Failed(CopyError::Denied(why.to_string())),
                 None,

@@ -35,11 +35,11 @@ pub fn operate(world: &mut World) -> RuleResult {
     let pause = world.rng.around(ACTION_INTERVAL);
     world.after(pause, operate);
     let place = world.rng.place(NAMES.len());
-    let site = world.datacenters[place].lead();
-    if site.view.acl().get(AclKind::Method, METHOD).is_none() {
+    let context = world.datacenters[place].lead();
+    if context.view.acl().get(AclKind::Method, METHOD).is_none() {
         return create_method(world, place);
     }
-    let is_primary = site.is_primary();
+    let is_primary = context.is_primary();
     if world.rng.chance(DELETION_PER_MILLE) {
         delete_method(world, place)
     } else if is_primary {

@@ -1,10 +1,9 @@
 //! Simulates three datacenters with lost, slow and one-way links between them. Their servers run
-//! the followers and the arranger of the crate `federation`, while clients write everywhere, and an
+//! the followers and the reconciler of the crate `federation`, while clients write everywhere, and an
 //! operator promotes, restores, rolls back, wipes, settles and makes mistakes.
 //!
 //! The log of each is always committed: the other worlds test consensus.
 
-mod arranging;
 mod calls;
 mod clients;
 mod datacenter;
@@ -18,6 +17,7 @@ mod network;
 mod operator;
 mod promises;
 mod promoting;
+mod reconciling;
 mod rows;
 mod rules;
 mod serving;

@@ -187,13 +187,13 @@ fn wipe(world: &mut World, place: usize, repair_time: Duration) -> RuleResult {
 }
 
 fn delete_replication_token(world: &mut World, place: usize, repair_time: Duration) -> RuleResult {
-    let site = world.datacenters[place].lead();
-    let primary = place_of(site.primary());
+    let context = world.datacenters[place].lead();
+    let primary = place_of(context.primary());
     let owner = world.datacenters[primary].lead();
     let row = owner
         .view
         .acl()
-        .token(&site.token().expose().into())
+        .token(&context.token().expose().into())
         .filter(|_| owner.is_primary());
     let Some(id) = row.filter(|_| primary != place).map(|row| row.id.clone()) else {
         return Ok(());

@@ -14,7 +14,7 @@ use tribune_state::backup::{BackupCommand, RestoreScope, Row};
 use tribune_state::copies::{CopyScope, RowId};
 use tribune_state::level::LEVEL_MAX;
 use tribune_state::system::{ServerRow, SystemCommand};
-use tribune_state::{Command, Outcome, Rights, Store};
+use tribune_state::{Command, Outcome, Permissions, Store};
 use uuid::Uuid;
 
 use super::calls::{Call, Reply, Write};
@@ -232,7 +232,7 @@ pub fn name_primary(world: &mut World, place: usize, primary: usize, is_complete
 pub fn create_replication_tokens(world: &mut World, owner: usize) -> RuleResult {
     for place in 0..NAMES.len() {
         let own = &world.datacenters[owner];
-        if own.lead().is_primary() && own.rights(&rows::replication_token(place)).is_err() {
+        if own.lead().is_primary() && own.permissions(&rows::replication_token(place)).is_err() {
             let row = rows::replication_row(place, world.ledger.next_serial());
             let write = Write::Command(Command::Acl(AclCommand::Create(row.into())));
             clients::apply(world, owner, &write, None)?;
@@ -249,14 +249,15 @@ pub fn settle(world: &mut World, place: usize, is_final: bool) -> RuleResult {
     } else {
         Side::Source
     };
-    let all = differences::list(&world.datacenters[place].view, &Rights::All, &|_| true).rows;
+    let all = differences::list(&world.datacenters[place].view, &Permissions::All, &|_| true).rows;
     let one = world
         .rng
         .pick(&all)
         .filter(|_| !is_final && world.rng.chance(300));
     let name = |row: &Difference| format!("{}/{}", row.kind, row.name);
-    let chosen = world.ask(process, |site| {
-        let choose = |names| settle::choose(site, &Rights::All, &Settlement { keep, names });
+    let chosen = world.ask(process, |context| {
+        let choose =
+            |names| settle::choose(context, &Permissions::All, &Settlement { keep, names });
         match choose(one.map(name).into_iter().collect::<Vec<_>>()) {
             // A deleted row returns only if it is named.
             Err(SettleError::Deleted(_) | SettleError::Unrelated(_)) => {
@@ -284,7 +285,9 @@ pub fn settle(world: &mut World, place: usize, is_final: bool) -> RuleResult {
             .stats
             .count("differences settled", chosen.len() as u64);
         let commands = match keep {
-            Side::Copy => world.ask(process, |site| settle::for_source(site, &scope, &chosen)),
+            Side::Copy => world.ask(process, |context| {
+                settle::for_source(context, &scope, &chosen)
+            }),
             Side::Source => Vec::new(),
         };
         let source = place_of(&source);
@@ -320,8 +323,8 @@ fn send_kept_rows(world: &mut World, settling: Settling, mut commands: Vec<Comma
         keep,
     } = &settling;
     if commands.is_empty() {
-        let commands = world.ask(*process, |site| {
-            settle::for_copy(site, scope, chosen, *keep)
+        let commands = world.ask(*process, |context| {
+            settle::for_copy(context, scope, chosen, *keep)
         });
         world.store(
             *process,
@@ -384,7 +387,7 @@ fn repair(world: &mut World, round: usize) -> RuleResult {
         let settings = own.lead().settings;
         let is_stray = followed != primary && round % 4 == 2;
         let has_token = world.datacenters[primary]
-            .rights(&own.lead().token())
+            .permissions(&own.lead().token())
             .is_ok();
         let lacks_token = place != primary && (own.lead().token().is_anonymous() || !has_token);
         let is_mixed = own

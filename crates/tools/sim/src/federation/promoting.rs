@@ -3,13 +3,13 @@
 use tribune_api::operator::copies::Promotion;
 use tribune_federation::{Peer, promotion};
 use tribune_state::copies::{Claim, CopyScope};
-use tribune_state::{Outcome, Rights};
+use tribune_state::{Outcome, Permissions};
 
-use super::arranging::{catch_up, reads_of, survey};
 use super::calls::{Call, Reply};
 use super::datacenter::{Process, place_of};
 use super::ledger::Cause;
 use super::network;
+use super::reconciling::{catch_up, reads_of, survey};
 use super::world::World;
 use crate::violation::RuleResult;
 
@@ -34,10 +34,10 @@ pub fn promote(world: &mut World, place: usize, is_forced: bool) -> RuleResult {
         let error = owned
             .filter_map(|(_, it)| it.follower.status().error.clone())
             .next();
-        let (report, rivals) = world.ask(process, |site| {
+        let (report, peers_with_newer_rows) = world.ask(process, |context| {
             (
-                promotion::check(site, &peers, error.as_ref()),
-                promotion::rivals(site, &peers),
+                promotion::check(context, &peers, error.as_ref()),
+                promotion::peers_with_newer_rows(context, &peers),
             )
         });
         compare(
@@ -47,7 +47,7 @@ pub fn promote(world: &mut World, place: usize, is_forced: bool) -> RuleResult {
                 is_forced,
                 peers,
                 report,
-                reads: reads_of(&rivals),
+                reads: reads_of(&peers_with_newer_rows),
             },
         )
     };
@@ -59,8 +59,12 @@ fn compare(world: &mut World, mut attempt: Attempt) -> RuleResult {
         return decide(world, attempt);
     };
     let process = attempt.process;
-    let call = world.ask(process, |site| {
-        Call::Copies(promotion::query(site, &scope, &peer), site.token(), None)
+    let call = world.ask(process, |context| {
+        Call::Copies(
+            promotion::query(context, &scope, &peer),
+            context.token(),
+            None,
+        )
     });
     network::call(
         world,
@@ -69,9 +73,10 @@ fn compare(world: &mut World, mut attempt: Attempt) -> RuleResult {
         move |world, reply| {
             let is_compared = match reply {
                 _ if !world.runs(process) => return Ok(()),
-                Ok(Reply::Changes(Some(answer), _)) => world.ask(process, |site| {
+                Ok(Reply::Changes(Some(answer), _)) => world.ask(process, |context| {
                     let report = &mut attempt.report;
-                    promotion::compare(site, &Rights::All, report, (&peer, &scope), &answer).is_ok()
+                    promotion::compare(context, &Permissions::All, report, (&peer, &scope), &answer)
+                        .is_ok()
                 }),
                 _ => false,
             };
@@ -92,19 +97,19 @@ fn decide(world: &mut World, attempt: Attempt) -> RuleResult {
         report,
         ..
     } = attempt;
-    let (claim, is_planned, previous) = world.ask(process, |site| {
-        let is_planned = promotion::is_planned(site, &peers);
+    let (claim, is_planned, previous) = world.ask(process, |context| {
+        let is_planned = promotion::is_planned(context, &peers);
         (
-            promotion::claim(site, &peers),
+            promotion::claim(context, &peers),
             is_planned,
-            site.primary().to_owned(),
+            context.primary().to_owned(),
         )
     });
     world.note(
         process.datacenter,
         format_args!("planned: {is_planned}, {:?}", report.obstacles),
     );
-    let is_outdated = world.ask(process, |site| promotion::is_outdated(site, &report));
+    let is_outdated = world.ask(process, |context| promotion::is_outdated(context, &report));
     let is_allowed = !is_outdated && (is_forced || report.obstacles.is_empty());
     let Some(claim) = claim.filter(|_| is_allowed) else {
         world.stats.count("promotions refused", 1);
@@ -135,7 +140,7 @@ fn decide(world: &mut World, attempt: Attempt) -> RuleResult {
                 catch_up(world, process, reads_of(&[previous]), Box::new(done))
             }
             Ok(Reply::Written(Outcome::Flag(true))) => {
-                let command = world.ask(process, |site| promotion::follow(site, &claim));
+                let command = world.ask(process, |context| promotion::follow(context, &claim));
                 world.store(
                     process,
                     (Vec::from_iter(command), Cause::Server),
@@ -149,7 +154,9 @@ fn decide(world: &mut World, attempt: Attempt) -> RuleResult {
 }
 
 fn take_over(world: &mut World, process: Process, claim: Claim) -> RuleResult {
-    let command = world.ask(process, |site| promotion::take_over(site, Some(claim)));
+    let command = world.ask(process, |context| {
+        promotion::take_over(context, Some(claim))
+    });
     world.store(
         process,
         (vec![command], Cause::Server),

@@ -205,15 +205,15 @@ impl fmt::Display for Brief<'_> {
                 let changes: Vec<_> = part.changes.iter().map(change).collect();
                 write!(out, "{:?} foreign: {is_foreign} {changes:?}", part.scope)
             }
-            CopyCommand::Arrange(arrangement) => {
-                let owner = arrangement.ownership.as_ref().map(|it| {
+            CopyCommand::SetOwnership(update) => {
+                let owner = update.ownership.as_ref().map(|it| {
                     let claim = it
                         .claim
                         .as_ref()
                         .map(|it| (it.term, &it.primary, &it.former));
                     (&it.primary, &it.configured, it.is_taking_over, claim)
                 });
-                write!(out, "arrange {owner:?} {:?}", arrangement.streams)
+                write!(out, "arrange {owner:?} {:?}", update.streams)
             }
             CopyCommand::Token(token, _) => write!(out, "look up {}", row(&token.row)),
             CopyCommand::Adopt { put, delete } => {

@@ -49,19 +49,19 @@ fn note_rival(world: &mut World, place: usize) {
     let Some(handover) = &mut world.promises.handover else {
         return;
     };
-    let site = world.datacenters[place].lead();
-    if handover.claim.primary == NAMES[place] && site.claim() == Some(&handover.claim) {
-        let source = place_of(site.primary());
+    let context = world.datacenters[place].lead();
+    if handover.claim.primary == NAMES[place] && context.claim() == Some(&handover.claim) {
+        let source = place_of(context.primary());
         let is_third = source != place && source != handover.from;
         handover.has_rival |= is_third && world.datacenters[source].lead().is_primary();
     }
 }
 
-/// A datacenter's arrangement has changed.
+/// A datacenter's ownership or streams have changed.
 pub fn check_handover(world: &mut World, place: usize) -> RuleResult {
     note_rival(world, place);
-    let site = world.datacenters[place].lead();
-    let has_taken_over = |claim: &Claim| site.is_primary() && site.claim() == Some(claim);
+    let context = world.datacenters[place].lead();
+    let has_taken_over = |claim: &Claim| context.is_primary() && context.claim() == Some(claim);
     let is_early = world.promises.planned.as_ref().is_some_and(has_taken_over);
     let handover = world
         .promises
@@ -132,17 +132,17 @@ pub fn audit(world: &mut World) -> RuleResult {
             let source = place_of(&source);
             let own = &world.datacenters[copy];
             let accepts = |server| {
-                let token = own.site(server, now, 0).token();
-                !token.is_anonymous() && world.datacenters[source].rights(&token).is_ok()
+                let token = own.context(server, now, 0).token();
+                !token.is_anonymous() && world.datacenters[source].permissions(&token).is_ok()
             };
             if !(0..own.servers.len()).all(accepts) {
                 world.promises.denied_at.insert((copy, scope.clone()), now);
             }
             let disturbed_at = own.disturbed_at.max(world.datacenters[source].disturbed_at);
             // A server that has started asks the others first, and one of them may be silent.
-            let is_arranged = own.view.copies().streams().contains_key(&scope);
+            let is_reconciled = own.view.copies().streams().contains_key(&scope);
             let ready_at = disturbed_at
-                + if is_arranged {
+                + if is_reconciled {
                     Duration::ZERO
                 } else {
                     DIAL_LONGEST
@@ -150,7 +150,8 @@ pub fn audit(world: &mut World) -> RuleResult {
             let calm_since = connected_since(world, copy, source, &scope).max(ready_at);
             // No value of `primary_datacenter` may have a majority. The status then says so.
             let settings = SortedSet::from_iter(own.servers.iter().map(|it| &it.settings.primary));
-            let is_calm = now > calm_since + COPY_TIME_MAX && (is_arranged || settings.len() == 1);
+            let is_calm =
+                now > calm_since + COPY_TIME_MAX && (is_reconciled || settings.len() == 1);
             let pair = Pair {
                 copy,
                 source,
@@ -315,29 +316,31 @@ fn check_status(
 
 /// What still keeps the datacenters from being one federation with equal rows.
 pub fn disagreement(world: &World) -> Option<String> {
-    let sites = world.datacenters.each_ref().map(|own| own.lead());
-    let primaries = SortedSet::from_iter(sites.map(|site| site.primary()));
+    let contexts = world.datacenters.each_ref().map(|own| own.lead());
+    let primaries = SortedSet::from_iter(contexts.map(|context| context.primary()));
     if primaries.len() > 1 {
         return Some(format!(
             "they follow {:?}",
-            sites.map(|site| site.primary())
+            contexts.map(|context| context.primary())
         ));
     }
-    let primary = sites[place_of(sites[0].primary())];
-    for (own, site) in world.datacenters.iter().zip(sites) {
+    let primary = contexts[place_of(contexts[0].primary())];
+    for (own, context) in world.datacenters.iter().zip(contexts) {
         let keys = CopyScope::Keys(COPIED.into());
         for (scope, owner) in [
             (CopyScope::Access, primary),
             (CopyScope::Entries, primary),
-            (keys, sites[0]),
+            (keys, contexts[0]),
         ] {
-            let ids = [site, owner].map(|it| it.view.copied_rows(&scope).map(|it| it.row.id()));
-            let differs = |id: &RowId| match [site, owner].map(|it| it.view.copied_row(id)) {
+            let ids = [context, owner].map(|it| it.view.copied_rows(&scope).map(|it| it.row.id()));
+            let differs = |id: &RowId| match [context, owner].map(|it| it.view.copied_row(id)) {
                 [Some(held), Some(wanted)] => !held.row.has_content_of(&wanted.row),
-                [None, _] => !site.lacks_tokens() || !matches!(id, RowId::Acl(AclKind::Token, _)),
+                [None, _] => {
+                    !context.lacks_tokens() || !matches!(id, RowId::Acl(AclKind::Token, _))
+                }
                 _ => true,
             };
-            let named = site
+            let named = context
                 .view
                 .copies()
                 .conflicts(&scope)
@@ -351,7 +354,7 @@ pub fn disagreement(world: &World) -> Option<String> {
             {
                 return Some(format!(
                     "{id} differs in {} and {}",
-                    site.name(),
+                    context.name(),
                     owner.name()
                 ));
             }
@@ -359,7 +362,7 @@ pub fn disagreement(world: &World) -> Option<String> {
         let followers = own.servers.iter().flat_map(|server| &server.followers);
         let mut statuses = followers.map(|(scope, running)| (scope, running.follower.status()));
         if let Some(behind) = statuses.find(|(_, status)| status.behind_since.is_some()) {
-            return Some(format!("{} is behind: {behind:?}", site.name()));
+            return Some(format!("{} is behind: {behind:?}", context.name()));
         }
     }
     None

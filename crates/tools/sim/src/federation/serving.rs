@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use tribune_federation::{Standing, promotion};
+use tribune_federation::{FederationStatus, promotion};
 use tribune_state::acl::may_ask;
 use tribune_state::copies::CopyDetail;
 use tribune_state::kv::KvCommand;
@@ -30,14 +30,14 @@ pub fn serve(world: &mut World, place: usize, sender: Sender, call: Rc<Call>) ->
             Reply::Written(world.commit(place, command.clone(), Cause::Settlement, origin)?)
         }
         Call::HandOver(claim) => {
-            let outcome = match world.ask(process, |site| promotion::follow(site, claim)) {
+            let outcome = match world.ask(process, |context| promotion::follow(context, claim)) {
                 Some(command) => world.commit(place, command, Cause::Server, None)?,
                 None => Outcome::Flag(world.datacenters[place].lead().claim() == Some(claim)),
             };
             rules::note_handover(world, place, claim);
             Reply::Written(outcome)
         }
-        Call::Standing => Reply::Standing(world.ask(process, Standing::of)),
+        Call::FederationStatus => Reply::FederationStatus(world.ask(process, FederationStatus::of)),
         Call::Copies(..) => {
             let ends_at = world.now() + READ_WAIT_MAX;
             return read(
@@ -93,10 +93,10 @@ fn read(world: &mut World, place: usize, mut parked: ParkedRead) -> RuleResult {
     };
     let own = &mut world.datacenters[place];
     let query = Query::Copies(query.clone().into());
-    let rights = own.rights(caller);
-    let reply = match rights.and_then(|it| may_ask(own.access(), &it, &query).map(|()| it)) {
-        Ok(rights) => {
-            let answer = own.view.answer(&query, &rights);
+    let permissions = own.permissions(caller);
+    let reply = match permissions.and_then(|it| may_ask(own.access(), &it, &query).map(|()| it)) {
+        Ok(permissions) => {
+            let answer = own.view.answer(&query, &permissions);
             if wait.is_some_and(|index| answer.index <= index) && now < parked.ends_at {
                 parked.topics = own.view.topics(&query);
                 own.parked.push(parked);
@@ -133,18 +133,18 @@ pub fn wake(world: &mut World, place: usize, events: &[Event]) -> RuleResult {
             _ => waited == topic,
         })
     };
-    let changes_rights = events.contains(&Event::Acl {
-        changes_rights: true,
+    let changes_permissions = events.contains(&Event::Acl {
+        changes_permissions: true,
     });
     for parked in std::mem::take(&mut world.datacenters[place].parked) {
         let is_denied = || {
             matches!(&*parked.call, Call::Copies(_, caller, _)
-                if world.datacenters[place].rights(caller).is_err())
+                if world.datacenters[place].permissions(caller).is_err())
         };
         let is_woken = now >= parked.ends_at
             || events.contains(&Event::Reset)
             || parked.topics.iter().any(is_touched)
-            || changes_rights && is_denied();
+            || changes_permissions && is_denied();
         match is_woken {
             _ if !world.network.is_open(parked.sender.number) => {}
             true => read(world, place, parked)?,

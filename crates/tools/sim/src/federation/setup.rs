@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::datacenter::Process;
 use super::world::{Actors, World};
-use super::{arranging, clients, following, logins, nemesis, network, operator, rules, serving};
+use super::{clients, following, logins, nemesis, network, operator, reconciling, rules, serving};
 use crate::violation::RuleResult;
 use crate::workload::Scale;
 
@@ -38,5 +38,5 @@ fn start(world: &mut World) -> RuleResult {
 
 fn review(world: &mut World, process: Process) -> RuleResult {
     following::review(world, process)?;
-    arranging::review(world, process)
+    reconciling::review(world, process)
 }

@@ -5,7 +5,7 @@ use std::fmt::Arguments;
 use std::rc::Rc;
 use std::time::Duration;
 
-use tribune_federation::Site;
+use tribune_federation::ServerContext;
 use tribune_state::copies::begin_epoch;
 use tribune_state::stamp::Origin;
 use tribune_state::{Command, Event, LogIndex, Outcome};
@@ -37,7 +37,7 @@ pub type Action = Box<dyn FnOnce(&mut World) -> RuleResult>;
 pub(super) struct Actors {
     pub start: fn(&mut World) -> RuleResult,
     pub serve: fn(&mut World, usize, Sender, Rc<Call>) -> RuleResult,
-    /// A datacenter's arrangement has changed.
+    /// A datacenter's ownership or streams have changed.
     pub arranged: fn(&mut World, usize) -> RuleResult,
     pub wake: fn(&mut World, usize, &[Event]) -> RuleResult,
     /// A server sees its datacenter's new state.
@@ -113,10 +113,14 @@ impl World {
     }
 
     /// Calls the shipped code as one server.
-    pub(super) fn ask<T>(&mut self, process: Process, decide: impl FnOnce(Site<'_>) -> T) -> T {
+    pub(super) fn ask<T>(
+        &mut self,
+        process: Process,
+        decide: impl FnOnce(ServerContext<'_>) -> T,
+    ) -> T {
         let now = self.queue.now();
         let random = self.rng.any();
-        decide(self.datacenters[process.datacenter].site(process.server, now, random))
+        decide(self.datacenters[process.datacenter].context(process.server, now, random))
     }
 
     pub(super) fn any_server(&mut self, datacenter: usize) -> Process {
@@ -150,7 +154,7 @@ impl World {
         if cause == Cause::Settlement {
             self.promises.logins.note_settlement(after);
         }
-        if after.copies().arranged_at() != before.copies().arranged_at() {
+        if after.copies().reconciled_at() != before.copies().reconciled_at() {
             (self.actors.arranged)(self, place)?;
             self.datacenters[place].disturbed_at = now;
         }

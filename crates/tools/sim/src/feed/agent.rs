@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tribune_agent_core::copies::{Copies, DownPolicy, Moment, RightsCache, RightsStep};
+use tribune_agent_core::cache::{
+    CacheContext, ClientCache, DownPolicy, PermissionCache, PermissionStep,
+};
 use tribune_agent_core::views::keepers::holders;
 use tribune_agent_core::views::{Confirmation, Found, StreamId, Views};
 use tribune_sorted::SortedMap;
 use tribune_state::feed::{FeedTopic, Scope};
-use tribune_state::{Caller, Index, Rights, ServiceName};
+use tribune_state::{Caller, Index, Permissions, ServiceName};
 
 use super::history::{History, bytes, resolver};
 use super::server::Server;
@@ -19,11 +21,11 @@ pub const TOKEN_TTL: Duration = Duration::from_secs(3);
 
 /// What servers have told an agent about permissions, recorded apart from the code under test.
 #[derive(Default)]
-pub struct ToldRights {
+pub struct ToldPermissions {
     /// The last ones that it fetched for each token.
-    pub fetched: SortedMap<Caller, Rights>,
+    pub fetched: SortedMap<Caller, Permissions>,
     /// The same at the time of each remembered answer.
-    pub of_answers: SortedMap<Bytes, Option<Rights>>,
+    pub of_answers: SortedMap<Bytes, Option<Permissions>>,
     /// The highest index on each stream.
     pub streamed: SortedMap<StreamId, Index>,
 }
@@ -31,14 +33,14 @@ pub struct ToldRights {
 #[derive(Default)]
 pub struct Agent {
     pub name: String,
-    pub copies: Copies,
+    pub cache: ClientCache,
     pub down_policy: DownPolicy,
     pub started_at: Duration,
     /// When a server last sent anything, or the connection ended.
     pub heard_at: Duration,
     /// It reaches no server before this time.
     pub cut_until: Duration,
-    pub told: ToldRights,
+    pub told: ToldPermissions,
     /// The number and the token of each stream that a server has.
     pub streams: SortedMap<StreamId, Option<(u64, Caller)>>,
     /// None while it has no connection.
@@ -53,27 +55,27 @@ pub struct Agent {
 
 impl Agent {
     pub fn new(name: String, down_policy: DownPolicy, age_max: Duration) -> Agent {
-        let rights = RightsCache::new(resolver().into(), TOKEN_TTL, down_policy);
-        let copies = Copies {
-            rights,
+        let permissions = PermissionCache::new(resolver().into(), TOKEN_TTL, down_policy);
+        let cache = ClientCache {
+            permissions,
             age_max,
-            ..Copies::default()
+            ..ClientCache::default()
         };
         Agent {
             name,
-            copies,
+            cache,
             down_policy,
             ..Agent::default()
         }
     }
 
     pub fn restart(&mut self, now: Duration) {
-        let moment = self.moment(now);
-        let age_max = self.copies.age_max;
+        let context = self.context(now);
+        let age_max = self.cache.age_max;
         let saved = self
-            .copies
+            .cache
             .views
-            .save(moment.now, moment.wall_ms, Duration::ZERO);
+            .save(context.now, context.wall_ms, Duration::ZERO);
         let fresh = Agent::new(self.name.clone(), self.down_policy, age_max);
         *self = Agent {
             started_at: now,
@@ -81,13 +83,13 @@ impl Agent {
             cut_until: self.cut_until,
             ..fresh
         };
-        self.copies.views = Views::restore(saved, moment.wall_ms, age_max);
+        self.cache.views = Views::restore(saved, context.wall_ms, age_max);
     }
 
     /// The wall clock is the time of the world, and the agent's own clock starts with its process.
-    pub fn moment(&self, now: Duration) -> Moment {
+    pub fn context(&self, now: Duration) -> CacheContext {
         let at = self.heard_at.saturating_sub(self.started_at);
-        Moment {
+        CacheContext {
             now: now - self.started_at,
             wall_ms: now.as_millis().try_into().unwrap_or(u64::MAX),
             heard: Confirmation {
@@ -101,31 +103,33 @@ impl Agent {
     }
 
     /// Resolves the permissions of a caller as the shipped cache directs.
-    pub fn rights(
+    pub fn permissions(
         &mut self,
         now: Duration,
         history: &History,
         server: Option<&Server>,
         caller: &Caller,
-    ) -> Option<Rights> {
-        let moment = self.moment(now);
-        let cache = &mut self.copies.rights;
-        let mut renew = |cache: &mut RightsCache| {
-            let rights = history.rights(server?.index(), caller);
-            cache.confirm(moment.now, caller, &rights);
-            self.told.fetched.insert(caller.clone(), rights.clone());
-            Some(rights)
+    ) -> Option<Permissions> {
+        let context = self.context(now);
+        let cache = &mut self.cache.permissions;
+        let mut renew = |cache: &mut PermissionCache| {
+            let permissions = history.permissions(server?.index(), caller);
+            cache.confirm(context.now, caller, &permissions);
+            self.told
+                .fetched
+                .insert(caller.clone(), permissions.clone());
+            Some(permissions)
         };
-        match cache.resolve(&moment, caller) {
-            RightsStep::Use(rights) => Some(rights),
-            RightsStep::UseAndRenew(rights) => {
+        match cache.resolve(&context, caller) {
+            PermissionStep::Use(permissions) => Some(permissions),
+            PermissionStep::UseAndRenew(permissions) => {
                 renew(cache);
-                Some(rights)
+                Some(permissions)
             }
-            RightsStep::AskServer { outdated, .. } => {
-                renew(cache).or_else(|| cache.without_server(moment.now, caller, outdated))
+            PermissionStep::AskServer { outdated, .. } => {
+                renew(cache).or_else(|| cache.without_server(context.now, caller, outdated))
             }
-            RightsStep::Refuse(_) => None,
+            PermissionStep::Refuse(_) => None,
         }
     }
 
@@ -153,17 +157,17 @@ impl Agent {
             .streamed
             .get(&StreamId::Token(caller.digest()))
             .map_or(1, |it| it.0);
-        let all_rights = (since..=history.newest().0)
+        let all_permissions = (since..=history.newest().0)
             .rev()
-            .map(|it| history.rights(Index(it), caller));
-        let mut all_rights =
-            all_rights.filter(|it| Some(it.fingerprint()) == position.scope.map(|it| it.rights));
-        let Some(rights) = all_rights.next() else {
+            .map(|it| history.permissions(Index(it), caller));
+        let mut all_permissions = all_permissions
+            .filter(|it| Some(it.fingerprint()) == position.scope.map(|it| it.permissions));
+        let Some(permissions) = all_permissions.next() else {
             return hold("a view belongs to its rights", false, || {
                 format!("{position:?}")
             });
         };
-        let truth = history.state(position.index).answer(&query, &rights);
+        let truth = history.state(position.index).answer(&query, &permissions);
         let own = found.content.rows.answer(&query);
         let is_same = own.is_some_and(|body| bytes(&body) == bytes(&truth.body))
             && (truth.index, truth.is_filtered)
@@ -180,7 +184,7 @@ impl Agent {
         service: &ServiceName,
     ) -> Result<bool, Violation> {
         let keepers = || self.keepers.iter().map(String::as_str);
-        let Some(sealed) = self.copies.views.hand_out(service, &self.name, keepers()) else {
+        let Some(sealed) = self.cache.views.hand_out(service, &self.name, keepers()) else {
             return Ok(false);
         };
         let has_place = holders(service, keepers()).contains(&self.name.as_str());
@@ -188,7 +192,9 @@ impl Agent {
             format!("{} for {service}", self.name)
         })?;
         let query = FeedTopic::Service(service.clone()).query();
-        let truth = history.state(sealed.seal.index).body(&query, &Rights::All);
+        let truth = history
+            .state(sealed.seal.index)
+            .body(&query, &Permissions::All);
         let is_true = sealed.seal.covers(service, &Vec::from(sealed.rows.clone()))
             && sealed
                 .rows

@@ -10,7 +10,7 @@ use tribune_state::feed::FeedTopic;
 use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::system::SystemCommand;
 use tribune_state::txn::{KvOp, TxnCommand, TxnOp};
-use tribune_state::{Caller, Command, Entry, Index, LogIndex, Rights, Stamp, Store, View};
+use tribune_state::{Caller, Command, Entry, Index, LogIndex, Permissions, Stamp, Store, View};
 
 use crate::rng::Rng;
 
@@ -104,9 +104,9 @@ impl History {
         &self.states[usize::try_from(index.0).unwrap_or_default()]
     }
 
-    pub fn rights(&self, index: Index, caller: &Caller) -> Rights {
+    pub fn permissions(&self, index: Index, caller: &Caller) -> Permissions {
         self.acl
-            .rights(self.state(index), caller, || 0)
+            .permissions(self.state(index), caller, || 0)
             .unwrap_or_default()
     }
 

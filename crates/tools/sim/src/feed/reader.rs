@@ -78,8 +78,8 @@ impl Reader {
             after: None,
             ..self.query.clone()
         }));
-        let rights = history.rights(batch.end.index, &self.caller);
-        let Body::Feed(truth) = history.state(batch.end.index).body(&all, &rights) else {
+        let permissions = history.permissions(batch.end.index, &self.caller);
+        let Body::Feed(truth) = history.state(batch.end.index).body(&all, &permissions) else {
             return Ok(());
         };
         let truth = TopicRows::from(truth.snapshot.map(|(_, rows)| rows).unwrap_or_default());

@@ -48,7 +48,7 @@ impl Stream {
         let view = access.view();
         access
             .acl
-            .rights(&view, &self.caller, || 0)
+            .permissions(&view, &self.caller, || 0)
             .ok()
             .filter(|it| it.reads_catalog())?;
         Seal::of(&view, service, 0).map(Message::Seal)

@@ -4,15 +4,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tribune_agent_core::copies::{
-    ClientRead, DnsMemory, DownPolicy, KeeperAccess, MemoryCopy, ReadInput, ReadMode, ReadStep,
-    RememberedAnswer,
+use tribune_agent_core::cache::{
+    CachedDnsAnswer, ClientRead, DnsMemory, DownPolicy, KeeperAccess, ReadInput, ReadMode,
+    ReadStep, RememberedAnswer,
 };
 use tribune_agent_core::views::{Found, SealedRows};
 use tribune_state::acl::may_ask;
 use tribune_state::codec::{decode_answer, encode_answer, encode_query};
 use tribune_state::feed::FeedTopic;
-use tribune_state::{Answer, Caller, Index, Rights};
+use tribune_state::{Answer, Caller, Index, Permissions};
 
 use super::agent::{Agent, TOKEN_TTL};
 use super::history::{History, bytes};
@@ -39,12 +39,12 @@ impl StaleRead<'_> {
         let query = self.topic.query();
         let caller = self.caller.clone();
         let key = encode_query(&query, &caller);
-        let moment = self.agent.moment(self.now);
+        let context = self.agent.context(self.now);
         if is_dns {
             let mut memory = DnsMemory::<()>::default();
             let token = (&caller, &caller.digest());
-            if let Some(MemoryCopy::View(view)) =
-                memory.find(&mut self.agent.copies, &moment, &query, token)
+            if let Some(CachedDnsAnswer::View(view)) =
+                memory.find(&mut self.agent.cache, &context, &query, token)
             {
                 return self
                     .use_view(&key, &view, view.age)
@@ -60,7 +60,7 @@ impl StaleRead<'_> {
         let mut input = ReadInput::Start;
         loop {
             input = match (
-                read.step(&mut self.agent.copies, &moment, input),
+                read.step(&mut self.agent.cache, &context, input),
                 self.server,
             ) {
                 (ReadStep::FromView(view, age), _) => {
@@ -68,9 +68,9 @@ impl StaleRead<'_> {
                         .use_view(&key, &view, age)
                         .map(|()| "stale read from a view");
                 }
-                (ReadStep::FromKeeper(list, rights, age), _) => {
+                (ReadStep::FromKeeper(list, permissions, age), _) => {
                     return self
-                        .check_list(list, &rights, age)
+                        .check_list(list, &permissions, age)
                         .map(|()| "stale read from a keeper");
                 }
                 (ReadStep::FromLastAnswer(rows, age), _) => {
@@ -81,12 +81,12 @@ impl StaleRead<'_> {
                 (ReadStep::ConfirmView(..), None) => ReadInput::ViewUnconfirmed,
                 (ReadStep::ConfirmView(feed, _), Some(server)) => {
                     self.agent.heard_at = self.now;
-                    let heard = self.agent.moment(self.now).heard;
+                    let heard = self.agent.context(self.now).heard;
                     server
                         .read(&feed, &caller)
                         .map_or(ReadInput::ViewUnusable, |(batch, at)| {
                             self.agent
-                                .copies
+                                .cache
                                 .views
                                 .confirm(heard, (&feed, &caller), &batch, at);
                             ReadInput::ViewConfirmed
@@ -107,7 +107,7 @@ impl StaleRead<'_> {
                     return Ok("stale read from a server");
                 }
                 (ReadStep::AskKeepers(_), _) => ReadInput::KeeperList(list.clone()),
-                (ReadStep::ResolveRights, _) => ReadInput::Rights(self.rights()),
+                (ReadStep::ResolvePermissions, _) => ReadInput::Permissions(self.permissions()),
                 (ReadStep::Refuse(_), _) => return Ok("refused stale read"),
             };
         }
@@ -116,31 +116,40 @@ impl StaleRead<'_> {
     fn ask_server(&mut self, server: &Server, read: &ClientRead, key: &Bytes) {
         self.agent.heard_at = self.now;
         let query = self.topic.query();
-        let moment = self.agent.moment(self.now);
-        let rights = self.history.rights(server.index(), &self.caller);
-        if let Err(why) = may_ask(&self.agent.copies.rights.resolver.settings, &rights, &query) {
-            return self.agent.copies.deny(key, &self.caller, &why);
+        let context = self.agent.context(self.now);
+        let permissions = self.history.permissions(server.index(), &self.caller);
+        if let Err(why) = may_ask(
+            &self.agent.cache.permissions.resolver.settings,
+            &permissions,
+            &query,
+        ) {
+            return self.agent.cache.deny(key, &self.caller, &why);
         }
-        let answer = self.history.state(server.index()).answer(&query, &rights);
-        read.note_answer(&mut self.agent.copies, &moment, &answer.body);
-        if let Some((rows, rights)) = encode_answer(&answer, usize::MAX).zip(self.rights()) {
+        let answer = self
+            .history
+            .state(server.index())
+            .answer(&query, &permissions);
+        read.note_answer(&mut self.agent.cache, &context, &answer.body);
+        if let Some((rows, permissions)) =
+            encode_answer(&answer, usize::MAX).zip(self.permissions())
+        {
             self.agent
                 .told
                 .of_answers
-                .insert(key.clone(), Some(rights.clone()));
+                .insert(key.clone(), Some(permissions.clone()));
             let last = RememberedAnswer {
                 rows,
-                confirmed: moment.heard,
-                rights,
+                confirmed: context.heard,
+                permissions,
                 version: None,
             };
-            self.agent.copies.answers.put(key.clone(), last);
+            self.agent.cache.answers.put(key.clone(), last);
         }
     }
 
-    fn rights(&mut self) -> Option<Rights> {
+    fn permissions(&mut self) -> Option<Permissions> {
         self.agent
-            .rights(self.now, self.history, self.server, &self.caller)
+            .permissions(self.now, self.history, self.server, &self.caller)
     }
 
     fn use_view(&mut self, key: &Bytes, view: &Found, age: Option<Duration>) -> RuleResult {
@@ -148,13 +157,13 @@ impl StaleRead<'_> {
             .check_view(self.history, &self.topic, &self.caller, view)?;
         self.check_stated_age(age.unwrap_or_default(), self.time_without_server())?;
         self.check_age_limits(age.unwrap_or_default())?;
-        if self.agent.copies.is_outdated(key, view) {
-            let moment = self.agent.moment(self.now);
+        if self.agent.cache.is_outdated(key, view) {
+            let context = self.agent.context(self.now);
             let answer = view.content.answer(&self.topic.query());
             let rows = answer.and_then(|answer| encode_answer(&answer, usize::MAX));
             self.agent
-                .copies
-                .replace_answer(&moment, key.clone(), &self.caller, view, rows);
+                .cache
+                .replace_answer(&context, key.clone(), &self.caller, view, rows);
             let told = &mut self.agent.told;
             told.of_answers
                 .insert(key.clone(), told.fetched.get(&self.caller).cloned());
@@ -162,10 +171,10 @@ impl StaleRead<'_> {
         Ok(())
     }
 
-    fn check_list(&self, list: SealedRows, rights: &Rights, age: Duration) -> RuleResult {
+    fn check_list(&self, list: SealedRows, permissions: &Permissions, age: Duration) -> RuleResult {
         self.check_stated_age(age, self.now - Duration::from_millis(list.seal.at_ms))?;
         self.check_age_limits(age)?;
-        let answer = list.answer(&self.topic.query(), rights);
+        let answer = list.answer(&self.topic.query(), permissions);
         let is_permitted = answer
             .as_ref()
             .is_some_and(|it| self.is_permitted(it, it.index));
@@ -192,9 +201,13 @@ impl StaleRead<'_> {
 
     /// True if the permissions that the agent fetched last give this answer in that state.
     fn is_permitted(&self, answer: &Answer, index: Index) -> bool {
-        let truth = |rights| self.history.state(index).body(&self.topic.query(), rights);
-        let rights = self.agent.told.fetched.get(&self.caller);
-        rights.is_some_and(|rights| bytes(&truth(rights)) == bytes(&answer.body))
+        let truth = |permissions| {
+            self.history
+                .state(index)
+                .body(&self.topic.query(), permissions)
+        };
+        let permissions = self.agent.told.fetched.get(&self.caller);
+        permissions.is_some_and(|permissions| bytes(&truth(permissions)) == bytes(&answer.body))
     }
 
     fn time_without_server(&self) -> Duration {
@@ -215,7 +228,7 @@ impl StaleRead<'_> {
         let what = || format!("{:?} is {age:?} old", self.topic);
         hold(
             "no copy is older than max_stale",
-            age <= self.agent.copies.age_max,
+            age <= self.agent.cache.age_max,
             what,
         )?;
         self.check_down_policy(age)

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tribune_agent_core::copies::DownPolicy::{Allow, AsyncCache, Deny, ExtendCache};
+use tribune_agent_core::cache::DownPolicy::{Allow, AsyncCache, Deny, ExtendCache};
 use tribune_agent_core::views::keepers::holders;
 use tribune_agent_core::views::{Confirmation, StreamId, ViewEffect};
 use tribune_sorted::SortedMap;
@@ -187,7 +187,7 @@ impl World {
         let now = self.uptime(number);
         let caller = Caller::from(any_of(&mut self.rng, &TOKENS));
         let agent = &mut self.agents[number];
-        let found = agent.copies.views.find(now, 0, &topic, &caller.digest());
+        let found = agent.cache.views.find(now, 0, &topic, &caller.digest());
         if let Some(found) = &found {
             agent.check_view(&self.history, &topic, &caller, found)?;
             self.stats.done(if found.age.is_none() {
@@ -210,10 +210,10 @@ impl World {
             && let Some((batch, at)) = server.read(&query, &caller)
         {
             agent
-                .copies
+                .cache
                 .views
                 .confirm(confirmation(now), (&query, &caller), &batch, at);
-            agent.copies.views.want(now, topic, &caller);
+            agent.cache.views.want(now, topic, &caller);
         }
         self.carry_out(number);
         Ok(())
@@ -225,7 +225,7 @@ impl World {
         let number = cut_off.filter(|_| self.rng.chance(700)).unwrap_or(number);
         let topic = any_topic(&mut self.rng);
         let keeper = &self.agents[self.rng.place(AGENTS)];
-        let views = &keeper.copies.views;
+        let views = &keeper.cache.views;
         let keepers = keeper.keepers.iter().map(String::as_str);
         let list = match &topic {
             FeedTopic::Service(service) => views.hand_out(service, &keeper.name, keepers).cloned(),
@@ -311,7 +311,7 @@ impl World {
     fn end_stream(&mut self, number: usize, id: &StreamId) {
         let agent = &mut self.agents[number];
         agent
-            .copies
+            .cache
             .views
             .lose(id, confirmation(self.queue.now() - agent.started_at));
         if let Some((stream, _)) = agent.streams.get_mut(id).and_then(Option::take) {
@@ -341,7 +341,7 @@ impl World {
         for service in SERVICES.map(ServiceName::from) {
             if holders(&service, agent.keepers.iter().map(String::as_str)).contains(&&*agent.name) {
                 agent
-                    .copies
+                    .cache
                     .views
                     .want(now, FeedTopic::Service(service), &TOKENS[0].into());
             }
@@ -351,7 +351,7 @@ impl World {
             .iter_mut()
             .filter(|(_, stream)| stream.is_none())
         {
-            if let Some((query, caller)) = agent.copies.views.subscription(id) {
+            if let Some((query, caller)) = agent.cache.views.subscription(id) {
                 self.last_stream += 1;
                 self.streams.insert(self.last_stream, (number, id.clone()));
                 *stream = Some((self.last_stream, caller.clone()));
@@ -378,22 +378,22 @@ impl World {
                     let streamed = agent.told.streamed.entry(id.clone()).or_default();
                     *streamed = batch.end.index.max(*streamed);
                 }
-                if agent.copies.forget_changed_rights(caller, &batch) {
+                if agent.cache.forget_changed_permissions(caller, &batch) {
                     let server = agent.server.and_then(|it| self.servers[it].as_ref());
-                    agent.rights(now, &self.history, server, caller);
+                    agent.permissions(now, &self.history, server, caller);
                 }
                 agent
-                    .copies
+                    .cache
                     .views
                     .receive(now - agent.started_at, &id, caller, &batch, at)
             }
             (Message::Seal(mut seal), _) => {
-                seal.at_ms = agent.moment(now).wall_ms;
-                agent.copies.views.seal(&id, seal, Bytes::new());
+                seal.at_ms = agent.context(now).wall_ms;
+                agent.cache.views.seal(&id, seal, Bytes::new());
                 true
             }
             (Message::Denied, StreamId::View(topic, _)) => {
-                agent.copies.revoke(Some(topic), caller);
+                agent.cache.revoke(Some(topic), caller);
                 false
             }
             (Message::Denied, StreamId::Token(_)) => false,
@@ -405,7 +405,7 @@ impl World {
     }
 
     fn carry_out(&mut self, number: usize) {
-        for effect in self.agents[number].copies.views.take_effects() {
+        for effect in self.agents[number].cache.views.take_effects() {
             match effect {
                 ViewEffect::Start(id) => drop(self.agents[number].streams.insert(id, None)),
                 ViewEffect::Stop(id) => {
@@ -448,14 +448,14 @@ impl World {
             let agent = &mut self.agents[self.rng.place(AGENTS)];
             let caller = Caller::from(any_of(&mut self.rng, &TOKENS));
             let query = topic.query();
-            let found = agent.copies.views.find(now, 0, &topic, &caller.digest());
+            let found = agent.cache.views.find(now, 0, &topic, &caller.digest());
             let Some(found) = found.filter(|found| found.is_followed) else {
                 continue;
             };
             let truth = self
                 .history
                 .state(newest)
-                .body(&query, &self.history.rights(newest, &caller));
+                .body(&query, &self.history.permissions(newest, &caller));
             let is_current = found
                 .content
                 .rows
@@ -469,7 +469,7 @@ impl World {
             let query = FeedTopic::Service(service.clone()).query();
             let truth = bytes(&self.history.state(newest).body(&query, &Default::default()));
             let is_current = |agent: &&Agent| {
-                let sealed = agent.copies.views.hand_out(
+                let sealed = agent.cache.views.hand_out(
                     &service,
                     &agent.name,
                     agent.keepers.iter().map(String::as_str),

@@ -1,16 +1,17 @@
-//! The agent's shell: it admits proxies, carries out the effects of their feeds, and reads from the
+//! The agent's shell: it admits proxies, carries out the effects of their updaters, and reads from the
 //! servers. Each subscription reads at its own pace, so readings arrive in any order.
 
 use std::time::Duration;
 
 use tribune_mesh_control_core::{
-    AgentFacts, Applicant, ConnectionId, Effect, FailoverRank, Feed, Input, ProxyRecord, ReadError,
-    Reader, Reading, Renewal, Roster, Subject, Subscription, SubscriptionId, Topic,
+    AgentFacts, ConnectingProxy, ConnectionId, Effect, FailoverRank, Input, ProxyRecord,
+    ProxyUpdater, ReadError, Reader, Reading, Renewal, Roster, Subject, Subscription,
+    SubscriptionId, Topic,
 };
 use tribune_mesh_model::stream::{Certificate, Instances};
 use tribune_sorted::SortedMap;
 use tribune_state::acl::{Denial, Resource};
-use tribune_state::{Rights, Secret};
+use tribune_state::{Permissions, Secret};
 
 use super::rules;
 use super::servers::{DATACENTER, WEST};
@@ -34,7 +35,7 @@ pub struct Agent {
 pub struct Stream {
     pub id: StreamId,
     connection: ConnectionId,
-    feed: Feed,
+    updater: ProxyUpdater,
     subscriptions: SortedMap<SubscriptionId, Subscription>,
     pub opened_at: Duration,
 }
@@ -68,7 +69,7 @@ impl Agent {
             return;
         };
         let id = stream
-            .feed
+            .updater
             .registration()
             .map_or("", |registration| &registration.id);
         self.roster.disconnect(id, stream.connection, now.as_secs());
@@ -92,10 +93,10 @@ pub fn connect(world: &mut World, place: usize) -> RuleResult {
     if agent.streams.contains_key(&place) {
         return Ok(());
     }
-    let applicant = Applicant {
+    let applicant = ConnectingProxy {
         id: proxy.registration.id.clone(),
         registration: proxy.is_registered.then(|| proxy.registration.clone()),
-        rights: world.servers.rights(&proxy.token.secret),
+        permissions: world.servers.permissions(&proxy.token.secret),
         token: proxy.token.secret.digest(),
         is_running: proxy.process.is_running,
         confirms_plans: true,
@@ -118,7 +119,7 @@ pub fn connect(world: &mut World, place: usize) -> RuleResult {
     let stream = Stream {
         id,
         connection: admission.connection,
-        feed: Feed::new(
+        updater: ProxyUpdater::new(
             Subject::Proxy(admission.registration.into()),
             facts,
             admission.status,
@@ -144,18 +145,18 @@ pub fn step(world: &mut World, id: StreamId, input: Input) -> RuleResult {
     else {
         return Ok(());
     };
-    let deadline_s = stream.feed.deadline_s();
-    let effects = stream.feed.step(input, now.as_secs());
-    if let Some(registration) = stream.feed.registration() {
+    let deadline_s = stream.updater.deadline_s();
+    let effects = stream.updater.step(input, now.as_secs());
+    if let Some(registration) = stream.updater.registration() {
         agent.roster.update(
             stream.connection,
             registration,
-            stream.feed.status(),
+            stream.updater.status(),
             now.as_secs(),
         );
     }
     if let Some(new_s) = stream
-        .feed
+        .updater
         .deadline_s()
         .filter(|new_s| Some(*new_s) != deadline_s)
     {
@@ -241,16 +242,16 @@ fn reading(world: &mut World, place: usize, what: Subscription) -> Result<Readin
         Reader::Proxy => &world.proxies[place].token,
         Reader::Agent => &world.agent_token,
     };
-    let rights = world.servers.rights(&token.secret).map_err(denied);
+    let permissions = world.servers.permissions(&token.secret).map_err(denied);
     Ok(match what.topic {
-        Topic::Rights => Reading::Rights(rights?),
-        Topic::Entries(query) => Reading::Entries(world.servers.entries(&query, &rights?)),
+        Topic::Permissions => Reading::Permissions(permissions?),
+        Topic::Entries(query) => Reading::Entries(world.servers.entries(&query, &permissions?)),
         Topic::Wildcard(_) => Reading::Wildcard(Vec::new()),
         Topic::DefaultPolicy => Reading::DefaultPolicy { allows: false },
         Topic::TrustDomain => Reading::TrustDomain(String::new()),
-        Topic::Certificate { service, .. } => certificate(world, service, &rights?)?,
+        Topic::Certificate { service, .. } => certificate(world, service, &permissions?)?,
         Topic::Instances(source) => {
-            rights?;
+            permissions?;
             if source.datacenter == WEST && world.west_cut.contains(&world.now()) {
                 return Err(ReadError {
                     is_denial: false,
@@ -275,8 +276,12 @@ fn reading(world: &mut World, place: usize, what: Subscription) -> Result<Readin
     })
 }
 
-fn certificate(world: &mut World, service: String, rights: &Rights) -> Result<Reading, ReadError> {
-    rights
+fn certificate(
+    world: &mut World,
+    service: String,
+    permissions: &Permissions,
+) -> Result<Reading, ReadError> {
+    permissions
         .require(Resource::Service.write(&service))
         .map_err(denied)?;
     let now_ms = u64::try_from(world.now().as_millis()).unwrap_or_default();

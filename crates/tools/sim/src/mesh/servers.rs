@@ -10,7 +10,7 @@ use tribune_state::acl::{
 };
 use tribune_state::config_entry::EntryQuery;
 use tribune_state::{
-    Body, Caller, Command, Entry, LogIndex, Query, Rights, Secret, Stamp, Store, View,
+    Body, Caller, Command, Entry, LogIndex, Permissions, Query, Secret, Stamp, Store, View,
 };
 use uuid::Uuid;
 
@@ -49,14 +49,14 @@ impl Servers {
         }
     }
 
-    pub fn rights(&self, caller: &Caller) -> Result<Rights, Denial> {
-        self.resolver.rights(&self.view, caller, || 0)
+    pub fn permissions(&self, caller: &Caller) -> Result<Permissions, Denial> {
+        self.resolver.permissions(&self.view, caller, || 0)
     }
 
-    pub fn entries(&self, query: &EntryQuery, rights: &Rights) -> Vec<Arc<EntryRow>> {
+    pub fn entries(&self, query: &EntryQuery, permissions: &Permissions) -> Vec<Arc<EntryRow>> {
         match self
             .view
-            .body(&Query::Entries(query.clone().into()), rights)
+            .body(&Query::Entries(query.clone().into()), permissions)
         {
             Body::Entries(rows) => rows,
             _ => Vec::new(),
@@ -117,7 +117,7 @@ impl Servers {
     }
 
     fn write(&mut self, write: &EntryWrite) {
-        let planned = write::plan(self.view.entries(), &Rights::All, DATACENTER, write);
+        let planned = write::plan(self.view.entries(), &Permissions::All, DATACENTER, write);
         assert!(planned.is_ok(), "{planned:?}");
         if let Ok(Some(command)) = planned {
             self.apply(Command::Entries(command.into()));

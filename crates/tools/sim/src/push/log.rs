@@ -5,7 +5,7 @@ use tribune_state::codec::append;
 use tribune_state::history::HistoryCommand;
 use tribune_state::query::{self, TypedQuery};
 use tribune_state::{
-    Command, Entry, Index, Key, LogIndex, Outcome, Query, Restore, Rights, Stamp, Store, View,
+    Command, Entry, Index, Key, LogIndex, Outcome, Permissions, Query, Restore, Stamp, Store, View,
 };
 
 use super::model::{Ending, Keys, Model, place, value_of};
@@ -107,7 +107,7 @@ impl Log {
     /// Reads the newest state of both stores.
     pub fn read<T: Clone>(&self, typed: TypedQuery<T, Query>) -> Result<T, Violation> {
         let [own, other] = [self.view(), &self.never_restarted.view()]
-            .map(|view| view.answer(&typed.query, &Rights::All));
+            .map(|view| view.answer(&typed.query, &Permissions::All));
         hold(
             "restart",
             append(&own, Vec::new()) == append(&other, Vec::new()),
@@ -122,7 +122,7 @@ impl Log {
         index: Index,
         typed: TypedQuery<T, Query>,
     ) -> Result<(Index, T), Violation> {
-        let answer = self.views[place(index)].answer(&typed.query, &Rights::All);
+        let answer = self.views[place(index)].answer(&typed.query, &Permissions::All);
         let rows = (typed.rows)(&answer.body).map(|rows| (answer.index, rows.clone()));
         rows.ok_or_else(|| Violation {
             rule: "keys",

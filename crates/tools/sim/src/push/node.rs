@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tribune_agent_core::sync::{Step, Updater};
+use tribune_agent_core::file_sync::{Step, Updater};
 use tribune_replica::REPORT_INTERVAL;
 use tribune_state::history::KeyOrPrefix;
 use tribune_state::push::{KeysVersion, NodeReport, SyncStatus};

@@ -3,8 +3,8 @@
 
 use tribune_api::push::Written;
 use tribune_state::backup::{BackupCommand, RestoreScope};
-use tribune_state::history::{HistoryCommand, KeyOrPrefix, Trial};
-use tribune_state::push::{Goal, HeldReport, NodeState, PushCommand, progress};
+use tribune_state::history::{DryRunRequest, HistoryCommand, KeyOrPrefix};
+use tribune_state::push::{HeldReport, NodeState, PushCommand, TargetVersion, progress};
 use tribune_state::{Command, Index, Key, Outcome, query};
 
 use super::log::Log;
@@ -115,7 +115,7 @@ pub fn check_wait(log: &Log, written: Written, reports: &[HeldReport]) -> RuleRe
     let model = &log.model;
     let index = Index(written.index);
     let all = Key::default();
-    let goal = Goal::written(written, log.read(query::intact_keys(all.clone(), index))?);
+    let goal = TargetVersion::written(written, log.read(query::intact_keys(all.clone(), index))?);
     for follower in log.read(query::followers(all))? {
         let found = progress(
             &follower,
@@ -148,9 +148,9 @@ pub fn check_wait(log: &Log, written: Written, reports: &[HeldReport]) -> RuleRe
 pub fn commit_after_dry_run(log: &mut Log, command: Command) -> Result<Outcome, Violation> {
     let trial = match command.clone() {
         Command::History(HistoryCommand::Undo { target, index, cas }) => {
-            Trial::Undo { target, index, cas }
+            DryRunRequest::Undo { target, index, cas }
         }
-        Command::Push(PushCommand::FinishIf { prefix, cas, .. }) => Trial::Push {
+        Command::Push(PushCommand::FinishIf { prefix, cas, .. }) => DryRunRequest::Push {
             prefix,
             cas: Some(cas),
         },
@@ -165,7 +165,7 @@ pub fn commit_after_dry_run(log: &mut Log, command: Command) -> Result<Outcome, 
     let is_right = match (&predicted, &outcome, &trial) {
         (Err(_), Outcome::Refused(_), _) => true,
         (Ok(_), Outcome::Refused(_), _) => has_other_risks,
-        (Ok(_), Outcome::Written { .. }, Trial::Push { .. }) => true,
+        (Ok(_), Outcome::Written { .. }, DryRunRequest::Push { .. }) => true,
         (Ok(changes), Outcome::Written { keys, .. }, _) => changes.len() as u64 == *keys,
         _ => false,
     };

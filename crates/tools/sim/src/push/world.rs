@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tribune_agent_core::sync::Step;
+use tribune_agent_core::file_sync::Step;
 use tribune_api::push::Written;
 use tribune_replica::Pushes;
 use tribune_sorted::SortedMap;
@@ -12,7 +12,7 @@ use tribune_state::catalog::{
 };
 use tribune_state::ids::ServiceId;
 use tribune_state::level::LEVEL_LOCKS;
-use tribune_state::push::{Goal, NodeReport, NodeState, PushCommand, progress};
+use tribune_state::push::{NodeReport, NodeState, PushCommand, TargetVersion, progress};
 use tribune_state::session::{SessionCommand, SessionCreate};
 use tribune_state::system::SystemCommand;
 use tribune_state::{Command, Index, Key, NodeName, Outcome, query};
@@ -440,7 +440,8 @@ impl World {
             let held = reports
                 .iter()
                 .find(|held| held.report.node == follower.node);
-            progress(follower, held, Goal::Index(model.newest())).state == NodeState::Current
+            progress(follower, held, TargetVersion::Index(model.newest())).state
+                == NodeState::Current
         });
         hold("catch up", current.count() == NODES.len(), || {
             format!("{followers:?} {reports:?}")

@@ -43,10 +43,10 @@ fn rotate(world: &mut World, place: usize) {
         .cross_sign(&world.datacenters[place].own_root(), &root);
     let pool = world.pool(place);
     // As the server does, ask the lagging datacenters, and then try again.
-    if let Err(lagging) = chains::plan_rotation(world.site(place), &pool, signature.clone()) {
+    if let Err(lagging) = chains::plan_rotation(world.context(place), &pool, signature.clone()) {
         servers::survey(world, place, &lagging.0);
     }
-    let Ok(cross_signed) = chains::plan_rotation(world.site(place), &pool, signature) else {
+    let Ok(cross_signed) = chains::plan_rotation(world.context(place), &pool, signature) else {
         return world.stats.count("refused rotations", 1);
     };
     world.note("rotation", place, format_args!("{}", root.id));
@@ -72,9 +72,9 @@ fn can_use_new_key(world: &World, place: usize) -> bool {
     let received = PrimaryReport {
         primary: world.datacenters[primary].name,
         secondary: world.datacenters[place].name,
-        report: &RootReport::of(world.site(primary)),
+        report: &RootReport::of(world.context(primary)),
     };
-    chains::check_new_key(world.site(place), received).is_ok()
+    chains::check_new_key(world.context(place), received).is_ok()
 }
 
 fn configure(world: &mut World, place: usize) {
@@ -100,7 +100,7 @@ fn promote(world: &mut World, place: usize) -> RuleResult {
     }
     servers::copy_settings(world, place);
     let handover = Handover {
-        primary: &world.site(place).ledger().primary_settings,
+        primary: &world.context(place).ledger().primary_settings,
         promoted: &world.datacenters[place].shared_settings(),
     };
     let is_refused = !handover.conflicts().is_empty();

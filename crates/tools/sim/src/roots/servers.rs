@@ -44,19 +44,19 @@ pub fn follow_primary(world: &mut World, place: usize) {
         return;
     };
     copy_settings(world, place);
-    let report = RootReport::of(world.site(primary));
+    let report = RootReport::of(world.context(primary));
     let secondary = world.datacenters[place].name;
     let received = PrimaryReport {
         primary: world.datacenters[primary].name,
         secondary,
         report: &report,
     };
-    let commands = datacenters::writes_to_copy(world.site(place), &world.pool(place), received);
+    let commands = datacenters::writes_to_copy(world.context(place), &world.pool(place), received);
     world.datacenters[place].apply(commands);
 
     let theirs = world.datacenters[primary].view.trust();
     let is_awaited = !report.lagging_except(secondary).is_empty();
-    let kept = chains::reusable_chain(world.site(place), &theirs, is_awaited);
+    let kept = chains::reusable_chain(world.context(place), &theirs, is_awaited);
     let chain = kept.unwrap_or_else(|| {
         let issuer = world.datacenters[primary].own_root();
         let own = world.datacenters[place].own_root();
@@ -67,7 +67,7 @@ pub fn follow_primary(world: &mut World, place: usize) {
             place,
             format_args!("an intermediate below {}", issuer.id),
         );
-        chains::chain_for_intermediate(world.site(place), signer, &theirs)
+        chains::chain_for_intermediate(world.context(place), signer, &theirs)
     });
     let datacenter = &mut world.datacenters[place];
     let wanted = Some(Trust {
@@ -90,7 +90,7 @@ pub fn copy_settings(world: &mut World, place: usize) {
         return;
     };
     let shared = world.datacenters[primary].shared_settings();
-    if world.site(place).ledger().primary_settings != shared {
+    if world.context(place).ledger().primary_settings != shared {
         world.datacenters[place].apply([change_ledger(LedgerChange::PutPrimarySettings(shared))]);
     }
 }
@@ -99,14 +99,14 @@ fn upkeep(world: &mut World, place: usize) {
     let pool = world.pool(place);
     let mut countdown = std::mem::take(&mut world.datacenters[place].countdown);
     // No datacenter is ever removed here, so the enrollment has nothing to remember.
-    let mut commands = Enrollment::default().step(world.site(place), &pool);
-    commands.extend(countdown.step(world.site(place), world.now()));
+    let mut commands = Enrollment::default().step(world.context(place), &pool);
+    commands.extend(countdown.step(world.context(place), world.now()));
     world.datacenters[place].countdown = countdown;
     world.datacenters[place].apply(commands);
 
-    let asked = retirement::datacenters_to_ask(world.site(place), &pool);
+    let asked = retirement::datacenters_to_ask(world.context(place), &pool);
     let reports = survey(world, place, &asked);
-    for command in retirement::decide(world.site(place), &pool, &reports).commands {
+    for command in retirement::decide(world.context(place), &pool, &reports).commands {
         world.note("retired", place, format_args!("{command:?}"));
         world.stats.count("retired roots", 1);
         world.datacenters[place].apply([command]);
@@ -118,10 +118,10 @@ pub fn survey(world: &mut World, place: usize, names: &[String]) -> Reports {
     for other in world.reached_from(place) {
         let name = world.datacenters[other].name.to_owned();
         if names.contains(&name) {
-            reports.insert(name, RootReport::of(world.site(other)));
+            reports.insert(name, RootReport::of(world.context(other)));
         }
     }
-    let commands = datacenters::writes_to_confirm(world.site(place), &reports);
+    let commands = datacenters::writes_to_confirm(world.context(place), &reports);
     world.datacenters[place].apply(commands);
     reports
 }
@@ -145,7 +145,7 @@ pub fn inherit(world: &mut World, place: usize) {
     let checked_at = datacenter.view.connect().index;
     let now_s = world.now_s();
     let mut root = None;
-    if let Some(successor) = promotion::successor(world.site(place)) {
+    if let Some(successor) = promotion::successor(world.context(place)) {
         ca.cross_signed = successor.cross_signed;
         root = Some(match successor.name {
             Some(name) => world.certificates.root(name, &own.signing_key, now_s),
@@ -168,7 +168,7 @@ pub fn sign(world: &mut World, place: usize) {
         return;
     }
     for kind in [LeafKind::Service, LeafKind::Agent] {
-        let command = holds::before_signing(world.site(place), kind);
+        let command = holds::before_signing(world.context(place), kind);
         world.datacenters[place].apply(command);
     }
     let now = world.now();

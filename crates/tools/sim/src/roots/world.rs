@@ -3,7 +3,7 @@
 use std::fmt::Arguments;
 use std::time::Duration;
 
-use tribune_mesh_ca_core::CaSite;
+use tribune_mesh_ca_core::CaContext;
 use tribune_mesh_ca_core::datacenters::WanDatacenters;
 
 use super::certificates::Certificates;
@@ -66,14 +66,14 @@ impl World {
     }
 
     /// The CA of a datacenter as its server sees it, with that server's wall clock.
-    pub(super) fn site(&self, place: usize) -> CaSite<'_> {
+    pub(super) fn context(&self, place: usize) -> CaContext<'_> {
         let datacenter = &self.datacenters[place];
         let error_s = if self.now() < datacenter.clock_ahead_until {
             YEAR_S
         } else {
             0
         };
-        CaSite {
+        CaContext {
             view: &datacenter.view,
             reader: &self.certificates,
             has_mesh: true,

@@ -64,12 +64,12 @@ struct TokenSecret {
 
 async fn rules_of_token(context: Context, token: TokenSecret) -> Result<Reply, RpcError> {
     let caller = token.secret.expose().into();
-    let rights = context
+    let permissions = context
         .api
         .cluster
-        .rights(caller, Consistency::Default)
+        .permissions(caller, Consistency::Default)
         .await?;
-    legacy_rules::reply(&rights, context.home.config.security.acl_token_ttl)
+    legacy_rules::reply(&permissions, context.home.config.security.acl_token_ttl)
 }
 
 async fn bootstrap(context: Context, arguments: Bootstrap) -> Result<Reply, RpcError> {

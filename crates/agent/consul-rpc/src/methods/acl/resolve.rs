@@ -24,7 +24,7 @@ use tribune_state::acl::{
     AclKind, AclQuery, AclRow, Denial, Details, Grant, PolicyDetails, Resource, to_hcl,
 };
 use tribune_state::secret::HIDDEN;
-use tribune_state::{Caller, Rights, Source, query};
+use tribune_state::{Caller, Permissions, Source, query};
 
 use crate::Context;
 use crate::route::RouteRequest;
@@ -142,12 +142,12 @@ async fn token_for_agent(
     row: &AclRow,
     secret: Credential,
 ) -> Result<Token, RpcError> {
-    let rights = context
+    let permissions = context
         .api
         .cluster
-        .rights(Caller::Token(secret), Consistency::Stale)
+        .permissions(Caller::Token(secret), Consistency::Stale)
         .await?;
-    let id = merged_id(&rights);
+    let id = merged_id(&permissions);
     Ok(Token {
         policies: vec![Link {
             name: id.clone(),
@@ -193,14 +193,14 @@ pub(super) async fn policies(context: Context, Ids { mut ids }: Ids) -> Result<R
     let merged: Vec<_> = ids
         .extract_if(.., |id| id.starts_with(MERGED_ID_PREFIX))
         .collect();
-    let rights = context
+    let permissions = context
         .home
         .cluster
-        .rights(context.caller.clone(), Consistency::Stale)
+        .permissions(context.caller.clone(), Consistency::Stale)
         .await?;
     // A different id means that the rules have changed since the agent read the token. The denial
     // makes the agent read the token again.
-    if merged.iter().any(|id| *id != merged_id(&rights)) {
+    if merged.iter().any(|id| *id != merged_id(&permissions)) {
         return Err(RpcError::Denied);
     }
 
@@ -216,7 +216,7 @@ pub(super) async fn policies(context: Context, Ids { mut ids }: Ids) -> Result<R
     let mut rows = read_linked_rows(&context, AclKind::Policy, ids, linked_policies).await?;
 
     let encode = async move {
-        rows.extend(merged.into_iter().map(|id| merged_policy(id, &rights)));
+        rows.extend(merged.into_iter().map(|id| merged_policy(id, &permissions)));
         let policies = rows
             .into_iter()
             .map(policy_for_agent)
@@ -306,14 +306,14 @@ async fn stored_row(
 
 /// Returns the id of a token's merged policy. Tokens with the same rules get the same id, so they
 /// share one entry in the agent's cache.
-fn merged_id(rights: &Rights) -> String {
-    format!("{MERGED_ID_PREFIX}{:016x}", rights.fingerprint())
+fn merged_id(permissions: &Permissions) -> String {
+    format!("{MERGED_ID_PREFIX}{:016x}", permissions.fingerprint())
 }
 
 /// Merges all rules of a token into one policy. Where two rules have the same target, the one whose
 /// access level takes precedence is kept.
-fn merged_policy(id: String, rights: &Rights) -> AclRow {
-    let policies = rights
+fn merged_policy(id: String, permissions: &Permissions) -> AclRow {
+    let policies = permissions
         .rules()
         .map(|token| token.policies.as_slice())
         .unwrap_or_default();

@@ -67,12 +67,12 @@ pub(super) async fn resolve(
 
     // An upstream that the caller may not read gets no defaults. Returning an error instead would
     // fail the whole registration.
-    let rights = context.rights().await?;
+    let permissions = context.permissions().await?;
     let mut upstreams: Vec<_> = upstreams
         .into_iter()
         .map(|upstream| upstream.name)
         .collect();
-    upstreams.retain(|upstream| rights.allows(Resource::Service.read(upstream)));
+    upstreams.retain(|upstream| permissions.allows(Resource::Service.read(upstream)));
 
     let chains = upstreams.iter().chain([&name]).cloned().collect();
     let entry_query = EntryQuery::Related {

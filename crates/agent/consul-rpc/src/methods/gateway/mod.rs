@@ -11,14 +11,14 @@ use tribune_cluster::shared_answer::ANSWER_BYTES_MAX;
 use tribune_consul_wire::{Reply, RpcError, msgpack};
 use tribune_http_api::HttpError;
 use tribune_http_api::options::Options;
-use tribune_http_api::read_both::{Both, read_both};
+use tribune_http_api::read_both::{BothAnswers, read_both};
 use tribune_mesh_model::EntryRow;
 use tribune_mesh_rules::gateway::GatewayService;
 use tribune_operations::mesh::gateway::{has_wildcard, linked_services};
 use tribune_state::acl::Resource;
 use tribune_state::catalog::Instance;
 use tribune_state::config_entry::EntryQuery;
-use tribune_state::{Rights, query};
+use tribune_state::{Permissions, query};
 
 use super::catalog::rows;
 use crate::Context;
@@ -59,10 +59,10 @@ async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply
     if !uses_wildcard {
         let entries = context.read(all_entries()).await?;
         if !has_wildcard(&entries, &gateway) {
-            let rights = context.rights().await?;
-            let variant = format!("{gateway:?} {:?}", rights.id());
+            let permissions = context.permissions().await?;
+            let variant = format!("{gateway:?} {:?}", permissions.id());
             let encode = move |entries: &Vec<Arc<EntryRow>>| {
-                encode_links(links(&rights, entries, &[], &gateway)?, &[])
+                encode_links(links(&permissions, entries, &[], &gateway)?, &[])
             };
             return context.variant_reply(&entries, &variant, encode).await;
         }
@@ -163,19 +163,19 @@ async fn reply_with_catalog(
     encode: fn(Vec<GatewayService>, &[Instance]) -> Result<Bytes, RpcError>,
 ) -> Result<Reply, RpcError> {
     let entries = query::entries(EntryQuery::List(String::new()));
-    let Both {
+    let BothAnswers {
         first: catalog,
         second: entries,
         meta,
     } = read_both(&context.api, query::all_instances(), entries, options).await?;
-    let rights = context.rights().await?;
+    let permissions = context.permissions().await?;
     let variant = format!(
         "{gateway:?} {:?} {:?}",
-        rights.id(),
+        permissions.id(),
         entries.shared().answer().index
     );
     let encode = move |catalog: &Vec<Instance>| {
-        encode(links(&rights, &entries, catalog, &gateway)?, catalog)
+        encode(links(&permissions, &entries, catalog, &gateway)?, catalog)
     };
     let fields = context.shared_fields(&catalog, &variant, encode).await?;
     Reply::with_encoded(meta.into(), &fields)
@@ -183,19 +183,25 @@ async fn reply_with_catalog(
 
 /// Lists the services that are linked to a gateway, and fails if they exceed `ANSWER_BYTES_MAX`.
 fn links(
-    rights: &Rights,
+    permissions: &Permissions,
     entries: &[Arc<EntryRow>],
     catalog: &[Instance],
     gateway: &str,
 ) -> Result<Vec<GatewayService>, HttpError> {
     let mut bytes_left = ANSWER_BYTES_MAX;
-    linked_services(rights, entries, catalog, gateway, &mut |bytes: usize| {
-        let Some(remaining) = bytes_left.checked_sub(bytes) else {
-            return Err(HttpError::bad(format!(
-                "the gateway {gateway:?} has too many services"
-            )));
-        };
-        bytes_left = remaining;
-        Ok(())
-    })
+    linked_services(
+        permissions,
+        entries,
+        catalog,
+        gateway,
+        &mut |bytes: usize| {
+            let Some(remaining) = bytes_left.checked_sub(bytes) else {
+                return Err(HttpError::bad(format!(
+                    "the gateway {gateway:?} has too many services"
+                )));
+            };
+            bytes_left = remaining;
+            Ok(())
+        },
+    )
 }

@@ -21,7 +21,7 @@ use tribune_mesh_rules::intention::Intention;
 use tribune_operations::mesh::NAMES_MAX;
 use tribune_state::acl::{Resource, is_uuid};
 use tribune_state::config_entry::EntryQuery;
-use tribune_state::{Rights, query};
+use tribune_state::{Permissions, query};
 
 use self::rows::IntentionRow;
 use crate::Context;
@@ -140,15 +140,15 @@ async fn match_destinations(context: &Context, services: Vec<String>) -> Result<
 /// denial. This is safe, because such a caller is not a proxy: a proxy has `service:write`.
 async fn destination_query(context: &Context, services: &[String]) -> Result<EntryQuery, RpcError> {
     let mut may_read_defaults = context
-        .rights()
+        .permissions()
         .await
-        .is_ok_and(|rights| may_read_all(&rights, services));
+        .is_ok_and(|permissions| may_read_all(&permissions, services));
     if !may_read_defaults {
         // The token or its permissions may come from a write that this server has not applied yet.
         let newest = context
             .api
             .cluster
-            .rights(context.caller.clone(), Consistency::Default);
+            .permissions(context.caller.clone(), Consistency::Default);
         may_read_defaults = may_read_all(&newest.await?, services);
     }
 
@@ -164,9 +164,10 @@ async fn destination_query(context: &Context, services: &[String]) -> Result<Ent
     })
 }
 
-fn may_read_all(rights: &Rights, services: &[String]) -> bool {
+fn may_read_all(permissions: &Permissions, services: &[String]) -> bool {
     services.iter().all(|name| {
-        rights.allows(Resource::Intention.read(name)) && rights.allows(Resource::Service.read(name))
+        permissions.allows(Resource::Intention.read(name))
+            && permissions.allows(Resource::Service.read(name))
     })
 }
 

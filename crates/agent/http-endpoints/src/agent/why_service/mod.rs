@@ -17,13 +17,13 @@ use tribune_dns::names::NameProblem;
 use tribune_dns::{locality, names, zone_distance};
 use tribune_http_api::meta::Meta;
 use tribune_http_api::options::Options;
-use tribune_http_api::read_both::{Both, read_both};
+use tribune_http_api::read_both::{BothAnswers, read_both};
 use tribune_http_api::{Api, Call, HttpError, access};
 use tribune_http_server::Reply;
 use tribune_http_server::params::Params;
 use tribune_local_services::Local;
 use tribune_ordering::Order as _;
-use tribune_state::acl::{Resource, Rights};
+use tribune_state::acl::{Permissions, Resource};
 use tribune_state::catalog::{
     CheckRow, CheckStatus, Consumer, Instance, Locality, NodeRow, ServiceRead, has_tag,
     panic_threshold,
@@ -44,7 +44,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = call.name_or(messages::MISSING_SERVICE_NAME)?;
     let own_node = &api.config.node.name;
     if call.rest.is_empty() {
-        access::rights(&api, &call.caller)
+        access::permissions(&api, &call.caller)
             .await?
             .require(Resource::Service.read(&name))?;
     }
@@ -81,9 +81,9 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     }
 
     // Read the permissions only now, because they may have changed during a blocking query.
-    let rights = access::rights(&api, &call.caller).await?;
+    let permissions = access::permissions(&api, &call.caller).await?;
     let local = match &api.local {
-        Some(local) if rights.allows(Resource::Node.read(own_node)) => Some(local),
+        Some(local) if permissions.allows(Resource::Node.read(own_node)) => Some(local),
         _ => None,
     };
     let mut unsynced_rows = Vec::new();
@@ -92,7 +92,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .iter()
             .any(|name| call.params.has(name));
         if !is_narrowed {
-            unsynced_rows = unsynced(&api, local, &rights, &name, &all);
+            unsynced_rows = unsynced(&api, local, &permissions, &name, &all);
             instances.extend(unsynced_rows.iter().map(unsynced_instance));
         }
         add_runs(&api, local, &mut instances).await;
@@ -108,13 +108,13 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         nearest(&api, &name, &options).await?
     };
     let removed = match local {
-        Some(local) if !known => removal(local, &rights, &name),
+        Some(local) if !known => removal(local, &permissions, &name),
         _ => None,
     };
 
     let mut balancers = api.monitoring.load_balancers.status();
     balancers.retain(|balanced| {
-        rights.allows(Resource::Agent.read(own_node))
+        permissions.allows(Resource::Agent.read(own_node))
             && !api.membership.is_remote
             && balanced.service.eq_ignore_ascii_case(&name)
     });
@@ -179,7 +179,7 @@ async fn read(
         })
     };
     if folds && (api.membership.is_remote || api.cluster.contact().known_leader) {
-        let Both {
+        let BothAnswers {
             first,
             second,
             meta,
@@ -352,7 +352,7 @@ fn describe_locality(locality: Option<&Locality>) -> String {
 fn unsynced(
     api: &Api,
     local: &Local,
-    rights: &Rights,
+    permissions: &Permissions,
     name: &str,
     in_catalog: &[Instance],
 ) -> Vec<Instance> {
@@ -369,7 +369,7 @@ fn unsynced(
     let local_checks = local.checks_by_service();
     let mut instances = Vec::new();
     let mut services = local.services_where(|row| row.service.as_str().eq_ignore_ascii_case(name));
-    services.retain(|row| rights.allows(Resource::Service.read(&row.service)));
+    services.retain(|row| permissions.allows(Resource::Service.read(&row.service)));
     for service in services {
         if synced_ids.contains(&service.id) {
             continue;
@@ -449,10 +449,10 @@ async fn add_runs(api: &Api, local: &Local, instances: &mut [WhyInstance]) {
     }
 }
 
-fn removal(local: &Local, rights: &Rights, name: &str) -> Option<WhyRemoval> {
+fn removal(local: &Local, permissions: &Permissions, name: &str) -> Option<WhyRemoval> {
     let removed = local
         .removed(name)
-        .filter(|row| rights.allows(Resource::Service.read(&row.name)))?;
+        .filter(|row| permissions.allows(Resource::Service.read(&row.name)))?;
     Some(WhyRemoval {
         id: removed.id.to_string(),
         check_id: removed.check.to_string(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tribune_state::connect::{BAD_CALLS_MIN, Failing, FailureCause};
 
-use super::Moment;
+use super::ClockReading;
 use super::series::Counts;
 
 const ERRORS_PERCENT_MIN: u64 = 5;
@@ -43,7 +43,7 @@ pub(super) struct Observation {
 impl Failures {
     /// Starts, extends or shortens the outage of this pair after a report. `recent` is the sum of
     /// what all proxies have reported in the last seconds, including this report.
-    pub fn observe(&mut self, at: Moment, observation: &Observation, recent: Counts) {
+    pub fn observe(&mut self, at: ClockReading, observation: &Observation, recent: Counts) {
         if self.is_over(at.now) {
             self.streak = Counts::default();
         }

@@ -57,7 +57,7 @@ pub(crate) struct Traffic {
 
 /// The time by the replica's clock, and by the wall clock.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Moment {
+pub(crate) struct ClockReading {
     pub now: Duration,
     pub wall_ms: u64,
 }
@@ -70,17 +70,17 @@ impl Traffic {
         }
     }
 
-    pub fn add(&mut self, at: Moment, report: &CallReport) {
+    pub fn add(&mut self, at: ClockReading, report: &CallReport) {
         self.add_report(at, report, ERRORS_REPEAT_WITHIN);
     }
 
     /// Adds a report that a proxy sent in the format of earlier versions.
-    pub fn add_counts(&mut self, at: Moment, destination: &str, sources: &[(String, Calls)]) {
+    pub fn add_counts(&mut self, at: ClockReading, destination: &str, sources: &[(String, Calls)]) {
         let report = CallReport::of_counts(destination, sources);
         self.add_report(at, &report, EARLIER_ERRORS_REPEAT_WITHIN);
     }
 
-    fn add_report(&mut self, at: Moment, report: &CallReport, repeats_within: Duration) {
+    fn add_report(&mut self, at: ClockReading, report: &CallReport, repeats_within: Duration) {
         self.advance(at);
         let pairs_max = self.pairs.room_for(&report.service);
         for received in &report.received {
@@ -135,7 +135,7 @@ impl Traffic {
 
     fn count(
         &mut self,
-        at: Moment,
+        at: ClockReading,
         pair: Arc<Pair>,
         observation: &Observation,
         latencies: Option<&Latencies>,
@@ -171,7 +171,7 @@ impl Traffic {
         }
     }
 
-    fn advance(&mut self, at: Moment) {
+    fn advance(&mut self, at: ClockReading) {
         self.recent.advance(at.now.as_secs());
         self.minute.advance(at.now.as_secs());
         self.hour.advance(at.wall_ms / 1000);
@@ -183,7 +183,7 @@ impl Traffic {
         }
     }
 
-    pub fn list(&mut self, at: Moment, selection: &PairSelection) -> PairList {
+    pub fn list(&mut self, at: ClockReading, selection: &PairSelection) -> PairList {
         self.advance(at);
         let failing = |pair: &Pair| self.failures.get(pair)?.current(at.now);
         let selected = self.pairs.select(|pair| match selection {
@@ -245,7 +245,7 @@ impl Traffic {
 
     /// Lists each local destination and source with the calls of the last minute, in the format
     /// that earlier versions understand.
-    pub fn list_counts(&mut self, at: Moment) -> Vec<(String, String, Calls)> {
+    pub fn list_counts(&mut self, at: ClockReading) -> Vec<(String, String, Calls)> {
         let mut counts = Vec::new();
         for pair in self.list(at, &PairSelection::All).pairs {
             if !pair.datacenter.is_empty() {

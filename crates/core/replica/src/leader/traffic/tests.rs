@@ -10,8 +10,8 @@ use super::*;
 /// The start of an hour.
 const EPOCH_S: u64 = 1_800_000_000;
 
-fn at(second: u64) -> Moment {
-    Moment {
+fn at(second: u64) -> ClockReading {
+    ClockReading {
         now: Duration::from_secs(second),
         wall_ms: (EPOCH_S + second) * 1000,
     }
@@ -259,7 +259,7 @@ fn the_history_has_the_minutes_of_an_hour() {
 fn a_clock_that_is_set_back_leaves_no_points_in_the_future() {
     let mut traffic = Traffic::default();
     traffic.add(at(600), &received(1, 0, &[]));
-    let set_back = Moment {
+    let set_back = ClockReading {
         wall_ms: at(70).wall_ms,
         ..at(601)
     };

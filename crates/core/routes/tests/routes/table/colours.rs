@@ -196,9 +196,9 @@ fn a_login_that_is_meant_for_https_keeps_its_priority() {
     assert!(
         found
             .unwrap()
-            .rivals
+            .other_routes
             .iter()
-            .any(|rival| rival.reason.contains("protected route"))
+            .any(|other_route| other_route.reason.contains("protected route"))
     );
 }
 

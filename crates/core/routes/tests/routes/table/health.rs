@@ -397,7 +397,7 @@ fn an_explanation_says_that_a_route_is_down() {
         },
     );
     assert_eq!(
-        found.unwrap().rivals[0].reason,
+        found.unwrap().other_routes[0].reason,
         "it has no healthy instance"
     );
 }

@@ -11,7 +11,7 @@ use tribune_routes::model::{
 };
 use tribune_routes::settings::Settings;
 use tribune_routes::tags::{
-    PatternRoom, ROUTING_TAG_BYTES_MAX, ROUTING_TAGS_MAX, TAG_PATTERNS_MAX, read,
+    PatternBudget, ROUTING_TAG_BYTES_MAX, ROUTING_TAGS_MAX, TAG_PATTERNS_MAX, read,
 };
 
 fn settings_with(mut block: Value) -> Settings {
@@ -26,7 +26,7 @@ fn declared(tags: &[&str]) -> Declarations {
 
 fn declared_with(block: Value, tags: &[&str]) -> Declarations {
     let tags: Vec<String> = tags.iter().map(|tag| tag.to_string()).collect();
-    let room = PatternRoom {
+    let room = PatternBudget {
         known: &Default::default(),
         bytes_max: usize::MAX,
     };

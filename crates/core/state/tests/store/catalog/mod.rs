@@ -16,8 +16,8 @@ use tribune_state::ids::{CheckId, ServiceId};
 use tribune_state::session::{Behavior, SessionCommand, SessionCreate};
 use tribune_state::summary::INSTANCES_MAX;
 use tribune_state::{
-    Body, Command, Entry, Event, Index, LogIndex, NodeName, OtherFields, Outcome, Query, Refusal,
-    Rights, ServiceName, SessionId, Stamp, Store, View,
+    Body, Command, Entry, Event, Index, LogIndex, NodeName, OtherFields, Outcome, Permissions,
+    Query, Refusal, ServiceName, SessionId, Stamp, Store, View,
 };
 
 /// A store with short methods for tests.
@@ -65,7 +65,7 @@ impl World {
         let query = Query::Catalog(query.into());
         self.store
             .view()
-            .answer(&query, &Rights::All)
+            .answer(&query, &Permissions::All)
             .index_without_wait
             .0
     }
@@ -76,7 +76,7 @@ impl World {
 }
 
 fn ask(view: &View, query: CatalogQuery) -> (u64, String) {
-    let answer = view.answer(&Query::Catalog(query), &Rights::All);
+    let answer = view.answer(&Query::Catalog(query), &Permissions::All);
     let Body::Catalog(body) = answer.body else {
         panic!("not of the catalog")
     };
@@ -381,7 +381,7 @@ fn every_reason_keeps_an_instance_out_and_without_one_it_is_in() {
     world.done(register(node("n2"), Some(service("far", "web", 1)), sick));
     let query = Query::Catalog(CatalogQuery::service("web".into()));
     let Body::Catalog(CatalogBody::Instances(found)) =
-        world.store.view().answer(&query, &Rights::All).body
+        world.store.view().answer(&query, &Permissions::All).body
     else {
         panic!("instances")
     };
@@ -981,7 +981,7 @@ proptest! {
                 model.checks.iter().map(|(key, row)| show_check(*key, row.1)).collect();
             let any = Catalog::State(STATE_ANY.to_owned()).into();
             prop_assert_eq!(ask(&view, any).1, checks.join(" "));
-            let answer = view.answer(&Query::Summary, &Rights::All);
+            let answer = view.answer(&Query::Summary, &Permissions::All);
             let Body::Summary(summary) = answer.body else { panic!("not a summary") };
             let counts = [summary.nodes.total, summary.services, summary.instances.total];
             prop_assert_eq!(counts, model.counts());
@@ -1000,7 +1000,7 @@ fn a_summary_begins_with_what_fails() {
     let Body::Summary(counted) = world
         .store
         .view()
-        .answer(&Query::Summary, &Rights::All)
+        .answer(&Query::Summary, &Permissions::All)
         .body
     else {
         panic!("not a summary")

@@ -300,9 +300,9 @@ proptest! {
         let at = at.index(damaged.len());
         damaged[at] = byte;
         for bytes in [&bytes, &[&[1], &bytes[..]].concat(), &damaged, &damaged[..at].to_vec()] {
-            if let Ok((query, rights)) = decode_query(bytes) {
-                let again = encode_query(&query, &rights);
-                prop_assert_eq!(decode_query(&again), Ok((query, rights)));
+            if let Ok((query, permissions)) = decode_query(bytes) {
+                let again = encode_query(&query, &permissions);
+                prop_assert_eq!(decode_query(&again), Ok((query, permissions)));
             }
             if let Ok(answer) = decode_answer(bytes) {
                 prop_assert!(encode_answer(&answer, usize::MAX).is_some());

@@ -6,7 +6,7 @@ use tribune_state::level::LEVEL_HISTORY;
 use tribune_state::query::{self, TypedQuery};
 use tribune_state::system::SystemCommand;
 use tribune_state::{
-    Command, Entry, Index, Key, LogIndex, Outcome, Query, Rights, Source, Stamp, Store,
+    Command, Entry, Index, Key, LogIndex, Outcome, Permissions, Query, Source, Stamp, Store,
 };
 
 use crate::support::restored;
@@ -17,7 +17,7 @@ pub struct Cluster {
     pub store: Store,
     /// The time between two entries.
     pub pause_ms: u64,
-    pub rights: Rights,
+    pub permissions: Permissions,
 }
 
 impl Cluster {
@@ -52,7 +52,7 @@ impl Cluster {
     }
 
     pub fn read<T: Clone>(&self, typed: TypedQuery<T, Query>) -> T {
-        (typed.rows)(&self.store.view().body(&typed.query, &self.rights))
+        (typed.rows)(&self.store.view().body(&typed.query, &self.permissions))
             .unwrap()
             .clone()
     }
@@ -62,7 +62,7 @@ impl Cluster {
     }
 
     pub fn may_write(&self, command: Command) -> bool {
-        acl::admit(&self.store.view(), &self.rights, &command).is_ok()
+        acl::admit(&self.store.view(), &self.permissions, &command).is_ok()
     }
 }
 
@@ -72,7 +72,7 @@ pub fn text(rows: &[std::sync::Arc<KvRow>]) -> String {
 }
 
 /// These accesses to prefixes of keys, and no others.
-pub fn rights(prefixes: &[(&str, Access)]) -> Rights {
+pub fn permissions(prefixes: &[(&str, Access)]) -> Permissions {
     let rule = |&(name, access): &(&str, Access)| acl::Rule {
         resource: Resource::Key,
         is_prefix: true,

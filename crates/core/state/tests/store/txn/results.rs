@@ -5,7 +5,7 @@ use tribune_state::kv::{KvCommand, KvQuery, KvSet};
 use tribune_state::txn::{
     ANSWER_BYTES_MAX, KvOp, MissingKv, RESULT_BYTES, TxnCommand, TxnOp, TxnQuery,
 };
-use tribune_state::{Body, Command, Entry, LogIndex, Outcome, Query, Rights, Stamp, Store};
+use tribune_state::{Body, Command, Entry, LogIndex, Outcome, Permissions, Query, Stamp, Store};
 
 fn entry(store: &Store, command: Command) -> Entry {
     Entry {
@@ -34,7 +34,7 @@ fn answer_bytes(store: &Store, ops: &[TxnOp]) -> usize {
     let query = Query::TxnBytes(TxnQuery {
         ops: encode_ops(ops),
     });
-    let Body::Bytes(bytes) = store.view().body(&query, &Rights::All) else {
+    let Body::Bytes(bytes) = store.view().body(&query, &Permissions::All) else {
         panic!("not a size")
     };
     bytes
@@ -116,6 +116,6 @@ fn a_replay_gives_the_same_state_and_chain_hash_without_answers() {
         assert_eq!(applied.chain(), replayed.chain());
     }
     let list = Query::Kv(KvQuery::List("".into()));
-    let rows = |store: &Store| format!("{:?}", store.view().answer(&list, &Rights::All).body);
+    let rows = |store: &Store| format!("{:?}", store.view().answer(&list, &Permissions::All).body);
     assert_eq!(rows(&applied), rows(&replayed));
 }

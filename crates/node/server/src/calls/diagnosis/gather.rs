@@ -22,7 +22,7 @@ use tribune_replica::agents::{
     UNCERTIFIED_AGENT, server_address,
 };
 use tribune_replica::clusters::{ClusterTag, OtherServers};
-use tribune_replica::consul_members::{Census, Rivals, awaits_data, is_consul};
+use tribune_replica::consul_members::{ConsulQuorum, PoolCensus, awaits_data, is_consul};
 use tribune_replica::disk_health::DiskHealth;
 use tribune_replica::requests::ServerAccess as _;
 use tribune_state::connect::PairSelection;
@@ -216,12 +216,12 @@ fn consul(server: &Server) -> ConsulFacts {
     };
     let watch = pool.watch();
     let members = watch.borrow();
-    let census = Census::of(&members, &server.profile.datacenter);
+    let census = PoolCensus::of(&members, &server.profile.datacenter);
     let servers = mode::servers(&members);
     let others = OtherServers::of(&members, &server.profile.datacenter, pool.name());
     ConsulFacts {
         living_servers: census.living_servers().map(str::to_owned).collect_set(),
-        could_elect: census.rivals == Rivals::Electable,
+        could_elect: census.consul_quorum == ConsulQuorum::Electable,
         has_failed_servers: others.were_met
             || census.consul_servers.iter().any(|server| !server.is_alive),
         preferred_servers: others.preferred,

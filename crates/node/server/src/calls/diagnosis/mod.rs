@@ -21,7 +21,7 @@ use tribune_diagnosis::report::{Diagnosis, ProblemKind, Severity};
 use tribune_diagnosis::{Audience, Terms, Viewer, diagnose};
 use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
 use tribune_replica::requests::ServerAccess as _;
-use tribune_state::Rights;
+use tribune_state::Permissions;
 
 use self::state::{Basis, DiagnosisState, Memory, Round, lock};
 use crate::Server;
@@ -42,16 +42,16 @@ const ANSWERS_MAX: usize = 16;
 pub(super) async fn answer(
     server: &Server,
     audience: Audience,
-    rights: Rights,
+    permissions: Permissions,
 ) -> Result<Bytes, ClusterError> {
     let round = fresh_round(server).await?;
-    let key = (rights.id(), audience);
+    let key = (permissions.id(), audience);
     if let Some(answer) = lock(&round.answers).get(&key) {
         return Ok(answer.clone());
     }
     let work = move || {
         let viewer = Viewer {
-            rights: &rights,
+            permissions: &permissions,
             audience,
         };
         let diagnosis = diagnose(&round.facts, &round.history, viewer);

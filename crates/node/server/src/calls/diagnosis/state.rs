@@ -14,7 +14,7 @@ use tribune_diagnosis::report::Diagnosis;
 use tribune_diagnosis::{Audience, Handover, History};
 use tribune_sorted::SortedMap;
 use tribune_state::Index;
-use tribune_state::acl::RightsId;
+use tribune_state::acl::PermissionsId;
 use tribune_state::catalog::CheckRow;
 use tribune_state::system::Mode;
 
@@ -70,7 +70,7 @@ pub(super) struct Round {
     pub facts: Facts,
     pub history: Arc<History>,
     /// The cached answers. Callers with the same permissions and audience share one.
-    pub answers: Mutex<SortedMap<(RightsId, Audience), Bytes>>,
+    pub answers: Mutex<SortedMap<(PermissionsId, Audience), Bytes>>,
 }
 
 /// The state on which a round is based. Callers can observe these values through other endpoints,

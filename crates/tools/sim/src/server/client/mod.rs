@@ -16,7 +16,7 @@ use tribune_state::backup::BackupCommand;
 use tribune_state::kv::{KvBody, KvCommand, KvQuery, KvRow};
 use tribune_state::session::SessionCommand;
 use tribune_state::txn::{KvOp, TxnOp};
-use tribune_state::{Body, Command, Index, Query, Rights, SessionId};
+use tribune_state::{Body, Command, Index, Permissions, Query, SessionId};
 
 use self::request::{Action, PendingRequest, Response};
 use crate::server::agents::serving;
@@ -57,7 +57,7 @@ pub fn due_waits(world: &World) -> Vec<RequestId> {
             wait: Some(wait),
             ..
         } if op.call.is_none() => {
-            let body = view.answer(query, &Rights::All).body;
+            let body = view.answer(query, &Permissions::All).body;
             let is_new = |row: &Arc<KvRow>| row.modify_index > wait.index;
             matches!(&body, Body::Kv(KvBody::Rows(rows)) if rows.iter().any(is_new))
         }

@@ -129,13 +129,13 @@ pub fn same_state(view: &View, model: ModelAt<'_>) -> RuleResult {
     let all = Query::Kv(KvQuery::List(Key::default()));
     agrees(
         &all,
-        &view.answer(&all, &tribune_state::Rights::All).body,
+        &view.answer(&all, &tribune_state::Permissions::All).body,
         model,
     )?;
     let all = Query::Session(SessionQuery::List);
     agrees(
         &all,
-        &view.answer(&all, &tribune_state::Rights::All).body,
+        &view.answer(&all, &tribune_state::Permissions::All).body,
         model,
     )
 }

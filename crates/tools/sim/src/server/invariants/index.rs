@@ -3,7 +3,7 @@
 //! blocking query would otherwise miss the change.
 
 use tribune_sorted::SortedMap;
-use tribune_state::{Answer, Index, LogIndex, Query, Rights, View};
+use tribune_state::{Answer, Index, LogIndex, Permissions, Query, View};
 
 use super::{RuleResult, hold};
 
@@ -61,7 +61,7 @@ impl Indexes {
     /// Checks a restored state against the last answers that are not newer than it.
     pub fn again(&self, view: &View) -> RuleResult {
         for (query, last) in self.0.iter().filter(|(_, last)| last.at <= view.at()) {
-            let index = view.answer(query, &Rights::All).index;
+            let index = view.answer(query, &Permissions::All).index;
             hold(RULE, index >= last.index, || {
                 format!(
                     "{query:?} was answered at {} and is now at {}",

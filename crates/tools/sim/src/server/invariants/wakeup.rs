@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tribune_sorted::SortedMap;
 use tribune_state::kv::KvQuery;
-use tribune_state::{Index, Key, Query, Rights, View};
+use tribune_state::{Index, Key, Permissions, Query, View};
 
 use super::{RuleResult, hold};
 use crate::server::client::request::PendingRequest;
@@ -109,7 +109,7 @@ pub fn reached(left: Option<&PendingRequest>) -> RuleResult {
 }
 
 fn awake(view: &View, query: &Query, index: Index) -> RuleResult {
-    let answer = view.answer(query, &Rights::All);
+    let answer = view.answer(query, &Permissions::All);
     hold("no lost wake-up", answer.index <= index, || {
         format!(
             "{query:?} waits past {}, and its answer is at {}",

@@ -11,7 +11,7 @@ use tribune_state::kv::{KvCommand, KvSet};
 use tribune_state::level::{
     LEVEL_FIRST, LEVEL_HISTORY, LEVEL_LOCKS, LEVEL_MAX, LEVEL_RELAY, Level,
 };
-use tribune_state::{Command, Index, Outcome, Refusal, Rights, View, query};
+use tribune_state::{Command, Index, Outcome, Permissions, Refusal, View, query};
 
 use super::autopilot::{add_server, members, pause};
 use super::cluster::{Answer, Cluster};
@@ -107,7 +107,7 @@ fn write(cluster: &mut Cluster, server: u64) {
 fn assert_recorded(cluster: &mut Cluster) {
     let view = view(cluster);
     let versions = query::kv_versions(KeyOrPrefix::prefix("key"), Index(u64::MAX), 1, false);
-    let answer = view.answer(&versions.query, &Rights::All);
+    let answer = view.answer(&versions.query, &Permissions::All);
     let versions = (versions.rows)(&answer.body).expect("versions");
     let (_, by) = versions
         .first()

@@ -56,14 +56,14 @@ fn objects<T: Object>(all: &[Value]) -> Objects<T> {
         .collect()
 }
 
-fn wanted<'a>(options: &'a Options, service: Value, slices: &[Value]) -> Wanted<'a> {
-    let mut wanted = Wanted::new(options, "prod");
+fn wanted<'a>(options: &'a Options, service: Value, slices: &[Value]) -> DesiredCatalog<'a> {
+    let mut wanted = DesiredCatalog::new(options, "prod");
     wanted.add(&objects(&[service]), &objects(slices), None);
     wanted
 }
 
 /// With one endpoint, at 10.0.0.1.
-fn annotated<'a>(options: &'a Options, annotations: &[(&str, &str)]) -> Wanted<'a> {
+fn annotated<'a>(options: &'a Options, annotations: &[(&str, &str)]) -> DesiredCatalog<'a> {
     wanted(
         options,
         service(annotations),
@@ -71,13 +71,13 @@ fn annotated<'a>(options: &'a Options, annotations: &[(&str, &str)]) -> Wanted<'
     )
 }
 
-fn only_instance(wanted: &Wanted<'_>) -> Instance {
+fn only_instance(wanted: &DesiredCatalog<'_>) -> Instance {
     assert_eq!(wanted.instances.len(), 1);
     wanted.instances.values().next().unwrap().clone()
 }
 
 /// The writes in their order, and then the problems.
-fn changes(registered: &SortedMap<String, Instance>, wanted: &Wanted<'_>) -> Vec<String> {
+fn changes(registered: &SortedMap<String, Instance>, wanted: &DesiredCatalog<'_>) -> Vec<String> {
     let changes = Changes::between(registered, wanted);
     let writes = changes
         .registrations
@@ -239,7 +239,7 @@ fn a_mistake_keeps_the_ready_endpoints_but_not_the_others() {
 #[test]
 fn only_its_own_instances_are_removed() {
     let options = options();
-    let nothing = Wanted::new(&options, "prod");
+    let nothing = DesiredCatalog::new(&options, "prod");
     let with_meta = |key: &str, value: &str| {
         let mut instance = only_instance(&annotated(&options, &[]));
         instance.meta.insert(key.to_owned(), value.to_owned());
@@ -308,7 +308,7 @@ fn an_instance_without_a_port_is_written_only_once() {
     assert!(changes(&SortedMap::from_iter([(read.id.clone(), read)]), &wanted).is_empty());
 }
 
-fn remarks(wanted: &Wanted<'_>) -> Vec<Remark> {
+fn remarks(wanted: &DesiredCatalog<'_>) -> Vec<Remark> {
     wanted
         .remarks
         .iter()
@@ -430,7 +430,7 @@ fn registered(addresses: Addresses, service: Value) -> (Vec<String>, Vec<Remark>
         addresses,
         ..options()
     };
-    let mut wanted = Wanted::new(&options, "prod");
+    let mut wanted = DesiredCatalog::new(&options, "prod");
     wanted.add(&objects(&[service]), &objects(&[slice]), Some(&nodes));
     assert!(wanted.problems.is_empty());
     let shown =

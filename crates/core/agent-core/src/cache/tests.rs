@@ -15,8 +15,8 @@ const DAY_S: u64 = 24 * 3600;
 const TOKEN_TTL_S: u64 = 30;
 
 /// The agent has started at the time 0, on both clocks.
-fn moment(heard_s: u64, now_s: u64) -> Moment {
-    Moment {
+fn context(heard_s: u64, now_s: u64) -> CacheContext {
+    CacheContext {
         now: Duration::from_secs(now_s),
         wall_ms: now_s * 1000,
         heard: Confirmation {
@@ -33,7 +33,7 @@ fn last_answer() -> RememberedAnswer {
     RememberedAnswer {
         rows: Bytes::new(),
         confirmed: Confirmation::default(),
-        rights: Rights::All,
+        permissions: Permissions::All,
         version: None,
     }
 }
@@ -42,17 +42,17 @@ fn last_answer() -> RememberedAnswer {
 fn read_without_server(
     last: Option<RememberedAnswer>,
     list: Option<SealedRows>,
-    moment: &Moment,
+    context: &CacheContext,
 ) -> ReadStep {
     let query = Query::Catalog(CatalogQuery::service("web".into()));
     let caller = Caller::Anonymous;
     let key = encode_query(&query, &caller);
-    let mut copies = Copies {
+    let mut cache = ClientCache {
         age_max: Duration::MAX,
-        ..Copies::default()
+        ..ClientCache::default()
     };
     if let Some(last) = last {
-        copies.answers.put(key.clone(), last);
+        cache.answers.put(key.clone(), last);
     }
     let mode = ReadMode {
         accepts_copy: true,
@@ -65,21 +65,25 @@ fn read_without_server(
         is_checked: false,
     });
     read.step(
-        &mut copies,
-        moment,
+        &mut cache,
+        context,
         ReadInput::NoServer {
             is_pending: false,
             keepers,
         },
     );
-    read.step(&mut copies, moment, ReadInput::KeeperList(list))
+    read.step(&mut cache, context, ReadInput::KeeperList(list))
 }
 
 #[test]
 fn a_last_answer_counts_if_it_was_at_most_a_day_old_when_the_outage_began() {
     for (heard_s, counts) in [(DAY_S, true), (DAY_S + 1, false)] {
-        let step = read_without_server(Some(last_answer()), None, &moment(heard_s, 30 * DAY_S));
-        assert_eq!(matches!(step, ReadStep::ResolveRights), counts, "{step:?}");
+        let step = read_without_server(Some(last_answer()), None, &context(heard_s, 30 * DAY_S));
+        assert_eq!(
+            matches!(step, ReadStep::ResolvePermissions),
+            counts,
+            "{step:?}"
+        );
     }
 }
 
@@ -92,7 +96,7 @@ fn a_list_of_a_keeper_counts_if_it_was_at_most_a_day_old_when_the_outage_began()
             signature: Bytes::new(),
             rows: TopicRows::default(),
         };
-        let step = read_without_server(None, Some(list), &moment(heard_s, 30 * DAY_S));
+        let step = read_without_server(None, Some(list), &context(heard_s, 30 * DAY_S));
         assert_eq!(matches!(step, ReadStep::FromKeeper(..)), counts, "{step:?}");
     }
 }
@@ -106,19 +110,19 @@ fn permissions_stand_in_for_the_servers_only_for_a_day_after_their_time_to_live(
             ..AclSettings::default()
         };
         let resolver = Arc::new(Resolver::new(settings));
-        let mut cache = RightsCache::new(resolver, Duration::from_secs(TOKEN_TTL_S), policy);
-        cache.confirm(Duration::ZERO, &caller, &Rights::All);
+        let mut cache = PermissionCache::new(resolver, Duration::from_secs(TOKEN_TTL_S), policy);
+        cache.confirm(Duration::ZERO, &caller, &Permissions::All);
         assert!(matches!(
-            cache.resolve(&moment(1, 1), &caller),
-            RightsStep::Use(_)
+            cache.resolve(&context(1, 1), &caller),
+            PermissionStep::Use(_)
         ));
         let end_s = TOKEN_TTL_S + DAY_S;
-        assert!(cache.last(&moment(end_s, 30 * DAY_S), &caller).is_some());
-        let too_late = moment(end_s + 1, end_s + 1);
+        assert!(cache.last(&context(end_s, 30 * DAY_S), &caller).is_some());
+        let too_late = context(end_s + 1, end_s + 1);
         assert!(cache.last(&too_late, &caller).is_none());
         let step = cache.resolve(&too_late, &caller);
         assert!(
-            matches!(step, RightsStep::AskServer { outdated: None, .. }),
+            matches!(step, PermissionStep::AskServer { outdated: None, .. }),
             "{step:?}"
         );
     }
@@ -127,12 +131,12 @@ fn permissions_stand_in_for_the_servers_only_for_a_day_after_their_time_to_live(
 #[test]
 fn a_dns_answer_is_followed_until_nobody_has_used_it_for_five_minutes() {
     let key = (Query::from(Catalog::Services), Caller::Anonymous);
-    let mut copies = Copies::default();
-    copies
+    let mut cache = ClientCache::default();
+    cache
         .answers
         .put(encode_query(&key.0, &key.1), last_answer());
     let mut memory = DnsMemory::default();
-    memory.note_miss(&mut copies, Duration::ZERO, key.clone(), |_| ());
+    memory.note_miss(&mut cache, Duration::ZERO, key.clone(), |_| ());
     for (now_s, expected) in [(300, Some(Index(7))), (301, None)] {
         let answer = Answer {
             index: Index(7),
@@ -143,7 +147,7 @@ fn a_dns_answer_is_followed_until_nobody_has_used_it_for_five_minutes() {
         };
         let now = Duration::from_secs(now_s);
         assert_eq!(
-            memory.update(&copies, now, &key, Some(answer), false, None),
+            memory.update(&cache, now, &key, Some(answer), false, None),
             expected
         );
     }

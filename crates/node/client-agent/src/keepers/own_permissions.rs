@@ -12,7 +12,7 @@ use tribune_sorted::SortedMap;
 use tribune_state::Caller;
 use tribune_state::acl::{AgentTokens, TokenRules};
 
-use super::super::store::CopyStore;
+use super::super::store::CacheStore;
 use super::FILE_BYTES_MAX;
 use crate::cache_file;
 
@@ -22,12 +22,12 @@ const FILE: &str = "keeper-rights.bin";
 type SavedRules = Vec<(Vec<u8>, TokenRules)>;
 
 /// Resolves the permissions of the DNS token and the default token, and saves their rules.
-pub(super) async fn renew(store: &Arc<CopyStore>, tokens: &AgentTokens, data_dir: Option<&Path>) {
+pub(super) async fn renew(store: &Arc<CacheStore>, tokens: &AgentTokens, data_dir: Option<&Path>) {
     let mut by_hash = SortedMap::new();
     for (hash, caller) in callers(tokens) {
-        let _ = store.rights(&caller, Consistency::Stale).await;
-        let confirmed = store.step(|state, moment| state.copies.rights.last(moment, &caller));
-        if let Some(rules) = confirmed.and_then(|rights| Some(rights.rules()?.clone())) {
+        let _ = store.permissions(&caller, Consistency::Stale).await;
+        let confirmed = store.step(|state, context| state.cache.permissions.last(context, &caller));
+        if let Some(rules) = confirmed.and_then(|permissions| Some(permissions.rules()?.clone())) {
             by_hash.insert(hash, rules);
         }
     }
@@ -41,13 +41,13 @@ pub(super) async fn renew(store: &Arc<CopyStore>, tokens: &AgentTokens, data_dir
 }
 
 /// Restores the saved rules of the tokens that the agent still uses.
-pub(super) fn load(store: &CopyStore, tokens: &AgentTokens, data_dir: &Path) {
+pub(super) fn load(store: &CacheStore, tokens: &AgentTokens, data_dir: &Path) {
     let all: SavedRules =
         cache_file::read(&data_dir.join(FILE), FILE_BYTES_MAX).unwrap_or_default();
     let mut by_hash: SortedMap<_, _> = all.into_iter().collect();
     for (hash, caller) in callers(tokens) {
         if let Some(rules) = by_hash.remove(&hash) {
-            store.lock().copies.rights.recall(&caller, rules);
+            store.lock().cache.permissions.recall(&caller, rules);
         }
     }
 }

@@ -22,7 +22,7 @@ pub struct RememberedAnswer {
     pub rows: Bytes,
     pub confirmed: Confirmation,
     /// The permissions that the caller had when the answer was stored.
-    pub rights: tribune_state::Rights,
+    pub permissions: tribune_state::Permissions,
     /// The version of the view that produced the answer, or `None` if a server sent it.
     pub version: Option<u64>,
 }
@@ -58,7 +58,7 @@ mod tests {
         let answer = |bytes| RememberedAnswer {
             rows: vec![0; bytes].into(),
             confirmed: Confirmation::default(),
-            rights: Default::default(),
+            permissions: Default::default(),
             version: None,
         };
         let mut answers = Answers::default();

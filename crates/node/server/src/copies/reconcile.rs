@@ -1,4 +1,4 @@
-//! Runs the `Arranger`, which decides which datacenter is the primary and what this one copies, and
+//! Runs the `OwnershipReconciler`, which decides which datacenter is the primary and what this one copies, and
 //! one follower task for each scope of rows that this server copies.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -10,14 +10,16 @@ use tribune_agent_core::client_agent::DIAL_LONGEST;
 use tribune_base::task::{boxed, join_all};
 use tribune_cluster::server_call::{CallOutcome, CopyCall, CopyOutcome, ServerCall};
 use tribune_cluster::{Cluster as _, ClusterError};
-use tribune_federation::{ArrangeStep, CopyError, Peer, Silence, Site, Standing, promotion};
+use tribune_federation::{
+    CopyError, FederationStatus, NoStatus, Peer, ReconcileStep, ServerContext, promotion,
+};
 use tribune_gossip::{Member, MemberStatus, NodeName};
 use tribune_ordering::CollectOrdered as _;
 use tribune_replica::agents::{BAD_TOKEN, PROMOTION};
 use tribune_state::Caller;
 use tribune_state::copies::CopyScope;
 
-use super::{Announcement, CurrentSite, POLL_INTERVAL, follow, link, lock, state, store};
+use super::{Announcement, CurrentContext, POLL_INTERVAL, follow, link, lock, state, store};
 use crate::Server;
 
 /// A server without other datacenters sleeps this long, unless its settings or the pool change.
@@ -31,9 +33,9 @@ pub(super) async fn run(server: Server) {
     let mut living = HashSet::new();
     let mut pool = wan(&server).map(|pool| pool.watch());
     loop {
-        let current = CurrentSite::of(&server);
-        followers.update(&server, current.site());
-        announce(&server, current.site());
+        let current = CurrentContext::of(&server);
+        followers.update(&server, current.context());
+        announce(&server, current.context());
         let others = other_members(&server);
         let alive = others
             .iter()
@@ -45,10 +47,13 @@ pub(super) async fn run(server: Server) {
             let (term, primary) = member.tags.get(PROMOTION)?.split_once('/')?;
             Some((term.parse().ok()?, primary))
         });
-        let step =
-            lock(&state(&server).arranger).step(current.site(), announced.max(), has_new_members);
-        logger.report(&server, current.site());
-        let is_quiet = current.view.copies().has_begun() && is_alone(&server, current.site());
+        let step = lock(&state(&server).reconciler).step(
+            current.context(),
+            announced.max(),
+            has_new_members,
+        );
+        logger.report(&server, current.context());
+        let is_quiet = current.view.copies().has_begun() && is_alone(&server, current.context());
         drop(current);
         let has_changed_state = carry_out(&server, step).await;
         if has_changed_state {
@@ -69,30 +74,30 @@ pub(super) async fn run(server: Server) {
     }
 }
 
-/// Carries out the arranger's steps until it is idle or writes. Returns true if a write succeeded.
-async fn carry_out(server: &Server, mut step: ArrangeStep) -> bool {
-    let arranger = &state(server).arranger;
+/// Carries out the reconciler's steps until it is idle or writes. Returns true if a write succeeded.
+async fn carry_out(server: &Server, mut step: ReconcileStep) -> bool {
+    let reconciler = &state(server).reconciler;
     loop {
         step = match step {
-            ArrangeStep::Idle => return false,
-            ArrangeStep::Write(command) => {
+            ReconcileStep::Idle => return false,
+            ReconcileStep::Write(command) => {
                 let stored = store(server, "", vec![command]).await;
                 if let Err(error) = &stored {
                     tracing::debug!(why = %error, "cannot record what this datacenter copies");
                 }
                 return stored == Ok(true);
             }
-            ArrangeStep::Survey => {
+            ReconcileStep::Survey => {
                 let peers = survey(server).await;
-                lock(arranger).surveyed(CurrentSite::of(server).site(), &peers)
+                lock(reconciler).surveyed(CurrentContext::of(server).context(), &peers)
             }
-            ArrangeStep::CatchUp(names) => {
+            ReconcileStep::CatchUp(names) => {
                 let mut is_complete = true;
-                let token = CurrentSite::of(server).site().token();
+                let token = CurrentContext::of(server).context().token();
                 for name in &names {
                     is_complete &= catch_up(server, name, &token).await;
                 }
-                lock(arranger).caught_up(CurrentSite::of(server).site(), is_complete)
+                lock(reconciler).caught_up(CurrentContext::of(server).context(), is_complete)
             }
         };
     }
@@ -101,7 +106,7 @@ async fn carry_out(server: &Server, mut step: ArrangeStep) -> bool {
 /// Fetches and stores the tokens and entries that `peer` has and this datacenter lacks, before this
 /// datacenter takes over as the primary. Returns false if that fails.
 pub(super) async fn catch_up(server: &Server, peer: &str, token: &Caller) -> bool {
-    let scopes = CurrentSite::of(server).site().owned_scopes();
+    let scopes = CurrentContext::of(server).context().owned_scopes();
     let results = join_all(scopes.map(|scope| catch_up_scope(server, peer, scope, token))).await;
     for error in results.iter().filter_map(|result| result.as_ref().err()) {
         tracing::warn!(
@@ -113,10 +118,11 @@ pub(super) async fn catch_up(server: &Server, peer: &str, token: &Caller) -> boo
     }
 
     // If this datacenter took over without the mesh's roots, it would start a new trust domain.
-    let current = CurrentSite::of(server);
-    let site = current.site();
-    let has_roots =
-        !site.settings.has_mesh || site.was_primary() || site.view.mesh_ca().primary.is_some();
+    let current = CurrentContext::of(server);
+    let context = current.context();
+    let has_roots = !context.settings.has_mesh
+        || context.was_primary()
+        || context.view.mesh_ca().primary.is_some();
     has_roots && results.iter().all(Result::is_ok)
 }
 
@@ -127,13 +133,16 @@ async fn catch_up_scope(
     token: &Caller,
 ) -> Result<(), CatchUpError> {
     for _ in 0..ATTEMPTS_MAX {
-        let query = promotion::query(CurrentSite::of(server).site(), &scope, peer);
+        let query = promotion::query(CurrentContext::of(server).context(), &scope, peer);
         let answer = follow::changes(server, peer, query.clone(), token, None).await;
         let answer = answer
             .map_err(super::source_error)?
             .ok_or(CatchUpError::EarlierVersion)?;
-        let commands =
-            promotion::catch_up(CurrentSite::of(server).site(), (peer, &query), &answer)?;
+        let commands = promotion::catch_up(
+            CurrentContext::of(server).context(),
+            (peer, &query),
+            &answer,
+        )?;
         let is_stored = store(server, peer, commands).await?;
         if is_stored {
             return Ok(());
@@ -156,7 +165,7 @@ enum CatchUpError {
 pub(super) async fn survey(server: &Server) -> Vec<Peer> {
     let ask = |name: String| async {
         Peer {
-            standing: standing(server, &name).await,
+            status: federation_status(server, &name).await,
             name,
         }
     };
@@ -164,8 +173,11 @@ pub(super) async fn survey(server: &Server) -> Vec<Peer> {
 }
 
 /// Asks one datacenter which primary it follows and which writes it has seen.
-pub(super) async fn standing(server: &Server, name: &str) -> Result<Standing, Silence> {
-    let call = ServerCall::Copies(Box::new(CopyCall::Standing));
+pub(super) async fn federation_status(
+    server: &Server,
+    name: &str,
+) -> Result<FederationStatus, NoStatus> {
+    let call = ServerCall::Copies(Box::new(CopyCall::FederationStatus));
     let ask = async {
         link(server, name)
             .await?
@@ -173,9 +185,9 @@ pub(super) async fn standing(server: &Server, name: &str) -> Result<Standing, Si
             .await
     };
     match timeout(DIAL_LONGEST, ask).await {
-        Ok(Ok(CallOutcome::Copies(CopyOutcome::Standing(Some(standing))))) => Ok(*standing),
-        Ok(Ok(_) | Err(ClusterError::UnknownRequest)) => Err(Silence::EarlierVersion),
-        _ => Err(Silence::Unanswered),
+        Ok(Ok(CallOutcome::Copies(CopyOutcome::FederationStatus(Some(status))))) => Ok(*status),
+        Ok(Ok(_) | Err(ClusterError::UnknownRequest)) => Err(NoStatus::EarlierVersion),
+        _ => Err(NoStatus::Unanswered),
     }
 }
 
@@ -227,25 +239,25 @@ pub(super) fn other_datacenters(server: &Server) -> BTreeSet<String> {
 
 /// True if this datacenter is its own primary, has never followed another, copies nothing, and sees
 /// no other datacenter in the WAN pool.
-pub(super) fn is_alone(server: &Server, site: Site<'_>) -> bool {
-    site.settings.primary == site.name()
-        && site.view.copies().ownership().is_none()
-        && site.sources().is_empty()
+pub(super) fn is_alone(server: &Server, context: ServerContext<'_>) -> bool {
+    context.settings.primary == context.name()
+        && context.view.copies().ownership().is_none()
+        && context.sources().is_empty()
         && other_members(server).is_empty()
 }
 
 /// Updates what this server announces in its WAN gossip tags.
-fn announce(server: &Server, site: Site<'_>) {
+fn announce(server: &Server, context: ServerContext<'_>) {
     let statuses = lock(&state(server).statuses);
     let mut errors = statuses.values().filter_map(|status| status.error.as_ref());
     let has_bad_token = errors.any(CopyError::is_about_token);
     drop(statuses);
-    let shares_entries = site.settings.has_mesh && site.view.copies().ownership().is_some();
-    let has_shared_rows = site.settings.has_acl || shares_entries;
+    let shares_entries = context.settings.has_mesh && context.view.copies().ownership().is_some();
+    let has_shared_rows = context.settings.has_acl || shares_entries;
     let announcement = Announcement {
         has_bad_token,
-        primary: has_shared_rows.then(|| site.primary().to_owned()),
-        promotion: site
+        primary: has_shared_rows.then(|| context.primary().to_owned()),
+        promotion: context
             .claim()
             .map(|claim| format!("{}/{}", claim.term, claim.primary)),
     };
@@ -261,8 +273,8 @@ fn announce(server: &Server, site: Site<'_>) {
 struct Followers(HashMap<CopyScope, (String, AbortOnDropHandle<()>)>);
 
 impl Followers {
-    fn update(&mut self, server: &Server, site: Site<'_>) {
-        let sources = site.sources();
+    fn update(&mut self, server: &Server, context: ServerContext<'_>) {
+        let sources = context.sources();
         self.0
             .retain(|scope, (source, _)| sources.get(scope) == Some(source));
         let mut statuses = lock(&state(server).statuses);
@@ -284,18 +296,18 @@ struct ChangeLogger {
 }
 
 impl ChangeLogger {
-    fn report(&mut self, server: &Server, site: Site<'_>) {
-        let primary = site.primary();
-        let configured = &site.settings.primary;
+    fn report(&mut self, server: &Server, context: ServerContext<'_>) {
+        let primary = context.primary();
+        let configured = &context.settings.primary;
         if self.primary.as_deref() != Some(primary) {
-            if site.claim().is_some() && primary != configured {
+            if context.claim().is_some() && primary != configured {
                 tracing::info!(
                     primary,
                     configured,
                     "a promotion has moved the primary datacenter: update primary_datacenter when \
                      it suits you"
                 );
-                if site.is_primary() && !site.settings.initial_management.is_anonymous() {
+                if context.is_primary() && !context.settings.initial_management.is_anonymous() {
                     tracing::warn!(
                         "acl.tokens.initial_management becomes a management token of all \
                          datacenters once primary_datacenter names this one: remove it unless you \
@@ -307,8 +319,10 @@ impl ChangeLogger {
             }
             self.primary = Some(primary.to_owned());
         }
-        let obstacle = lock(&state(server).arranger).obstacle().map(str::to_owned);
-        let obstacle = obstacle.or_else(|| site.ignored_setting());
+        let obstacle = lock(&state(server).reconciler)
+            .obstacle()
+            .map(str::to_owned);
+        let obstacle = obstacle.or_else(|| context.ignored_setting());
         if let Some(reason) = &obstacle
             && obstacle != self.obstacle
         {

@@ -11,7 +11,7 @@ use tribune_state::{Command, View};
 
 /// A datacenter's CA, as one server sees it at one moment.
 #[derive(Clone, Copy)]
-pub struct CaSite<'a> {
+pub struct CaContext<'a> {
     pub view: &'a View,
     pub reader: &'a dyn CertificateReader,
     pub has_mesh: bool,
@@ -39,7 +39,7 @@ pub struct CertificateFacts {
     pub not_after_s: i64,
 }
 
-impl<'a> CaSite<'a> {
+impl<'a> CaContext<'a> {
     pub fn ledger(self) -> &'a CaLedger {
         self.view.connect().ledger()
     }

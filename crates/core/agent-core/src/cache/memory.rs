@@ -9,9 +9,9 @@ use std::time::Duration;
 use tribune_sorted::SortedMap;
 use tribune_state::codec::encode_query;
 use tribune_state::feed::FeedTopic;
-use tribune_state::{Answer, Body, Caller, Index, Query, Rights};
+use tribune_state::{Answer, Body, Caller, Index, Permissions, Query};
 
-use super::{Copies, Moment};
+use super::{CacheContext, ClientCache};
 use crate::views::{Found, TokenId};
 
 /// The maximum number of queries that are followed.
@@ -26,7 +26,7 @@ const WAIT_TIME: Duration = Duration::from_secs(60);
 pub const RETRY_TIME: Duration = Duration::from_secs(1);
 
 /// A copy in memory that can answer a DNS query.
-pub enum MemoryCopy {
+pub enum CachedDnsAnswer {
     View(Found),
     /// The answer of a followed query, and when it arrived. The time identifies the answer, since
     /// changed permissions can give a different answer at the same index.
@@ -40,7 +40,7 @@ struct FollowedQuery<Task> {
     /// The rows of the last answer, their index, and when they arrived.
     answer: Option<(Arc<Body>, Index, Duration)>,
     /// The permissions that the caller had when the answer was stored.
-    rights: Option<Rights>,
+    permissions: Option<Permissions>,
     used_at: Duration,
     _task: Task,
 }
@@ -55,32 +55,32 @@ impl<Task> DnsMemory<Task> {
     /// The copy that answers a query, or `None` if a server should be asked.
     pub fn find(
         &mut self,
-        copies: &mut Copies,
-        moment: &Moment,
+        cache: &mut ClientCache,
+        context: &CacheContext,
         query: &Query,
         (caller, token): (&Caller, &TokenId),
-    ) -> Option<MemoryCopy> {
-        if let Some(topic) = view_topic(copies, query) {
-            let found = copies.view(moment, &topic, token)?;
+    ) -> Option<CachedDnsAnswer> {
+        if let Some(topic) = view_topic(cache, query) {
+            let found = cache.view(context, &topic, token)?;
             let is_stale = found.age.is_some();
-            if is_stale && moment.is_connected {
+            if is_stale && context.is_connected {
                 return None;
             }
-            return Some(MemoryCopy::View(found));
+            return Some(CachedDnsAnswer::View(found));
         }
         let followed = self.0.get_mut(&(query.clone(), caller.clone()))?;
-        followed.used_at = moment.now;
+        followed.used_at = context.now;
         followed
             .answer
             .clone()
-            .map(|(body, _, at)| MemoryCopy::Followed(body, at))
+            .map(|(body, _, at)| CachedDnsAnswer::Followed(body, at))
     }
 
     /// Handles a query that found no copy. If it was asked before, this starts a view or follows
     /// the query. `follow` starts the driver's task, and is given the longest time to block.
     pub fn note_miss(
         &mut self,
-        copies: &mut Copies,
+        cache: &mut ClientCache,
         now: Duration,
         key: (Query, Caller),
         follow: impl FnOnce(Duration) -> Task,
@@ -88,11 +88,11 @@ impl<Task> DnsMemory<Task> {
         // A query without a remembered answer may never come again, such as one for a name that
         // does not exist. So only repeated queries are kept current.
         let (query, caller) = &key;
-        if copies.answers.find(&encode_query(query, caller)).is_none() {
+        if cache.answers.find(&encode_query(query, caller)).is_none() {
             return;
         }
-        if let Some(topic) = view_topic(copies, query) {
-            copies.views.want(now, topic, caller);
+        if let Some(topic) = view_topic(cache, query) {
+            cache.views.want(now, topic, caller);
             return;
         }
         if self.0.contains_key(&key) {
@@ -103,10 +103,10 @@ impl<Task> DnsMemory<Task> {
             return;
         }
 
-        let wait = copies.rights.ttl().map_or(WAIT_TIME, |ttl| ttl / 2);
+        let wait = cache.permissions.ttl().map_or(WAIT_TIME, |ttl| ttl / 2);
         let followed = FollowedQuery {
             answer: None,
-            rights: None,
+            permissions: None,
             used_at: now,
             _task: follow(wait.clamp(RETRY_TIME, WAIT_TIME)),
         };
@@ -117,21 +117,26 @@ impl<Task> DnsMemory<Task> {
     /// Returns the index to block on next, or `None` if nobody needs the query any more.
     pub fn update(
         &mut self,
-        copies: &Copies,
+        cache: &ClientCache,
         now: Duration,
         key: &(Query, Caller),
         answer: Option<Answer>,
         is_denied: bool,
-        rights: Option<Rights>,
+        permissions: Option<Permissions>,
     ) -> Option<Index> {
         let followed = self.0.get_mut(key)?;
-        if answer.is_some() || is_denied || !copies.rights.keeps_answer(rights == followed.rights) {
+        if answer.is_some()
+            || is_denied
+            || !cache
+                .permissions
+                .keeps_answer(permissions == followed.permissions)
+        {
             if followed.used_at + IDLE_MAX < now {
                 self.0.remove(key);
                 return None;
             }
             followed.answer = answer.map(|answer| (Arc::new(answer.body), answer.index, now));
-            followed.rights = rights;
+            followed.permissions = permissions;
         }
         Some(
             followed
@@ -160,6 +165,6 @@ impl<Task> DnsMemory<Task> {
 }
 
 /// The topic of a query, if a view can keep the query's answer current.
-fn view_topic(copies: &Copies, query: &Query) -> Option<FeedTopic> {
-    FeedTopic::of(query).filter(|topic| !copies.views.is_paused(topic))
+fn view_topic(cache: &ClientCache, query: &Query) -> Option<FeedTopic> {
+    FeedTopic::of(query).filter(|topic| !cache.views.is_paused(topic))
 }

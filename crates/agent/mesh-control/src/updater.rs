@@ -1,4 +1,4 @@
-//! Runs the feed of one proxy or client: a task for the state machine, and one for each of its
+//! Runs the updater of one proxy or client: a task for the state machine, and one for each of its
 //! subscriptions.
 
 use std::collections::HashMap;
@@ -16,40 +16,40 @@ use tribune_base::task::{Task, boxed};
 use tribune_cluster::ClusterError;
 use tribune_local_services::Local;
 use tribune_mesh_control_core::{
-    Applicant, Effect, FEED_BYTES_MIN, Feed, FeedStatus, Input, Subject,
+    ConnectingProxy, Effect, Input, ProxyUpdater, Subject, UPDATER_BYTES_MIN, UpdaterStatus,
 };
 use tribune_mesh_model::stream::{REVOKED_WARNING, Update};
 use tribune_mesh_model::{NotAProxy, Registration};
 use tribune_state::acl::Resource;
-use tribune_state::{Caller, Rights};
+use tribune_state::{Caller, Permissions};
 
 use crate::control::{REFUSAL_PAUSE, RETRY_PAUSE};
 use crate::memory::{self, Holder, OverBudget, Reservation};
 use crate::roster::{ConnectionGuard, now_s};
 use crate::{ControlError, MeshControl, topics};
 
-/// How many updates may be queued for a slow proxy. When the queue is full, the feed and its
+/// How many updates may be queued for a slow proxy. When the queue is full, the updater and its
 /// subscriptions wait.
 const UPDATES_MAX: usize = 4;
 /// The first character of the roster id of a proxy that has no registration and is described only
 /// by its command line. It keeps these ids apart from those of registered proxies.
 const DESCRIBED_ID_START: char = '\0';
 
-/// The receiving end of a feed. The feed's memory stays reserved until both this value and the
-/// feed's task are gone.
+/// The receiving end of an updater. The updater's memory stays reserved until both this value and the
+/// updater's task are gone.
 pub struct Updates {
     /// The updates are boxed because a channel allocates space for 32 items from the start.
     receiver: mpsc::Receiver<Box<Update>>,
-    memory: Arc<FeedMemory>,
+    memory: Arc<UpdaterMemory>,
 }
 
-struct FeedMemory {
+struct UpdaterMemory {
     reservation: Mutex<Reservation>,
     refusal: OnceLock<OverBudget>,
 }
 
 impl Updates {
-    /// Waits for the next update. Returns `None` once the feed has ended.
+    /// Waits for the next update. Returns `None` once the updater has ended.
     pub async fn recv(&mut self) -> Option<Update> {
         self.receiver.recv().await.map(|update| *update)
     }
@@ -60,7 +60,7 @@ impl Updates {
             .map(|update| update.map(|update| *update))
     }
 
-    /// Returns the error if the feed has ended for lack of memory.
+    /// Returns the error if the updater has ended for lack of memory.
     pub fn refusal(&self) -> Option<OverBudget> {
         self.memory.refusal.get().copied()
     }
@@ -83,7 +83,7 @@ pub struct ProxyRequest {
     pub confirms_plans: bool,
 }
 
-/// Starts the feed of a proxy that is or was registered at this agent. The updates end when the
+/// Starts the updater of a proxy that is or was registered at this agent. The updates end when the
 /// agent stops, or if the proxy's token loses its permission before the first certificate.
 ///
 /// # Errors
@@ -111,7 +111,7 @@ pub fn of_registered(
                     .map(|row| row.service.to_string())
                     .unwrap_or_default();
                 control
-                    .rights(&request.caller)
+                    .permissions(&request.caller)
                     .await?
                     .require(Resource::Service.write(&name))?;
                 return Err(not_a_proxy.into());
@@ -125,7 +125,7 @@ pub fn of_registered(
     })
 }
 
-/// Starts the feed of a proxy that has no registration and is described only by its command line.
+/// Starts the updater of a proxy that has no registration and is described only by its command line.
 ///
 /// # Errors
 /// Fails if the caller may not run the proxy.
@@ -148,8 +148,8 @@ pub async fn of_described(
         exposed_checks: Vec::new(),
     };
     let (mut driver, updates) = admit(control, id, Some(brief.clone()), request).await?;
-    let status = driver.feed.status().clone();
-    driver.feed = Feed::new(
+    let status = driver.updater.status().clone();
+    driver.updater = ProxyUpdater::new(
         Subject::Proxy(proxy.into()),
         driver.control.settings.facts.clone(),
         status,
@@ -170,20 +170,20 @@ async fn admit(
         confirms_plans,
     }: ProxyRequest,
 ) -> Result<(Driver, Updates), ControlError> {
-    let may_run = |rights: &Rights| {
+    let may_run = |permissions: &Permissions| {
         let service = registration.as_ref().map(|proxy| proxy.service.as_str());
-        service.is_none_or(|service| rights.allows(Resource::Service.write(service)))
+        service.is_none_or(|service| permissions.allows(Resource::Service.write(service)))
     };
-    let rights = match control.rights_renewed_unless(&caller, may_run).await {
-        Ok(rights) => Ok(rights),
+    let permissions = match control.permissions_renewed_unless(&caller, may_run).await {
+        Ok(permissions) => Ok(permissions),
         Err(ClusterError::Denied(denial)) => Err(denial),
         Err(error) => return Err(error.into()),
     };
     let token = caller.digest();
-    let applicant = Applicant {
+    let applicant = ConnectingProxy {
         id,
         registration,
-        rights,
+        permissions,
         token,
         is_running,
         confirms_plans,
@@ -202,11 +202,11 @@ async fn admit(
     ))
 }
 
-/// Starts the feed of one service for a client without a sidecar. The updates end when the client's
+/// Starts the updater of one service for a client without a sidecar. The updates end when the client's
 /// token becomes invalid or the agent stops.
 ///
 /// # Errors
-/// Fails if the agent's memory budget has no room for another feed.
+/// Fails if the agent's memory budget has no room for another updater.
 pub fn of_service(
     control: MeshControl,
     caller: Caller,
@@ -216,7 +216,7 @@ pub fn of_service(
         control,
         caller,
         Subject::Direct(name),
-        FeedStatus::default(),
+        UpdaterStatus::default(),
     )?;
     driver.spawn();
     Ok(updates)
@@ -258,7 +258,7 @@ async fn follow_registration(
         }
         if new != known {
             known.clone_from(&new);
-            // Sending fails only if the feed has ended, and this task is then about to be dropped.
+            // Sending fails only if the updater has ended, and this task is then about to be dropped.
             let _ = inputs
                 .send(Input::Registration(new.map(Box::new)).into())
                 .await;
@@ -276,17 +276,17 @@ async fn follow_registration(
     }
 }
 
-/// Drives one `Feed`: passes inputs to it, and carries out its effects.
+/// Drives one `ProxyUpdater`: passes inputs to it, and carries out its effects.
 struct Driver {
     control: MeshControl,
     caller: Caller,
-    feed: Feed,
+    updater: ProxyUpdater,
     input_sender: mpsc::Sender<Box<Input>>,
     inputs: mpsc::Receiver<Box<Input>>,
     updates: mpsc::Sender<Box<Update>>,
-    memory: Arc<FeedMemory>,
+    memory: Arc<UpdaterMemory>,
     next_caller: Option<CurrentToken>,
-    /// True once the client has had a plan, from this feed or an earlier one.
+    /// True once the client has had a plan, from this updater or an earlier one.
     is_running: bool,
     /// True once the proxy's id has been registered again for a different service.
     has_other_service: bool,
@@ -302,24 +302,24 @@ impl Driver {
         control: MeshControl,
         caller: Caller,
         subject: Subject,
-        status: FeedStatus,
+        status: UpdaterStatus,
     ) -> Result<(Driver, Updates), OverBudget> {
         let holder = match subject {
             Subject::Proxy(_) => Holder::Proxy,
             Subject::Direct(_) => Holder::Client,
         };
-        let reservation = memory::reserve(holder, FEED_BYTES_MIN)?.into();
-        let memory = Arc::new(FeedMemory {
+        let reservation = memory::reserve(holder, UPDATER_BYTES_MIN)?.into();
+        let memory = Arc::new(UpdaterMemory {
             reservation,
             refusal: OnceLock::new(),
         });
         let (updates, receiver) = mpsc::channel(UPDATES_MAX);
         let (input_sender, inputs) = mpsc::channel(1);
-        let feed = Feed::new(subject, control.settings.facts.clone(), status);
+        let updater = ProxyUpdater::new(subject, control.settings.facts.clone(), status);
         let driver = Driver {
             control,
             caller,
-            feed,
+            updater,
             input_sender,
             inputs,
             updates,
@@ -334,7 +334,7 @@ impl Driver {
         Ok((driver, Updates { receiver, memory }))
     }
 
-    /// Runs the feed in a task, until the feed ends, its receiver is dropped or the agent stops.
+    /// Runs the updater in a task, until the updater ends, its receiver is dropped or the agent stops.
     fn spawn(self) {
         let updates = self.updates.clone();
         let ending = self.control.ending.clone();
@@ -357,29 +357,34 @@ impl Driver {
     }
 
     /// Checks whether the agent has chosen a new token for the proxy. Returns `None` if the new
-    /// token works, so that the feed ends and the proxy reconnects. If the new token would be
+    /// token works, so that the updater ends and the proxy reconnects. If the new token would be
     /// refused, the proxy stays connected and gets only intentions.
     async fn check_token(&self) -> Option<Input> {
-        let (Some(next), Some(proxy)) = (self.replacement_token(), self.feed.registration()) else {
+        let (Some(next), Some(proxy)) = (self.replacement_token(), self.updater.registration())
+        else {
             return Some(Input::TokenWithdrawn(false));
         };
-        let may_run = |rights: &Rights| rights.allows(Resource::Service.write(&proxy.service));
-        let rights = self.control.rights_renewed_unless(&next, may_run).await;
-        let is_usable = rights.as_ref().is_ok_and(may_run);
+        let may_run =
+            |permissions: &Permissions| permissions.allows(Resource::Service.write(&proxy.service));
+        let permissions = self
+            .control
+            .permissions_renewed_unless(&next, may_run)
+            .await;
+        let is_usable = permissions.as_ref().is_ok_and(may_run);
         if is_usable {
             return None;
         }
         Some(Input::TokenWithdrawn(true))
     }
 
-    /// Keeps the cached permissions of the feed's token current, until the task is dropped.
-    fn spawn_rights_renewal(&self) -> AbortOnDropHandle<()> {
+    /// Keeps the cached permissions of the updater's token current, until the task is dropped.
+    fn spawn_permissions_renewal(&self) -> AbortOnDropHandle<()> {
         let control = self.control.clone();
         let caller = self.caller.clone();
         AbortOnDropHandle::new(tokio::spawn(boxed(async move {
             loop {
                 sleep(REFUSAL_PAUSE).await;
-                control.renew_rights(&caller).await;
+                control.renew_permissions(&caller).await;
             }
         })))
     }
@@ -388,14 +393,14 @@ impl Driver {
         let mut token_checks = interval(RETRY_PAUSE);
         token_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut subscriptions = HashMap::new();
-        let mut rights_renewal = None;
+        let mut permissions_renewal = None;
         let mut input = Input::Wake;
         loop {
             let effects = match self.step(input) {
                 Ok(effects) => effects,
                 Err(error) => {
                     self.memory.refusal.get_or_init(|| error);
-                    // Do not wait for a slow client: the feed holds more memory than it has
+                    // Do not wait for a slow client: the updater holds more memory than it has
                     // reserved.
                     let problem = Update::Problem(error.to_string());
                     let _ = self.updates.try_send(problem.into());
@@ -422,14 +427,14 @@ impl Driver {
                 }
             }
 
-            if !self.feed.lacks_permission() {
-                rights_renewal = None;
-            } else if rights_renewal.is_none() {
-                rights_renewal = Some(self.spawn_rights_renewal());
+            if !self.updater.lacks_permission() {
+                permissions_renewal = None;
+            } else if permissions_renewal.is_none() {
+                permissions_renewal = Some(self.spawn_permissions_renewal());
             }
             input = tokio::select! {
                 Some(input) = self.inputs.recv() => *input,
-                () = until(self.feed.deadline_s()) => Input::Wake,
+                () = until(self.updater.deadline_s()) => Input::Wake,
                 _ = token_checks.tick(), if self.next_caller.is_some() => {
                     let Some(input) = self.check_token().await else { return };
                     input
@@ -439,32 +444,32 @@ impl Driver {
     }
 
     fn step(&mut self, input: Input) -> Result<Vec<Effect>, OverBudget> {
-        let was_revoked = self.feed.status().is_revoked;
+        let was_revoked = self.updater.status().is_revoked;
         let mut effects = Vec::new();
         // The token of one service must not run the proxy of another, even for a moment.
-        if let (Input::Registration(Some(new)), Some(old)) = (&input, self.feed.registration())
+        if let (Input::Registration(Some(new)), Some(old)) = (&input, self.updater.registration())
             && new.service != old.service
             && self.next_caller.is_some()
         {
             self.has_other_service = true;
-            effects = self.feed.step(Input::TokenWithdrawn(true), now_s());
+            effects = self.updater.step(Input::TokenWithdrawn(true), now_s());
         }
-        effects.append(&mut self.feed.step(input, now_s()));
+        effects.append(&mut self.updater.step(input, now_s()));
 
         let mut memory = self
             .memory
             .reservation
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        self.feed
+        self.updater
             .fit(&mut effects, &mut memory, self.is_running, now_s())?;
         self.is_running |= effects
             .iter()
             .any(|effect| matches!(effect, Effect::Send(Update::Plan(_))));
-        let Some(proxy) = self.feed.registration() else {
+        let Some(proxy) = self.updater.registration() else {
             return Ok(effects);
         };
-        if self.feed.status().is_revoked && !was_revoked {
+        if self.updater.status().is_revoked && !was_revoked {
             tracing::warn!(
                 proxy = proxy.id,
                 why = REVOKED_WARNING,
@@ -472,7 +477,10 @@ impl Driver {
             );
         }
         if let Some(connection) = &self.connection {
-            connection.update(self.described.as_ref().unwrap_or(proxy), self.feed.status());
+            connection.update(
+                self.described.as_ref().unwrap_or(proxy),
+                self.updater.status(),
+            );
         }
         Ok(effects)
     }

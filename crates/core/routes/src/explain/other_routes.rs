@@ -12,7 +12,7 @@ use crate::table::{Entry, Table};
 /// A route for the request's host that does not get the request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub struct Rival {
+pub struct OtherRoute {
     pub route: RouteRow,
     /// True if this route also matches the request, but another route takes precedence.
     pub matches: bool,
@@ -26,7 +26,7 @@ pub(super) fn of(
     request: &Request<'_>,
     listener: &Listener,
     winner: Option<&Entry>,
-) -> Vec<Rival> {
+) -> Vec<OtherRoute> {
     let path = path::canonical(request.path);
     let request = Request {
         path: &path,
@@ -34,23 +34,23 @@ pub(super) fn of(
     };
     let matches = |route: &Route| listener.carries(route.transport) && route.matches(&request);
 
-    let mut rivals = Vec::new();
+    let mut other_routes = Vec::new();
     for entry in table.entries() {
         let is_winner = winner.is_some_and(|winner| winner.id == entry.id);
         if !is_winner
             && is_relevant_to(listener, entry.route.transport)
             && fits_host(&entry.route.condition, &request)
         {
-            rivals.push(entry);
+            other_routes.push(entry);
         }
     }
-    rivals.order_by(|one, other| one.rank().cmp(&other.rank()));
-    rivals.order_by_cached_key(|entry| !matches(&entry.route));
+    other_routes.order_by(|one, other| one.rank().cmp(&other.rank()));
+    other_routes.order_by_cached_key(|entry| !matches(&entry.route));
 
-    rivals
+    other_routes
         .iter()
         .take(ROWS_MAX)
-        .map(|entry| Rival {
+        .map(|entry| OtherRoute {
             route: RouteRow::of(&entry.route),
             matches: matches(&entry.route),
             reason: reason_for_losing(entry, winner, &request),
@@ -83,10 +83,10 @@ fn reason_for_losing(loser: &Entry, winner: Option<&Entry>, request: &Request<'_
     if let Some(winner) = winner
         && has_overtaken(winner, loser)
     {
-        if loser.standing.is_down {
+        if loser.precedence.is_down {
             return "it has no healthy instance".to_owned();
         }
-        if loser.standing.is_unplaced {
+        if loser.precedence.is_unplaced {
             return "it is for an unknown listener, and another route names this one".to_owned();
         }
         let reason = "over HTTPS, a router with tls comes first";

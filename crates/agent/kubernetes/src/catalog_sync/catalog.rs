@@ -8,7 +8,7 @@ use tribune_sorted::SortedMap;
 use super::changes::{Change, Changes};
 use super::instance::Instance;
 use super::problem::Problem;
-use super::wanted::Wanted;
+use super::wanted::DesiredCatalog;
 
 /// The number of catalog writes that run concurrently, so that they share a disk flush on the
 /// servers.
@@ -37,7 +37,7 @@ impl<'a> Catalog<'a> {
 
     /// Makes the catalog match `wanted`, and registers new instances before it removes old ones. A
     /// refused write does not stop the others, but a write that gets no response ends the update.
-    pub async fn update(&mut self, wanted: &Wanted<'_>) -> Vec<Problem> {
+    pub async fn update(&mut self, wanted: &DesiredCatalog<'_>) -> Vec<Problem> {
         let mut registered = match self.take_or_read().await {
             Ok(registered) => registered,
             Err(problem) => return vec![problem],

@@ -1,6 +1,6 @@
 //! The permissions of the sender of a request, and the denial that it gets if one is missing.
 //!
-//! Invariant: `Rights` cannot be serialised, so an agent cannot tell a server what a caller may do.
+//! Invariant: `Permissions` cannot be serialised, so an agent cannot tell a server what a caller may do.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use crate::table::compare_by_key;
 /// The permissions of a caller. Callers with equal permissions see the same rows, so they can share
 /// a cached answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Rights {
+pub enum Permissions {
     /// Everything is allowed, because access control is off or a server is doing its own work.
     #[default]
     All,
-    Of(Arc<TokenRights>),
+    Of(Arc<TokenPermissions>),
 }
 
-impl Rights {
+impl Permissions {
     /// True if the caller has this permission. Unlike `require`, this records no usage, so it suits
     /// the filtering of many rows.
     pub fn allows(&self, need: Need<'_>) -> bool {
@@ -57,7 +57,7 @@ impl Rights {
     }
 
     /// Explains the decision about `need` by naming the rule that made it, or the missing rule.
-    /// Returns an empty string for `Rights::All`, which has no rules.
+    /// Returns an empty string for `Permissions::All`, which has no rules.
     pub fn reason(&self, need: Need<'_>) -> String {
         self.token()
             .map(|token| token.authorizer.reason(need))
@@ -68,24 +68,24 @@ impl Rights {
     pub fn denial(&self, need: Need<'_>) -> Denial {
         let accessor = self.accessor().to_owned();
         let reason = self.reason(need);
-        Denial::Missing(Box::new(MissingRight {
+        Denial::Missing(Box::new(MissingPermission {
             accessor,
             need: need.rule(),
             reason,
         }))
     }
 
-    /// The accessor id of the token, or an empty string for `Rights::All`.
+    /// The accessor id of the token, or an empty string for `Permissions::All`.
     pub fn accessor(&self) -> &str {
         self.token().map_or("", |token| &token.rules.accessor)
     }
 
-    /// The caller that these permissions were resolved for, or `None` for `Rights::All`.
+    /// The caller that these permissions were resolved for, or `None` for `Permissions::All`.
     pub fn caller(&self) -> Option<&Caller> {
         self.token().map(|token| &token.caller)
     }
 
-    /// The rules that these permissions were compiled from, or `None` for `Rights::All`.
+    /// The rules that these permissions were compiled from, or `None` for `Permissions::All`.
     pub fn rules(&self) -> Option<&TokenRules> {
         self.token().map(|token| &token.rules)
     }
@@ -102,15 +102,15 @@ impl Rights {
     }
 
     /// Returns an id that is equal for equal permissions. Use it as a cache key instead of
-    /// `Rights`, which would keep the compiled rules in memory.
-    pub fn id(&self) -> RightsId {
-        RightsId(
+    /// `Permissions`, which would keep the compiled rules in memory.
+    pub fn id(&self) -> PermissionsId {
+        PermissionsId(
             self.token()
                 .map(|token| (token.digest, token.caller.is_anonymous())),
         )
     }
 
-    /// Returns a 64-bit hash that is equal for equal permissions. It is 0 only for `Rights::All`.
+    /// Returns a 64-bit hash that is equal for equal permissions. It is 0 only for `Permissions::All`.
     pub fn fingerprint(&self) -> u64 {
         self.token().map_or(0, |token| {
             let hash = u64::from_be_bytes(token.digest.first_chunk().copied().unwrap_or_default());
@@ -119,8 +119,8 @@ impl Rights {
         })
     }
 
-    pub(super) fn token(&self) -> Option<&TokenRights> {
-        if let Rights::Of(token) = self {
+    pub(super) fn token(&self) -> Option<&TokenPermissions> {
+        if let Permissions::Of(token) = self {
             Some(token)
         } else {
             None
@@ -128,9 +128,9 @@ impl Rights {
     }
 }
 
-/// A small value that identifies a set of permissions. [`Rights::id`] returns it.
+/// A small value that identifies a set of permissions. [`Permissions::id`] returns it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RightsId(Option<([u8; 32], bool)>);
+pub struct PermissionsId(Option<([u8; 32], bool)>);
 
 /// All rules of a token. An agent fetches them from a server to authorise access to its local data.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
@@ -168,7 +168,7 @@ impl TokenRules {
 
 /// The permissions of one token.
 #[derive(Debug)]
-pub struct TokenRights {
+pub struct TokenPermissions {
     pub(super) caller: Caller,
     pub(super) rules: TokenRules,
     /// The SHA-256 of the token's policies and the default policy.
@@ -177,7 +177,7 @@ pub struct TokenRights {
     pub(super) usage: Arc<UsageCounts>,
 }
 
-impl TokenRights {
+impl TokenPermissions {
     /// The key by which permissions are compared. It includes whether the caller is anonymous,
     /// because only a caller with a token is told that rows were filtered out of an answer.
     fn key(&self) -> (&[u8; 32], bool) {
@@ -185,7 +185,7 @@ impl TokenRights {
     }
 }
 
-compare_by_key!(TokenRights, |rights| rights.key());
+compare_by_key!(TokenPermissions, |permissions| permissions.key());
 
 /// Why access control refuses a request. Variants are appended, never reordered.
 ///
@@ -196,7 +196,7 @@ pub enum Denial {
     #[error("{UNKNOWN_TOKEN}")]
     UnknownToken,
     #[error("{PERMISSION_DENIED}: {0}")]
-    Missing(Box<MissingRight>),
+    Missing(Box<MissingPermission>),
     /// Only servers may perform the operation; no token can allow it.
     #[error("{PERMISSION_DENIED}")]
     ServersOnly,
@@ -245,14 +245,14 @@ impl DenialKind {
 
 /// Describes a permission that a token lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
-pub struct MissingRight {
+pub struct MissingPermission {
     pub accessor: String,
     pub need: Rule,
     /// An explanation that names the rule that denied the request, or the rule that is missing.
     pub reason: String,
 }
 
-impl MissingRight {
+impl MissingPermission {
     /// Formats the missing permission for an error message, for example `'key:read' on "a"`.
     pub fn permission(&self) -> String {
         let Rule {
@@ -270,7 +270,7 @@ impl MissingRight {
     }
 }
 
-impl fmt::Display for MissingRight {
+impl fmt::Display for MissingPermission {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let permission = self.permission();
         match self.accessor.as_str() {
@@ -299,7 +299,7 @@ mod tests {
 
     #[test]
     fn the_kind_of_a_denial_is_decoded_from_its_message() {
-        let missing = Denial::Missing(Box::new(MissingRight {
+        let missing = Denial::Missing(Box::new(MissingPermission {
             accessor: ANONYMOUS_ID.to_owned(),
             need: Resource::Key.write("a").rule(),
             reason: String::new(),

@@ -8,7 +8,7 @@
 use tribune_mesh_model::plan::{Plan, Source, SourceKind};
 use tribune_mesh_model::stream::Update;
 use tribune_mesh_model::{ProxyKind, Registration, size};
-use tribune_state::Rights;
+use tribune_state::Permissions;
 use tribune_state::acl::Resource;
 use tribune_state::ids::is_same_datacenter;
 
@@ -19,19 +19,19 @@ use crate::subscriptions::{
     ReadError, Reader, Reading, Subscription, SubscriptionId, Subscriptions, Topic,
 };
 
-/// The fixed memory cost of a feed, which covers its task and its queues.
+/// The fixed memory cost of an updater, which covers its task and its queues.
 const FEED_BYTES: usize = 8 << 10;
-/// How many copies of a plan are budgeted. The feed keeps two, a few more may be queued for a slow
+/// How many copies of a plan are budgeted. The updater keeps two, a few more may be queued for a slow
 /// client, and the client has one too.
 const COPIES: usize = 8;
-/// The memory that the smallest feed needs once it has its plan. It is reserved before a feed
+/// The memory that the smallest updater needs once it has its plan. It is reserved before an updater
 /// starts.
-pub const FEED_BYTES_MIN: usize = 40 << 10;
-/// A feed that ran out of memory tries its full plan again after this time.
+pub const UPDATER_BYTES_MIN: usize = 40 << 10;
+/// An updater that ran out of memory tries its full plan again after this time.
 const SHORTAGE_S: u64 = 30;
 
 /// The state machine that decides what to read for one proxy or client, and what to send to it.
-pub struct Feed {
+pub struct ProxyUpdater {
     subject: Subject,
     subject_bytes: usize,
     plan_bytes: usize,
@@ -45,18 +45,18 @@ pub struct Feed {
     is_token_withdrawn: bool,
     has_announced_revocation: bool,
     has_announced_deregistration: bool,
-    status: FeedStatus,
+    status: UpdaterStatus,
     shortage: Option<Shortage>,
 }
 
-/// The state of a feed whose full plan, with its subscriptions, did not fit into the memory budget.
+/// The state of an updater whose full plan, with its subscriptions, did not fit into the memory budget.
 struct Shortage {
     error: OverBudget,
     /// When to try the full plan again, or `None` while that attempt is in progress.
     retry_s: Option<u64>,
 }
 
-/// Whom a feed serves.
+/// Whom an updater serves.
 #[derive(Clone, Debug)]
 pub enum Subject {
     Proxy(Box<Registration>),
@@ -65,7 +65,7 @@ pub enum Subject {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FeedStatus {
+pub struct UpdaterStatus {
     /// The version of the last plan that was sent. Each new plan increments it.
     pub version: u64,
     pub is_deregistered: bool,
@@ -86,10 +86,10 @@ pub enum Input {
     /// The proxy's new registration, or `None` if the proxy has been deregistered.
     Registration(Option<Box<Registration>>),
     Read(SubscriptionId, Result<Reading, ReadError>),
-    /// True while the agent no longer assigns the feed's token to this proxy. The token then counts
+    /// True while the agent no longer assigns the updater's token to this proxy. The token then counts
     /// as revoked, whatever permissions it has.
     TokenWithdrawn(bool),
-    /// The feed begins, or the time of [`Feed::deadline_s`] has come.
+    /// The updater begins, or the time of [`ProxyUpdater::deadline_s`] has come.
     Wake,
 }
 
@@ -99,14 +99,14 @@ pub enum Effect {
     Subscribe(SubscriptionId, Subscription),
     Unsubscribe(SubscriptionId),
     Send(Update),
-    /// End the feed: its token is revoked, and the client never had a certificate.
+    /// End the updater: its token is revoked, and the client never had a certificate.
     End,
 }
 
-/// Whether the feed's token may run its proxy.
+/// Whether the updater's token may run its proxy.
 enum Authorization {
     Unknown,
-    Permitted(Rights),
+    Permitted(Permissions),
     Revoked,
 }
 
@@ -119,9 +119,9 @@ impl Subject {
     }
 }
 
-impl Feed {
-    pub fn new(subject: Subject, facts: AgentFacts, status: FeedStatus) -> Feed {
-        Feed {
+impl ProxyUpdater {
+    pub fn new(subject: Subject, facts: AgentFacts, status: UpdaterStatus) -> ProxyUpdater {
+        ProxyUpdater {
             subject_bytes: subject.bytes(),
             plan_bytes: 0,
             subject,
@@ -138,7 +138,7 @@ impl Feed {
         }
     }
 
-    pub fn status(&self) -> &FeedStatus {
+    pub fn status(&self) -> &UpdaterStatus {
         &self.status
     }
 
@@ -149,10 +149,10 @@ impl Feed {
         }
     }
 
-    /// Estimates the memory that it takes to serve the feed's client.
+    /// Estimates the memory that it takes to serve the updater's client.
     fn bytes(&self) -> usize {
-        let feed_bytes = FEED_BYTES + self.subject_bytes + COPIES * self.plan_bytes;
-        (feed_bytes + self.subscriptions.bytes()).max(FEED_BYTES_MIN)
+        let updater_bytes = FEED_BYTES + self.subject_bytes + COPIES * self.plan_bytes;
+        (updater_bytes + self.subscriptions.bytes()).max(UPDATER_BYTES_MIN)
     }
 
     pub fn deadline_s(&self) -> Option<u64> {
@@ -163,7 +163,7 @@ impl Feed {
             .min()
     }
 
-    /// Returns true while the feed's token lacks a permission that the proxy needs. The agent must
+    /// Returns true while the updater's token lacks a permission that the proxy needs. The agent must
     /// not rely on cached permissions then, so that it soon notices when the token is fixed.
     pub fn lacks_permission(&self) -> bool {
         self.status.is_revoked || !self.status.forbidden.is_empty()
@@ -176,17 +176,17 @@ impl Feed {
         self.status.is_revoked && !has_had_certificate
     }
 
-    /// Returns when to try the full plan again, if the feed uses a partial plan for lack of memory.
+    /// Returns when to try the full plan again, if the updater uses a partial plan for lack of memory.
     fn retry_s(&self) -> Option<u64> {
         self.shortage.as_ref()?.retry_s
     }
 
     /// Reserves the memory for the effects of the last step, or replaces them with smaller ones.
-    /// `is_running` is true if the client has had a plan, from this feed or an earlier one.
+    /// `is_running` is true if the client has had a plan, from this updater or an earlier one.
     ///
     /// # Errors
     /// Fails if there is not enough memory, unless the client is a running proxy that needs
-    /// intentions. The feed must then end.
+    /// intentions. The updater must then end.
     pub fn fit(
         &mut self,
         effects: &mut Vec<Effect>,
@@ -372,7 +372,7 @@ impl Feed {
         if let (Topic::Instances(source), None, None) = (topic, &slot.reading, &slot.error) {
             updates.push(Update::Unavailable(source.clone()));
         }
-        if error.is_denial && *topic == Topic::Rights {
+        if error.is_denial && *topic == Topic::Permissions {
             slot.reading = None;
         }
         slot.error = Some(error);
@@ -382,10 +382,10 @@ impl Feed {
     fn plan_again(&mut self, updates: &mut Vec<Update>) {
         match self.authorization() {
             Authorization::Unknown => {}
-            Authorization::Permitted(rights) => {
+            Authorization::Permitted(permissions) => {
                 self.status.is_revoked = false;
                 self.has_announced_revocation = false;
-                self.plan_as_proxy(&rights);
+                self.plan_as_proxy(&permissions);
             }
             Authorization::Revoked => self.status.is_revoked = true,
         }
@@ -427,15 +427,15 @@ impl Feed {
         if self.is_token_withdrawn {
             return Authorization::Revoked;
         }
-        let slot = self.subscriptions.want(Reader::Proxy, Topic::Rights);
-        let may_run = |rights: &Rights| match &self.subject {
-            Subject::Proxy(proxy) => rights.allows(Resource::Service.write(&proxy.service)),
+        let slot = self.subscriptions.want(Reader::Proxy, Topic::Permissions);
+        let may_run = |permissions: &Permissions| match &self.subject {
+            Subject::Proxy(proxy) => permissions.allows(Resource::Service.write(&proxy.service)),
             Subject::Direct(_) => true,
         };
         let is_denied = slot.error.as_ref().is_some_and(|error| error.is_denial);
         match &slot.reading {
-            Some(Reading::Rights(rights)) if may_run(rights) => {
-                Authorization::Permitted(rights.clone())
+            Some(Reading::Permissions(permissions)) if may_run(permissions) => {
+                Authorization::Permitted(permissions.clone())
             }
             Some(_) => Authorization::Revoked,
             None if is_denied => Authorization::Revoked,
@@ -443,7 +443,7 @@ impl Feed {
         }
     }
 
-    fn plan_as_proxy(&mut self, rights: &Rights) {
+    fn plan_as_proxy(&mut self, permissions: &Permissions) {
         let lacks_memory = self.retry_s().is_some();
         let mut planner = Planner {
             subscriptions: &mut self.subscriptions,
@@ -453,15 +453,15 @@ impl Feed {
         let plan = match &self.subject {
             Subject::Proxy(proxy) => {
                 let planned = if lacks_memory {
-                    planner.without_upstreams(proxy, rights)
+                    planner.without_upstreams(proxy, permissions)
                 } else {
-                    planner.of_proxy(proxy, rights)
+                    planner.of_proxy(proxy, permissions)
                 };
                 let Some(planned) = planned else { return };
                 self.status.forbidden = planned.forbidden;
                 Some(planned.plan)
             }
-            Subject::Direct(name) => planner.of_service(name, rights),
+            Subject::Direct(name) => planner.of_service(name, permissions),
         };
         if let Some(plan) = plan {
             self.status.services.clone_from(&plan.identities);
@@ -492,13 +492,13 @@ impl Feed {
         if self.plan.as_ref().is_some_and(|plan| !plan.has_callers()) {
             return None;
         }
-        let Reading::Rights(rights) = planner.read(Topic::Rights)? else {
+        let Reading::Permissions(permissions) = planner.read(Topic::Permissions)? else {
             return None;
         };
         let Planned {
             plan: new,
             forbidden,
-        } = planner.of_callers(proxy, &self.status.services, &rights)?;
+        } = planner.of_callers(proxy, &self.status.services, &permissions)?;
         match &mut self.plan {
             Some(plan) if !plan.is_partial || !forbidden.is_empty() => {
                 plan.take_intentions(&new, &forbidden)

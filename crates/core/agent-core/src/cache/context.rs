@@ -13,7 +13,7 @@ const UNCONFIRMED_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The current time, and the state of the agent's contact with the servers.
 #[derive(Clone, Copy, Debug)]
-pub struct Moment {
+pub struct CacheContext {
     /// The time since the agent started.
     pub now: Duration,
     pub wall_ms: u64,
@@ -26,7 +26,7 @@ pub struct Moment {
     pub knows_server: bool,
 }
 
-impl Moment {
+impl CacheContext {
     /// True if a copy that was last current at `since` is too old to stand in for the servers.
     /// The time since they were last heard is not added, so no copy expires during an outage.
     pub(super) fn has_expired(&self, since: Duration) -> bool {

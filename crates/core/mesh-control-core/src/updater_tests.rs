@@ -1,4 +1,4 @@
-//! What a feed sends when a datacenter stops answering, or its token stops working.
+//! What an updater sends when a datacenter stops answering, or its token stops working.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use tribune_api::service::NodeService;
 use tribune_mesh_model::entry::Entry;
 use tribune_mesh_model::plan::{Plan, Role, Site};
 use tribune_mesh_model::stream::{Certificate, Instances, Update};
-use tribune_state::{Rights, Secret};
+use tribune_state::{Permissions, Secret};
 
 use super::*;
 
@@ -16,7 +16,7 @@ const CERTIFICATE_END_S: u64 = 100;
 
 /// A client in east that calls api, which fails over to west and then to north.
 struct Client {
-    feed: Feed,
+    updater: ProxyUpdater,
     subscriptions: BTreeMap<SubscriptionId, Subscription>,
     plan: Plan,
     has_ended: bool,
@@ -45,7 +45,7 @@ impl Client {
             ..AgentFacts::default()
         };
         let mut client = Client {
-            feed: Feed::new(subject, facts, FeedStatus::default()),
+            updater: ProxyUpdater::new(subject, facts, UpdaterStatus::default()),
             subscriptions: BTreeMap::new(),
             plan: Plan::default(),
             has_ended: false,
@@ -61,7 +61,7 @@ impl Client {
     fn step(&mut self, input: Input) {
         let mut inputs = vec![input];
         while let Some(input) = inputs.pop() {
-            for effect in self.feed.step(input, self.now_s) {
+            for effect in self.updater.step(input, self.now_s) {
                 match effect {
                     Effect::Subscribe(id, subscription) => {
                         inputs.extend(self.read(id, &subscription));
@@ -85,7 +85,7 @@ impl Client {
             return Some(Input::Read(id, Err(denial)));
         }
         let reading = match &subscription.topic {
-            Topic::Rights => Reading::Rights(Rights::All),
+            Topic::Permissions => Reading::Permissions(Permissions::All),
             Topic::DefaultPolicy => Reading::DefaultPolicy { allows: false },
             Topic::Entries(_) => {
                 let failover = json!({ "*": { "Datacenters": ["west", "north"] } });
@@ -126,7 +126,7 @@ impl Client {
     fn advance_to(&mut self, now_s: u64) {
         self.now_s = now_s;
         if self
-            .feed
+            .updater
             .deadline_s()
             .is_some_and(|deadline_s| deadline_s <= now_s)
         {
@@ -218,7 +218,7 @@ fn a_datacenter_that_does_not_answer_is_tried_last_until_it_answers() {
         }
         client.advance_to(13);
         assert_eq!(client.order(), ["east", "north", "west"]);
-        assert_eq!(client.feed.deadline_s(), None);
+        assert_eq!(client.updater.deadline_s(), None);
         client.answer("west", FailoverRank::Normal, true);
         assert_eq!(client.order(), ["east", "west", "north"]);
     }
@@ -269,7 +269,7 @@ fn a_proxy_gets_a_deny_long_after_its_token_and_its_certificate_have_ended() {
     client.is_token_deleted = true;
     client.read_again();
     client.advance_to(100 * CERTIFICATE_END_S);
-    assert!(client.feed.lacks_permission() && client.allows_web());
+    assert!(client.updater.lacks_permission() && client.allows_web());
     client.action = "deny";
     client.read_again();
     assert!(!client.has_ended && !client.allows_web());

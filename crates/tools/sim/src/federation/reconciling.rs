@@ -1,11 +1,13 @@
-//! Carries out the steps of a server's arranger: its surveys, and its catching up.
+//! Carries out the steps of a server's reconciler: its surveys, and its catching up.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
 use tribune_agent_core::client_agent::DIAL_LONGEST;
-use tribune_federation::{ArrangeStep, Arranger, Peer, Silence, Site, promotion};
+use tribune_federation::{
+    NoStatus, OwnershipReconciler, Peer, ReconcileStep, ServerContext, promotion,
+};
 use tribune_state::copies::CopyScope;
 
 use super::calls::{Call, Reply};
@@ -22,7 +24,7 @@ pub fn review(world: &mut World, process: Process) -> RuleResult {
     let pool =
         [0, 1, 2].map(|other| other == place || !world.network.link(place, other).is_cut(now));
     let server = &mut world.datacenters[place].servers[process.server];
-    if server.is_arranging {
+    if server.is_reconciling {
         return Ok(());
     }
     let earlier = std::mem::replace(&mut server.pool, pool);
@@ -39,26 +41,27 @@ pub fn review(world: &mut World, process: Process) -> RuleResult {
     let newest = claims
         .map(|claim| (claim.term, NAMES[place_of(&claim.primary)]))
         .max();
-    advance(world, process, &|arranger, site| {
-        arranger.step(site, newest, is_pool_new)
+    advance(world, process, &|reconciler, context| {
+        reconciler.step(context, newest, is_pool_new)
     })
 }
 
 fn advance(
     world: &mut World,
     process: Process,
-    decide: &dyn Fn(&mut Arranger, Site<'_>) -> ArrangeStep,
+    decide: &dyn Fn(&mut OwnershipReconciler, ServerContext<'_>) -> ReconcileStep,
 ) -> RuleResult {
     let now = world.now();
     let own = &mut world.datacenters[process.datacenter];
-    let (site, machines) = own.split(process.server, now, 0);
-    let step = decide(machines.arranger, site);
-    own.servers[process.server].is_arranging = !matches!(step, ArrangeStep::Idle);
+    let (context, machines) = own.split(process.server, now, 0);
+    let step = decide(machines.reconciler, context);
+    own.servers[process.server].is_reconciling = !matches!(step, ReconcileStep::Idle);
     match step {
-        ArrangeStep::Idle => Ok(()),
-        ArrangeStep::Write(command) => {
+        ReconcileStep::Idle => Ok(()),
+        ReconcileStep::Write(command) => {
             let done = move |world: &mut World, _| {
-                world.datacenters[process.datacenter].servers[process.server].is_arranging = false;
+                world.datacenters[process.datacenter].servers[process.server].is_reconciling =
+                    false;
                 world.resume(process, Duration::from_millis(1), move |world| {
                     review(world, process)
                 });
@@ -67,18 +70,18 @@ fn advance(
             world.store(process, (vec![command], Cause::Server), Box::new(done));
             Ok(())
         }
-        ArrangeStep::Survey => {
+        ReconcileStep::Survey => {
             let done = move |world: &mut World, peers: Vec<Peer>| {
-                advance(world, process, &|arranger, site| {
-                    arranger.surveyed(site, &peers)
+                advance(world, process, &|reconciler, context| {
+                    reconciler.surveyed(context, &peers)
                 })
             };
             survey(world, process, Box::new(done))
         }
-        ArrangeStep::CatchUp(peers) => {
+        ReconcileStep::CatchUp(peers) => {
             let done = move |world: &mut World, is_complete| {
-                advance(world, process, &|arranger, site| {
-                    arranger.caught_up(site, is_complete)
+                advance(world, process, &|reconciler, context| {
+                    reconciler.caught_up(context, is_complete)
                 })
             };
             catch_up(world, process, reads_of(&peers), Box::new(done))
@@ -89,16 +92,16 @@ fn advance(
 /// The answers so far, and what to do with them.
 type Survey = Rc<RefCell<Option<(Vec<Peer>, Then<Vec<Peer>>)>>>;
 
-/// Asks the other two datacenters for their standing, side by side and for a limited time. One that
+/// Asks the other two datacenters for their status, side by side and for a limited time. One that
 /// has left the pool is not asked.
 pub fn survey(world: &mut World, process: Process, then: Then<Vec<Peer>>) -> RuleResult {
     let survey: Survey = Rc::new(RefCell::new(Some((Vec::new(), then))));
     for other in (0..NAMES.len()).filter(|other| *other != process.datacenter) {
         let survey = survey.clone();
-        let note = move |world: &mut World, standing| {
+        let note = move |world: &mut World, status| {
             let peer = Peer {
                 name: NAMES[other].to_owned(),
-                standing,
+                status,
             };
             if world.runs(process) {
                 note_answer(world, &survey, peer)
@@ -112,23 +115,23 @@ pub fn survey(world: &mut World, process: Process, then: Then<Vec<Peer>>) -> Rul
             .requests
             .is_unreachable()
         {
-            note(world, Err(Silence::Unanswered))?;
+            note(world, Err(NoStatus::Unanswered))?;
             continue;
         }
         let give_up = note.clone();
         world.after(DIAL_LONGEST, move |world| {
-            give_up(world, Err(Silence::Unanswered))
+            give_up(world, Err(NoStatus::Unanswered))
         });
         let ends = (process.datacenter, other);
         network::call(
             world,
             ends,
-            Call::Standing,
+            Call::FederationStatus,
             move |world, reply| match reply {
-                Ok(Reply::Standing(standing)) => {
-                    note(world, standing.ok_or(Silence::EarlierVersion))
+                Ok(Reply::FederationStatus(status)) => {
+                    note(world, status.ok_or(NoStatus::EarlierVersion))
                 }
-                _ => note(world, Err(Silence::Unanswered)),
+                _ => note(world, Err(NoStatus::Unanswered)),
             },
         )?;
     }
@@ -163,8 +166,8 @@ pub fn catch_up(
         return then(world, true);
     }
     let (peer, scope) = reads.remove(0);
-    let (query, token) = world.ask(process, |site| {
-        (promotion::query(site, &scope, &peer), site.token())
+    let (query, token) = world.ask(process, |context| {
+        (promotion::query(context, &scope, &peer), context.token())
     });
     let ends = (process.datacenter, place_of(&peer));
     let call = Call::Copies(query.clone(), token, None);
@@ -175,8 +178,8 @@ pub fn catch_up(
         };
         let commands = match reply {
             _ if !world.runs(process) => return Ok(()),
-            Ok(Reply::Changes(Some(answer), _)) => world.ask(process, |site| {
-                promotion::catch_up(site, (&peer, &query), &answer).ok()
+            Ok(Reply::Changes(Some(answer), _)) => world.ask(process, |context| {
+                promotion::catch_up(context, (&peer, &query), &answer).ok()
             }),
             _ => None,
         };

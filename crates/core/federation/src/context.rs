@@ -7,7 +7,7 @@ use std::time::Duration;
 use tribune_ordering::CollectOrdered;
 use tribune_state::acl::AclKind;
 use tribune_state::copies::{
-    Arrangement, Claim, CopyCommand, CopyScope, Ownership, StreamSettings,
+    Claim, CopyCommand, CopyScope, Ownership, OwnershipUpdate, StreamSettings,
 };
 use tribune_state::{Caller, Command, Key, View};
 
@@ -30,7 +30,7 @@ pub struct Settings {
 
 /// Everything that one server knows at one moment: its settings, its state, its role and the time.
 #[derive(Clone, Copy, Debug)]
-pub struct Site<'a> {
+pub struct ServerContext<'a> {
     pub settings: &'a Settings,
     pub view: &'a View,
     pub raft_id: u64,
@@ -42,7 +42,7 @@ pub struct Site<'a> {
     pub random: u64,
 }
 
-impl<'a> Site<'a> {
+impl<'a> ServerContext<'a> {
     pub fn name(self) -> &'a str {
         &self.settings.datacenter
     }
@@ -176,7 +176,7 @@ impl<'a> Site<'a> {
     }
 
     /// Combines `ownership` with the streams that it and the settings require.
-    pub(crate) fn arrangement(self, ownership: Option<Ownership>) -> Arrangement {
+    pub(crate) fn update(self, ownership: Option<Ownership>) -> OwnershipUpdate {
         let stream = |source: &String, lacks_tokens| StreamSettings {
             source: source.clone(),
             lacks_tokens,
@@ -201,16 +201,16 @@ impl<'a> Site<'a> {
                 }
             }
         }
-        Arrangement {
-            checked_at: self.view.copies().arranged_at(),
+        OwnershipUpdate {
+            checked_at: self.view.copies().reconciled_at(),
             ownership,
             streams,
         }
     }
 
     /// Returns the command that stores `ownership` and the streams that it requires.
-    pub fn arrange(self, ownership: Ownership) -> Command {
-        command(CopyCommand::Arrange(self.arrangement(Some(ownership))))
+    pub fn reconcile(self, ownership: Ownership) -> Command {
+        command(CopyCommand::SetOwnership(self.update(Some(ownership))))
     }
 }
 

@@ -6,10 +6,10 @@
 //! Invariant: no view, and no list from a keeper, answers once it is older than `max_stale`.
 
 mod answers;
+mod context;
 mod memory;
-mod moment;
+mod permissions;
 mod read;
-mod rights;
 #[cfg(test)]
 mod tests;
 
@@ -21,26 +21,26 @@ use tribune_ordering::Order;
 use tribune_state::acl::{Denial, RowFilter};
 use tribune_state::feed::{Batch, FeedTopic, ResetCause};
 use tribune_state::listing::{KnownService, known_service};
-use tribune_state::{Caller, Rights};
+use tribune_state::{Caller, Permissions};
 
 pub use self::answers::{Answers, RememberedAnswer};
-pub use self::memory::{DnsMemory, MemoryCopy, RETRY_TIME};
-pub use self::moment::Moment;
+pub use self::context::CacheContext;
+pub use self::memory::{CachedDnsAnswer, DnsMemory, RETRY_TIME};
+pub use self::permissions::{DownPolicy, PermissionCache, PermissionStep};
 pub use self::read::{ClientRead, KeeperAccess, ReadInput, ReadMode, ReadStep, Refusal, WaitStep};
-pub use self::rights::{DownPolicy, RightsCache, RightsStep};
 use crate::views::{Confirmation, Found, TokenId, Views};
 
 /// Everything that a client agent has cached from the servers.
 #[derive(Debug, Default)]
-pub struct Copies {
+pub struct ClientCache {
     pub views: Views,
     pub answers: Answers,
-    pub rights: RightsCache,
+    pub permissions: PermissionCache,
     /// The setting `dns_config.max_stale`.
     pub age_max: Duration,
 }
 
-impl Copies {
+impl ClientCache {
     /// Forgets the remembered answer to a read that a server has denied. `key` is the encoded
     /// query. If the token is unknown, the caller also loses its cached permissions and its views.
     pub fn deny(&mut self, key: &Bytes, caller: &Caller, denial: &Denial) {
@@ -53,16 +53,16 @@ impl Copies {
     /// Withdraws a caller's access to a topic that a server has refused, or to all topics if
     /// `topic` is `None`.
     pub fn revoke(&mut self, topic: Option<&FeedTopic>, caller: &Caller) {
-        self.rights.forget(caller);
+        self.permissions.forget(caller);
         self.views.revoke(topic, caller);
     }
 
     /// Forgets a caller's permissions if a batch says that they have changed, and then returns
     /// true. The driver must fetch them again, because they filter the lists from keepers.
-    pub fn forget_changed_rights(&mut self, caller: &Caller, batch: &Batch) -> bool {
-        let have_changed = matches!(batch.snapshot, Some((ResetCause::Rights, _)));
+    pub fn forget_changed_permissions(&mut self, caller: &Caller, batch: &Batch) -> bool {
+        let have_changed = matches!(batch.snapshot, Some((ResetCause::Permissions, _)));
         if have_changed {
-            self.rights.forget(caller);
+            self.permissions.forget(caller);
         }
         have_changed
     }
@@ -78,18 +78,18 @@ impl Copies {
     /// Replaces a remembered answer with the encoded answer of a view.
     pub fn replace_answer(
         &mut self,
-        moment: &Moment,
+        context: &CacheContext,
         key: Bytes,
         caller: &Caller,
         found: &Found,
         rows: Option<Bytes>,
     ) {
-        let rights = self.rights.last(moment, caller);
-        let (Some(rows), Some(rights)) = (rows, rights) else {
+        let permissions = self.permissions.last(context, caller);
+        let (Some(rows), Some(permissions)) = (rows, permissions) else {
             return self.answers.forget(&key);
         };
         let confirmed = Confirmation {
-            at: moment.now,
+            at: context.now,
             age: found.age.unwrap_or_default(),
         };
         let version = Some(found.version);
@@ -98,7 +98,7 @@ impl Copies {
             RememberedAnswer {
                 rows,
                 confirmed,
-                rights,
+                permissions,
                 version,
             },
         );
@@ -108,27 +108,27 @@ impl Copies {
     /// does the slow part: it lists them by name, each with the view that shows the most.
     pub fn known_services(
         &mut self,
-        moment: &Moment,
+        context: &CacheContext,
         caller: &Caller,
     ) -> impl FnOnce() -> Vec<KnownService> + use<> {
         // An agent that allows by default cannot tell what the servers would hide. Its callers get
         // only their own views, which a server has filtered.
-        let last_rights = self.rights.last(moment, caller);
-        let rights = if self.rights.denies_by_default() {
-            last_rights
+        let last_permissions = self.permissions.last(context, caller);
+        let permissions = if self.permissions.denies_by_default() {
+            last_permissions
         } else {
             None
         };
-        let reader = if rights.is_none() {
+        let reader = if permissions.is_none() {
             Some(caller.digest())
         } else {
             None
         };
         let mut views = self
             .views
-            .services(moment.now, moment.wall_ms, reader.as_ref());
-        let rights = rights.unwrap_or(Rights::All);
-        let silence = moment.heard.age(moment.now);
+            .services(context.now, context.wall_ms, reader.as_ref());
+        let permissions = permissions.unwrap_or(Permissions::All);
+        let silence = context.heard.age(context.now);
         views.retain(|(_, age)| self.may_answer(age.unwrap_or(silence)));
 
         move || {
@@ -140,7 +140,7 @@ impl Copies {
                         .as_millis()
                         .try_into()
                         .unwrap_or(u64::MAX);
-                    known_service(rows, &RowFilter::new(&rights), age_ms)
+                    known_service(rows, &RowFilter::new(&permissions), age_ms)
                 })
                 .collect();
             found.order_by_cached_key(|service| {
@@ -154,8 +154,15 @@ impl Copies {
     }
 
     /// The view of a topic, if the token may read it and it is not too old.
-    fn view(&mut self, moment: &Moment, topic: &FeedTopic, token: &TokenId) -> Option<Found> {
-        let found = self.views.find(moment.now, moment.wall_ms, topic, token)?;
+    fn view(
+        &mut self,
+        context: &CacheContext,
+        topic: &FeedTopic,
+        token: &TokenId,
+    ) -> Option<Found> {
+        let found = self
+            .views
+            .find(context.now, context.wall_ms, topic, token)?;
         if found.age.is_some_and(|age| !self.may_answer(age)) {
             return None;
         }
@@ -163,6 +170,6 @@ impl Copies {
     }
 
     fn may_answer(&self, age: Duration) -> bool {
-        age <= self.age_max && self.rights.outlast(age)
+        age <= self.age_max && self.permissions.outlast(age)
     }
 }

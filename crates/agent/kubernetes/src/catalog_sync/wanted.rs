@@ -18,7 +18,7 @@ use super::targets::{InstanceAddress, TargetSource};
 use crate::objects::{EndpointSlice, Node, Service};
 
 /// The desired state of the catalog: the instances to register, and those to leave untouched.
-pub(super) struct Wanted<'a> {
+pub(super) struct DesiredCatalog<'a> {
     options: &'a Options,
     /// The cluster name that marks this sync's instances in the catalog.
     cluster: &'a str,
@@ -35,9 +35,9 @@ pub(super) struct Wanted<'a> {
     kept_namespaces: BTreeSet<String>,
 }
 
-impl<'a> Wanted<'a> {
-    pub fn new(options: &'a Options, cluster: &'a str) -> Wanted<'a> {
-        Wanted {
+impl<'a> DesiredCatalog<'a> {
+    pub fn new(options: &'a Options, cluster: &'a str) -> DesiredCatalog<'a> {
+        DesiredCatalog {
             options,
             cluster,
             instances: SortedMap::new(),

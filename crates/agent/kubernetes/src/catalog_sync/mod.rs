@@ -27,7 +27,7 @@ use tribune_client::Client;
 use self::catalog::Catalog;
 use self::mirror::{Mirror, Objects};
 use self::problem::ProblemLog;
-use self::wanted::Wanted;
+use self::wanted::DesiredCatalog;
 use crate::objects::{EndpointSlice, Node, Service};
 use crate::{Kubernetes, KubernetesError, Selection};
 
@@ -209,8 +209,8 @@ fn decide<'a>(
     nodes: Option<&Objects<Node>>,
     options: &'a Options,
     cluster: &'a str,
-) -> Option<Wanted<'a>> {
-    let mut wanted = Wanted::new(options, cluster);
+) -> Option<DesiredCatalog<'a>> {
+    let mut wanted = DesiredCatalog::new(options, cluster);
     let mut is_any_readable = false;
     for namespace in namespaces {
         match (&*namespace.services.objects(), &*namespace.slices.objects()) {

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tribune_state::acl::{Denial, Resolver, TokenRules};
 use tribune_state::cache::Cache;
-use tribune_state::{Caller, Rights};
+use tribune_state::{Caller, Permissions};
 
-use super::moment::{Moment, STALE_WAIT_MAX};
+use super::context::{CacheContext, STALE_WAIT_MAX};
 
 const KEPT_BYTES_MAX: usize = 16 << 20;
 /// While one request renews outdated permissions, other requests may keep using them for this long.
@@ -28,30 +28,30 @@ pub enum DownPolicy {
 
 /// How to get the permissions of a caller.
 #[derive(Debug)]
-pub enum RightsStep {
-    Use(Rights),
+pub enum PermissionStep {
+    Use(Permissions),
     /// Use these outdated permissions, and renew them from a server in the background.
-    UseAndRenew(Rights),
-    /// Ask a server. If none answers in time, pass `outdated` to [`RightsCache::without_server`].
+    UseAndRenew(Permissions),
+    /// Ask a server. If none answers in time, pass `outdated` to [`PermissionCache::without_server`].
     AskServer {
         wait_max: Option<Duration>,
-        outdated: Option<Rights>,
+        outdated: Option<Permissions>,
     },
     Refuse(Denial),
 }
 
 #[derive(Debug, Default)]
-pub struct RightsCache {
+pub struct PermissionCache {
     pub resolver: Arc<Resolver>,
     ttl: Duration,
     down_policy: DownPolicy,
     /// Each caller's permissions, with the time at which they become outdated.
-    kept: Cache<Caller, (Rights, Duration), KEPT_BYTES_MAX>,
+    kept: Cache<Caller, (Permissions, Duration), KEPT_BYTES_MAX>,
 }
 
-impl RightsCache {
-    pub fn new(resolver: Arc<Resolver>, ttl: Duration, down_policy: DownPolicy) -> RightsCache {
-        RightsCache {
+impl PermissionCache {
+    pub fn new(resolver: Arc<Resolver>, ttl: Duration, down_policy: DownPolicy) -> PermissionCache {
+        PermissionCache {
             resolver,
             ttl,
             down_policy,
@@ -74,38 +74,38 @@ impl RightsCache {
     }
 
     /// True if a caller may still read an earlier answer while no server is reachable.
-    pub(super) fn keeps_answer(&self, has_same_rights: bool) -> bool {
-        has_same_rights || self.down_policy == DownPolicy::Allow
+    pub(super) fn keeps_answer(&self, has_same_permissions: bool) -> bool {
+        has_same_permissions || self.down_policy == DownPolicy::Allow
     }
 
     /// Decides how to get a caller's permissions. Use this only if access control is enabled and
     /// the request accepts cached permissions.
-    pub fn resolve(&mut self, moment: &Moment, caller: &Caller) -> RightsStep {
-        let Some((rights, until)) = self.find(moment, caller) else {
-            return RightsStep::AskServer {
+    pub fn resolve(&mut self, context: &CacheContext, caller: &Caller) -> PermissionStep {
+        let Some((permissions, until)) = self.find(context, caller) else {
+            return PermissionStep::AskServer {
                 wait_max: None,
                 outdated: None,
             };
         };
-        let is_token_expired = rights
+        let is_token_expired = permissions
             .expires_ms()
-            .is_some_and(|at_ms| at_ms <= moment.wall_ms);
+            .is_some_and(|at_ms| at_ms <= context.wall_ms);
         if is_token_expired {
-            RightsStep::Refuse(Denial::UnknownToken)
-        } else if moment.now < until {
-            RightsStep::Use(rights)
+            PermissionStep::Refuse(Denial::UnknownToken)
+        } else if context.now < until {
+            PermissionStep::Use(permissions)
         } else if self.down_policy == DownPolicy::AsyncCache {
-            self.keep(caller, &rights, moment.now + RENEWAL_TIME);
-            RightsStep::UseAndRenew(rights)
+            self.keep(caller, &permissions, context.now + RENEWAL_TIME);
+            PermissionStep::UseAndRenew(permissions)
         } else {
             let wait_max = if self.down_policy == DownPolicy::ExtendCache {
                 Some(STALE_WAIT_MAX)
             } else {
                 None
             };
-            RightsStep::AskServer {
+            PermissionStep::AskServer {
                 wait_max,
-                outdated: Some(rights),
+                outdated: Some(permissions),
             }
         }
     }
@@ -116,14 +116,14 @@ impl RightsCache {
         &mut self,
         asked_at: Duration,
         caller: &Caller,
-        outdated: Option<Rights>,
-    ) -> Option<Rights> {
+        outdated: Option<Permissions>,
+    ) -> Option<Permissions> {
         let rules = match (self.down_policy, outdated) {
             (DownPolicy::Allow, _) => TokenRules::none(true),
             (DownPolicy::Deny, _) => TokenRules::unchecked(),
-            (_, Some(rights)) => {
-                self.keep(caller, &rights, asked_at + RENEWAL_TIME);
-                return Some(rights);
+            (_, Some(permissions)) => {
+                self.keep(caller, &permissions, asked_at + RENEWAL_TIME);
+                return Some(permissions);
             }
             (_, None) if self.denies_by_default() => return None,
             (_, None) => TokenRules::none(true),
@@ -132,28 +132,28 @@ impl RightsCache {
     }
 
     /// Caches the permissions that a server has just sent for a caller.
-    pub fn confirm(&mut self, asked_at: Duration, caller: &Caller, rights: &Rights) {
-        self.keep(caller, rights, asked_at.saturating_add(self.ttl));
+    pub fn confirm(&mut self, asked_at: Duration, caller: &Caller, permissions: &Permissions) {
+        self.keep(caller, permissions, asked_at.saturating_add(self.ttl));
     }
 
     /// A caller's last known permissions, if they may still be used. Unlike `without_server`, this
     /// never substitutes permissions from the down policy.
-    pub fn last(&mut self, moment: &Moment, caller: &Caller) -> Option<Rights> {
+    pub fn last(&mut self, context: &CacheContext, caller: &Caller) -> Option<Permissions> {
         if self.ttl().is_none() {
-            return Some(Rights::All);
+            return Some(Permissions::All);
         }
-        let (rights, until) = self.find(moment, caller)?;
-        let is_token_expired = rights
+        let (permissions, until) = self.find(context, caller)?;
+        let is_token_expired = permissions
             .expires_ms()
-            .is_some_and(|at_ms| at_ms <= moment.wall_ms);
+            .is_some_and(|at_ms| at_ms <= context.wall_ms);
         if is_token_expired {
             return None;
         }
-        let is_outdated = until <= moment.now;
+        let is_outdated = until <= context.now;
         if is_outdated && self.down_policy == DownPolicy::Deny {
             return None;
         }
-        Some(rights)
+        Some(permissions)
     }
 
     /// Drops a caller's cached permissions, because they have changed or its token is unknown.
@@ -175,16 +175,16 @@ impl RightsCache {
 
     /// The permissions of a caller and the time at which they become outdated. Returns `None` if
     /// they have been outdated for too long, because the token may have been deleted meanwhile.
-    fn find(&mut self, moment: &Moment, caller: &Caller) -> Option<(Rights, Duration)> {
+    fn find(&mut self, context: &CacheContext, caller: &Caller) -> Option<(Permissions, Duration)> {
         let kept = self.kept.find(caller, |kept| Some(kept.clone()));
-        kept.filter(|(_, until)| !moment.has_expired(*until))
+        kept.filter(|(_, until)| !context.has_expired(*until))
     }
 
-    fn keep(&mut self, caller: &Caller, rights: &Rights, until: Duration) {
+    fn keep(&mut self, caller: &Caller, permissions: &Permissions, until: Duration) {
         self.kept.insert(
             caller.clone(),
-            (rights.clone(), until),
-            Resolver::bytes(rights),
+            (permissions.clone(), until),
+            Resolver::bytes(permissions),
         );
     }
 }

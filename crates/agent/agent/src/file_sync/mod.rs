@@ -16,15 +16,15 @@ use tribune_metrics::{ComputedGauge, count_as_f64};
 use crate::watches;
 
 /// The running `sync` blocks. Dropping this value stops them.
-pub struct Syncs {
+pub struct FileSyncs {
     handle: Arc<ApiHandle>,
     running: Vec<(SyncSettings, AbortOnDropHandle<()>)>,
     /// Cancelled when the agent stops.
     ending: CancellationToken,
 }
 
-impl Syncs {
-    pub fn new(handle: Arc<ApiHandle>) -> Syncs {
+impl FileSyncs {
+    pub fn new(handle: Arc<ApiHandle>) -> FileSyncs {
         let api = handle.api();
         let ending = api.lifecycle.ending.clone();
         let reports = api.reports.clone();
@@ -40,7 +40,7 @@ impl Syncs {
                 value: count_as_f64(failed as u64),
             });
         });
-        Syncs {
+        FileSyncs {
             handle,
             running: Vec::new(),
             ending,

@@ -41,7 +41,7 @@ pub(crate) fn warnings(settings: &Settings) -> Vec<Warning> {
 }
 
 fn warning(subject: String, message: String) -> Warning {
-    let problem = Problem::Doubtful(message);
+    let problem = Problem::LikelyMistake(message);
     Warning {
         service: String::new(),
         subject,

@@ -4,7 +4,7 @@ use tribune_sorted::SortedMap;
 
 use super::instance::Instance;
 use super::problem::Problem;
-use super::wanted::Wanted;
+use super::wanted::DesiredCatalog;
 
 #[derive(Default)]
 pub(super) struct Changes {
@@ -27,7 +27,10 @@ impl Change {
 }
 
 impl Changes {
-    pub fn between(registered: &SortedMap<String, Instance>, wanted: &Wanted<'_>) -> Changes {
+    pub fn between(
+        registered: &SortedMap<String, Instance>,
+        wanted: &DesiredCatalog<'_>,
+    ) -> Changes {
         let mut changes = Changes::default();
         for (id, instance) in &wanted.instances {
             if registered.get(id) != Some(instance) {

@@ -9,9 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tribune_state::catalog::CatalogBody;
 use tribune_state::feed::{FeedQuery, FeedTopic, Position};
-use tribune_state::{Body, Caller, Index, Query, Rights, ServiceName};
+use tribune_state::{Body, Caller, Index, Permissions, Query, ServiceName};
 
-use super::{Copies, Moment, RememberedAnswer};
+use super::{CacheContext, ClientCache, RememberedAnswer};
 use crate::views::{Found, SealedRows, TokenId};
 
 /// A server that has been silent for longer than this may be gone, so a view must be confirmed
@@ -52,7 +52,7 @@ pub enum ReadInput {
     /// The newest list from the keepers, or `None` if they have none that can answer the query.
     KeeperList(Option<SealedRows>),
     /// The permissions of the caller, or `None` if they are unknown.
-    Rights(Option<Rights>),
+    Permissions(Option<Permissions>),
 }
 
 /// What the driver does next.
@@ -61,7 +61,7 @@ pub enum ReadStep {
     /// Answer from this view and report this age, which is `None` if the view is current.
     FromView(Found, Option<Duration>),
     /// Answer with the rows of a keeper's list that these permissions allow, and report this age.
-    FromKeeper(SealedRows, Rights, Duration),
+    FromKeeper(SealedRows, Permissions, Duration),
     /// Repeat this encoded answer, and report this age.
     FromLastAnswer(Bytes, Duration),
     /// Read the feed within this time, and pass the batch to the views.
@@ -70,8 +70,8 @@ pub enum ReadStep {
     /// server answers, the read is complete.
     AskServer(Option<Duration>),
     AskKeepers(ServiceName),
-    /// Get the permissions of the caller, as [`super::RightsCache::resolve`] says.
-    ResolveRights,
+    /// Get the permissions of the caller, as [`super::PermissionCache::resolve`] says.
+    ResolvePermissions,
     Refuse(Refusal),
 }
 
@@ -80,8 +80,8 @@ pub enum ReadStep {
 pub enum Refusal {
     NeedsServer,
     NoUsableCopy,
-    RightsUnknown,
-    RightsChanged,
+    PermissionsUnknown,
+    PermissionsChanged,
 }
 
 /// Where a blocking query waits for a change.
@@ -107,7 +107,7 @@ pub struct ClientRead<'a> {
     waits_from: Option<Position>,
     is_server_pending: bool,
     /// The permissions that filter the list from the keepers.
-    rights: Option<Rights>,
+    permissions: Option<Permissions>,
     /// The last answer to this query, held here while the caller's permissions are resolved.
     remembered: Option<RememberedAnswer>,
 }
@@ -122,13 +122,18 @@ impl<'a> ClientRead<'a> {
             view,
             waits_from: None,
             is_server_pending: false,
-            rights: None,
+            permissions: None,
             remembered: None,
         }
     }
 
     /// Decides where a blocking query waits for an index higher than `index`.
-    pub fn wait(&mut self, copies: &mut Copies, moment: &Moment, index: Index) -> WaitStep {
+    pub fn wait(
+        &mut self,
+        cache: &mut ClientCache,
+        context: &CacheContext,
+        index: Index,
+    ) -> WaitStep {
         let Some((topic, token)) = &self.view else {
             return WaitStep::OnServer;
         };
@@ -136,7 +141,7 @@ impl<'a> ClientRead<'a> {
             content,
             is_followed,
             ..
-        }) = copies.view(moment, topic, token)
+        }) = cache.view(context, topic, token)
         else {
             return if self.waits_from.is_some() {
                 WaitStep::Done
@@ -159,7 +164,12 @@ impl<'a> ClientRead<'a> {
         }
     }
 
-    pub fn step(&mut self, copies: &mut Copies, moment: &Moment, input: ReadInput) -> ReadStep {
+    pub fn step(
+        &mut self,
+        cache: &mut ClientCache,
+        context: &CacheContext,
+        input: ReadInput,
+    ) -> ReadStep {
         if !self.mode.accepts_copy {
             return match input {
                 ReadInput::Start => ReadStep::AskServer(None),
@@ -168,10 +178,10 @@ impl<'a> ClientRead<'a> {
         }
 
         // The wait is limited, because a server whose machine has failed stays silent for a while.
-        let ask_server = ReadStep::AskServer(Some(moment.stale_wait()));
+        let ask_server = ReadStep::AskServer(Some(context.stale_wait()));
         match input {
             ReadInput::Start | ReadInput::ViewConfirmed | ReadInput::ViewUnconfirmed => {
-                self.use_view(copies, moment, &input).unwrap_or(ask_server)
+                self.use_view(cache, context, &input).unwrap_or(ask_server)
             }
             ReadInput::ViewUnusable => ask_server,
             ReadInput::NoServer {
@@ -180,22 +190,26 @@ impl<'a> ClientRead<'a> {
             } => {
                 self.is_server_pending = is_pending;
                 let ask_keepers =
-                    keepers.and_then(|access| self.ask_keepers(copies, moment, access));
-                ask_keepers.unwrap_or_else(|| self.use_newest(copies, moment, None))
+                    keepers.and_then(|access| self.ask_keepers(cache, context, access));
+                ask_keepers.unwrap_or_else(|| self.use_newest(cache, context, None))
             }
-            ReadInput::KeeperList(list) => self.use_newest(copies, moment, list),
-            ReadInput::Rights(rights) => match self.remembered.take().zip(rights) {
-                Some((last, rights)) if copies.rights.keeps_answer(rights == last.rights) => {
-                    ReadStep::FromLastAnswer(last.rows, last.confirmed.age(moment.now))
+            ReadInput::KeeperList(list) => self.use_newest(cache, context, list),
+            ReadInput::Permissions(permissions) => match self.remembered.take().zip(permissions) {
+                Some((last, permissions))
+                    if cache
+                        .permissions
+                        .keeps_answer(permissions == last.permissions) =>
+                {
+                    ReadStep::FromLastAnswer(last.rows, last.confirmed.age(context.now))
                 }
-                Some(_) => self.refuse(Refusal::RightsChanged),
-                None => self.refuse(Refusal::RightsUnknown),
+                Some(_) => self.refuse(Refusal::PermissionsChanged),
+                None => self.refuse(Refusal::PermissionsUnknown),
             },
         }
     }
 
     /// Notes that a server has answered the read, and starts a view if the read is likely to recur.
-    pub fn note_answer(&self, copies: &mut Copies, moment: &Moment, body: &Body) {
+    pub fn note_answer(&self, cache: &mut ClientCache, context: &CacheContext, body: &Body) {
         if self.mode.is_internal {
             return;
         }
@@ -209,58 +223,60 @@ impl<'a> ClientRead<'a> {
             Body::Catalog(CatalogBody::InstanceStatuses(rows)) => !rows.is_empty(),
             _ => !topic.has_keys(),
         };
-        let is_repeated = copies.answers.find(self.key).is_some();
+        let is_repeated = cache.answers.find(self.key).is_some();
         let is_likely_to_recur = is_repeated || is_commonly_repeated;
         let copy_would_help = self.mode.accepts_copy && is_likely_to_recur;
         if self.mode.is_blocking || copy_would_help {
-            copies.views.want(moment.now, topic.clone(), self.caller);
+            cache.views.want(context.now, topic.clone(), self.caller);
         }
     }
 
     fn use_view(
         &self,
-        copies: &mut Copies,
-        moment: &Moment,
+        cache: &mut ClientCache,
+        context: &CacheContext,
         input: &ReadInput,
     ) -> Option<ReadStep> {
         let (topic, token) = self.view.as_ref()?;
-        let found = copies.view(moment, topic, token)?;
-        let is_behind = found.age.is_some() || found.content.at.0 < moment.shown_at;
+        let found = cache.view(context, topic, token)?;
+        let is_behind = found.age.is_some() || found.content.at.0 < context.shown_at;
         let age = match input {
-            ReadInput::Start if is_behind || moment.heard.at + SILENCE_MAX < moment.now => {
+            ReadInput::Start if is_behind || context.heard.at + SILENCE_MAX < context.now => {
                 let query = FeedQuery {
                     topics: vec![topic.clone()],
                     after: Some(found.content.position),
                     is_for_view: true,
                 };
-                return Some(ReadStep::ConfirmView(query, moment.stale_wait()));
+                return Some(ReadStep::ConfirmView(query, context.stale_wait()));
             }
             ReadInput::Start => return Some(ReadStep::FromView(found, None)),
             ReadInput::ViewConfirmed => None,
-            _ => Some(found.age.unwrap_or(moment.heard.age(moment.now))),
+            _ => Some(found.age.unwrap_or(context.heard.age(context.now))),
         };
-        if age.is_some_and(|age| !copies.may_answer(age)) {
+        if age.is_some_and(|age| !cache.may_answer(age)) {
             return None;
         }
         if !found.is_followed {
-            copies.views.want(moment.now, topic.clone(), self.caller);
+            cache.views.want(context.now, topic.clone(), self.caller);
         }
         Some(ReadStep::FromView(found, age))
     }
 
     fn ask_keepers(
         &mut self,
-        copies: &mut Copies,
-        moment: &Moment,
+        cache: &mut ClientCache,
+        context: &CacheContext,
         access: KeeperAccess,
     ) -> Option<ReadStep> {
         let Some((FeedTopic::Service(service), _)) = &self.view else {
             return None;
         };
-        let rights = self.rights.insert(copies.rights.last(moment, self.caller)?);
+        let permissions = self
+            .permissions
+            .insert(cache.permissions.last(context, self.caller)?);
         // An agent without access control does not know what the servers would hide.
-        let can_filter = !access.is_checked || *rights != Rights::All;
-        let may_ask = can_filter && moment.wall_ms < access.until_ms;
+        let can_filter = !access.is_checked || *permissions != Permissions::All;
+        let may_ask = can_filter && context.wall_ms < access.until_ms;
         if !may_ask {
             return None;
         }
@@ -270,27 +286,27 @@ impl<'a> ClientRead<'a> {
     /// Chooses the newer of a keeper's list and the last answer to this query.
     fn use_newest(
         &mut self,
-        copies: &mut Copies,
-        moment: &Moment,
+        cache: &mut ClientCache,
+        context: &CacheContext,
         list: Option<SealedRows>,
     ) -> ReadStep {
-        let last = copies.answers.find(self.key);
-        self.remembered = last.filter(|last| !moment.has_expired(last.confirmed.at));
+        let last = cache.answers.find(self.key);
+        self.remembered = last.filter(|last| !context.has_expired(last.confirmed.at));
         let last_age = self
             .remembered
             .as_ref()
-            .map(|last| last.confirmed.age(moment.now));
-        let rights = self.rights.take();
-        if let (Some(list), Some(rights)) = (list, rights) {
-            let age = Duration::from_millis(moment.wall_ms.saturating_sub(list.seal.at_ms));
+            .map(|last| last.confirmed.age(context.now));
+        let permissions = self.permissions.take();
+        if let (Some(list), Some(permissions)) = (list, permissions) {
+            let age = Duration::from_millis(context.wall_ms.saturating_sub(list.seal.at_ms));
             let is_usable =
-                copies.may_answer(age) && !moment.has_expired(moment.now.saturating_sub(age));
+                cache.may_answer(age) && !context.has_expired(context.now.saturating_sub(age));
             if is_usable && last_age.is_none_or(|last_age| age < last_age) {
-                return ReadStep::FromKeeper(list, rights, age);
+                return ReadStep::FromKeeper(list, permissions, age);
             }
         }
         if self.remembered.is_some() {
-            ReadStep::ResolveRights
+            ReadStep::ResolvePermissions
         } else {
             self.refuse(Refusal::NoUsableCopy)
         }

@@ -1,6 +1,6 @@
 //! Keeps the stored ownership (which datacenter is the primary) and the streams (what this
 //! datacenter copies) consistent with the servers' settings, and with the promotions that other
-//! datacenters know about. Every server runs one `Arranger`.
+//! datacenters know about. Every server runs one `OwnershipReconciler`.
 //!
 //! A change of `primary_datacenter` takes effect once a majority of the servers have it, so a
 //! rolling restart moves the primary only once, whichever server leads.
@@ -13,9 +13,9 @@ use tribune_state::copies::{
     Claim, ConflictKind, CopyCommand, CopyScope, Ownership, StreamSettings,
 };
 
-use crate::site::command;
-use crate::standing::{answered, newer_claim, rank, related_peers, supersedes};
-use crate::{Peer, Site, promotion};
+use crate::context::command;
+use crate::status::{answered, newer_claim, rank, related_peers, supersedes};
+use crate::{Peer, ServerContext, promotion};
 
 /// The shortest pause between two surveys of the other datacenters. The pause doubles up to
 /// `SURVEY_PAUSE_MAX`, because the reason to survey can last: it may be a promotion in another
@@ -27,21 +27,21 @@ const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a server that has restarted with new settings needs to find the other datacenters.
 const REJOIN_TIME: Duration = Duration::from_secs(3);
 
-/// What the driver of an `Arranger` must do next.
+/// What the driver of an `OwnershipReconciler` must do next.
 #[derive(Debug)]
-pub enum ArrangeStep {
+pub enum ReconcileStep {
     Idle,
     Write(Command),
-    /// Ask every other datacenter for its `Standing`, and then call [`Arranger::surveyed`].
+    /// Ask every other datacenter for its `FederationStatus`, and then call [`OwnershipReconciler::surveyed`].
     Survey,
     /// Fetch the latest changes from the listed datacenters, store them with
-    /// `promotion::catch_up`, and then call [`Arranger::caught_up`].
+    /// `promotion::catch_up`, and then call [`OwnershipReconciler::caught_up`].
     CatchUp(Vec<String>),
 }
 
 /// The state machine that decides when a datacenter follows another primary, or becomes one.
 #[derive(Debug, Default)]
-pub struct Arranger {
+pub struct OwnershipReconciler {
     /// When this server last surveyed the other datacenters, or `None` if it has not done so since
     /// it started.
     surveyed_at: Option<Duration>,
@@ -54,24 +54,24 @@ pub struct Arranger {
     obstacle: Option<String>,
 }
 
-impl Arranger {
+impl OwnershipReconciler {
     /// Decides what to do next. `announced` is the term and the primary of the newest promotion
     /// that a running server in the WAN pool advertises. `is_pool_new` is true if a server has
     /// joined or rejoined that pool since the last step.
     pub fn step(
         &mut self,
-        site: Site<'_>,
+        context: ServerContext<'_>,
         announced: Option<(u64, &str)>,
         is_pool_new: bool,
-    ) -> ArrangeStep {
-        if !site.view.copies().has_begun() {
-            return ArrangeStep::Idle;
+    ) -> ReconcileStep {
+        if !context.view.copies().has_begun() {
+            return ReconcileStep::Idle;
         }
-        if let Some(command) = report_setting(site).or_else(|| obey_settings(site)) {
-            return ArrangeStep::Write(command);
+        if let Some(command) = report_setting(context).or_else(|| obey_settings(context)) {
+            return ReconcileStep::Write(command);
         }
 
-        let is_taking_over = site.ownership().is_taking_over;
+        let is_taking_over = context.ownership().is_taking_over;
         if !is_taking_over {
             self.taking_over_since = None;
             self.obstacle = None;
@@ -79,7 +79,7 @@ impl Arranger {
 
         let is_new_takeover = is_taking_over && self.taking_over_since.is_none();
         let can_take_over = is_taking_over && self.obstacle.is_none();
-        let needs_survey = is_taking_over || self.has_reason_to_survey(site, announced);
+        let needs_survey = is_taking_over || self.has_reason_to_survey(context, announced);
         if !needs_survey || is_pool_new || can_take_over {
             self.survey_pause = Duration::ZERO;
         }
@@ -87,62 +87,63 @@ impl Arranger {
         let pause = self.survey_pause.max(SURVEY_PAUSE_MIN);
         let is_due = self
             .surveyed_at
-            .is_none_or(|surveyed_at| needs_survey && site.now >= surveyed_at + pause);
+            .is_none_or(|surveyed_at| needs_survey && context.now >= surveyed_at + pause);
         if is_due || is_new_takeover {
-            ArrangeStep::Survey
+            ReconcileStep::Survey
         } else {
-            ArrangeStep::Idle
+            ReconcileStep::Idle
         }
     }
 
     /// Decides what to do with the answers that a survey of the other datacenters has collected.
-    pub fn surveyed(&mut self, site: Site<'_>, peers: &[Peer]) -> ArrangeStep {
-        self.surveyed_at = Some(site.now);
+    pub fn surveyed(&mut self, context: ServerContext<'_>, peers: &[Peer]) -> ReconcileStep {
+        self.surveyed_at = Some(context.now);
         self.survey_pause = (2 * self.survey_pause).clamp(SURVEY_PAUSE_MIN, SURVEY_PAUSE_MAX);
-        let claim = newer_claim(site, peers);
+        let claim = newer_claim(context, peers);
         self.found_claim = claim.cloned();
 
         if let Some(claim) = claim {
             // A secondary must store its ownership before it follows a promotion. Otherwise its
             // `primary_datacenter` would later look like a change, and would undo the promotion.
-            let is_ready = site.view.copies().ownership().is_some() || site.is_primary();
+            let is_ready = context.view.copies().ownership().is_some() || context.is_primary();
             if !is_ready {
-                return ArrangeStep::Idle;
+                return ReconcileStep::Idle;
             }
-            return promotion::follow(site, claim).map_or(ArrangeStep::Idle, ArrangeStep::Write);
+            return promotion::follow(context, claim)
+                .map_or(ReconcileStep::Idle, ReconcileStep::Write);
         }
-        if site.ownership().is_taking_over {
-            return self.take_over(site, peers);
+        if context.ownership().is_taking_over {
+            return self.take_over(context, peers);
         }
-        join_own_federation(site, peers).map_or(ArrangeStep::Idle, ArrangeStep::Write)
+        join_own_federation(context, peers).map_or(ReconcileStep::Idle, ReconcileStep::Write)
     }
 
-    /// Decides whether to become the primary after an `ArrangeStep::CatchUp`. `is_complete` is
+    /// Decides whether to become the primary after a `ReconcileStep::CatchUp`. `is_complete` is
     /// false if the changes of some datacenter could not be fetched or stored.
-    pub fn caught_up(&mut self, site: Site<'_>, is_complete: bool) -> ArrangeStep {
-        let is_done = is_complete || !self.is_takeover_younger_than(site, CATCH_UP_TIME_MAX);
-        if site.ownership().is_taking_over && is_done && unsettled_rows(site).is_none() {
-            ArrangeStep::Write(promotion::take_over(site, None))
+    pub fn caught_up(&mut self, context: ServerContext<'_>, is_complete: bool) -> ReconcileStep {
+        let is_done = is_complete || !self.is_takeover_younger_than(context, CATCH_UP_TIME_MAX);
+        if context.ownership().is_taking_over && is_done && unsettled_rows(context).is_none() {
+            ReconcileStep::Write(promotion::take_over(context, None))
         } else {
-            ArrangeStep::Idle
+            ReconcileStep::Idle
         }
     }
 
     /// Returns true while the primary may be about to change. A write to rows that the primary
     /// owns should wait until their owner is known.
-    pub fn is_moving(&self, site: Site<'_>) -> bool {
-        if !site.view.copies().has_begun() {
+    pub fn is_moving(&self, context: ServerContext<'_>) -> bool {
+        if !context.view.copies().has_begun() {
             return false;
         }
         // A primary that has just started may have been replaced while it was down.
-        let is_unconfirmed = site.is_primary() && self.surveyed_at.is_none();
-        if is_unconfirmed || self.knows_promotion(site) {
+        let is_unconfirmed = context.is_primary() && self.surveyed_at.is_none();
+        if is_unconfirmed || self.knows_promotion(context) {
             return true;
         }
-        if site.ownership().is_taking_over && self.obstacle.is_none() {
+        if context.ownership().is_taking_over && self.obstacle.is_none() {
             return true;
         }
-        report_setting(site).is_some() || new_setting(site).is_some()
+        report_setting(context).is_some() || new_setting(context).is_some()
     }
 
     /// Returns the reason why this datacenter does not become the primary, although its settings
@@ -151,82 +152,88 @@ impl Arranger {
         self.obstacle.as_deref()
     }
 
-    fn has_reason_to_survey(&self, site: Site<'_>, announced: Option<(u64, &str)>) -> bool {
-        if self.knows_promotion(site) || announced > site.claim().map(rank) {
+    fn has_reason_to_survey(
+        &self,
+        context: ServerContext<'_>,
+        announced: Option<(u64, &str)>,
+    ) -> bool {
+        if self.knows_promotion(context) || announced > context.claim().map(rank) {
             return true;
         }
-        site.is_leader && keeps_own_tokens(site)
+        context.is_leader && keeps_own_tokens(context)
     }
 
     /// Checks whether this datacenter can become the primary now, and if so, chooses the
     /// datacenters whose last changes it must fetch first.
-    fn take_over(&mut self, site: Site<'_>, peers: &[Peer]) -> ArrangeStep {
-        self.obstacle = missing_tokens(site, peers).or_else(|| unsettled_rows(site));
+    fn take_over(&mut self, context: ServerContext<'_>, peers: &[Peer]) -> ReconcileStep {
+        self.obstacle = missing_tokens(context, peers).or_else(|| unsettled_rows(context));
         // The time limits of a takeover start only once nothing blocks it.
         if self.obstacle.is_some() || self.taking_over_since.is_none() {
-            self.taking_over_since = Some(site.now);
+            self.taking_over_since = Some(context.now);
         }
 
         // A primary that handed over a moment ago has the last writes, so it is worth waiting for.
-        let is_promoted = is_promoted(site);
-        let is_primary_silent = answered(peers).all(|(name, _)| name != site.primary());
+        let is_promoted = is_promoted(context);
+        let is_primary_silent = answered(peers).all(|(name, _)| name != context.primary());
         let wait_max = if is_promoted {
             CATCH_UP_TIME_MAX
         } else {
             REJOIN_TIME
         };
-        let waits_for_primary = is_primary_silent && self.is_takeover_younger_than(site, wait_max);
-        if self.obstacle.is_some() || !site.is_leader || waits_for_primary {
-            return ArrangeStep::Idle;
+        let waits_for_primary =
+            is_primary_silent && self.is_takeover_younger_than(context, wait_max);
+        if self.obstacle.is_some() || !context.is_leader || waits_for_primary {
+            return ReconcileStep::Idle;
         }
 
         let mut sources: Vec<String> = answered(peers)
-            .filter(|(name, _)| *name == site.primary())
+            .filter(|(name, _)| *name == context.primary())
             .map(|(name, _)| name.to_owned())
             .collect();
         // After a promotion, the old primary's changes are enough if it answers. A secondary has
         // nothing that its primary lacks, except for the rows that it reports as conflicts.
         if !is_promoted || is_primary_silent {
-            for (name, standing) in related_peers(site, peers) {
-                if name != site.primary() && standing.is_in_step {
+            for (name, status) in related_peers(context, peers) {
+                if name != context.primary() && status.is_in_step {
                     sources.push(name.to_owned());
                 }
             }
         }
-        ArrangeStep::CatchUp(sources)
+        ReconcileStep::CatchUp(sources)
     }
 
     /// Returns true if the last survey found a promotion that is not stored in the state yet.
-    fn knows_promotion(&self, site: Site<'_>) -> bool {
+    fn knows_promotion(&self, context: ServerContext<'_>) -> bool {
         self.found_claim
             .as_ref()
-            .is_some_and(|claim| supersedes(site, claim))
+            .is_some_and(|claim| supersedes(context, claim))
     }
 
-    fn is_takeover_younger_than(&self, site: Site<'_>, limit: Duration) -> bool {
+    fn is_takeover_younger_than(&self, context: ServerContext<'_>, limit: Duration) -> bool {
         self.taking_over_since
-            .is_some_and(|since| site.now < since + limit)
+            .is_some_and(|since| context.now < since + limit)
     }
 }
 
-fn is_promoted(site: Site<'_>) -> bool {
-    site.claim()
-        .is_some_and(|claim| claim.primary == site.name())
+fn is_promoted(context: ServerContext<'_>) -> bool {
+    context
+        .claim()
+        .is_some_and(|claim| claim.primary == context.name())
 }
 
 /// Returns a message for the operator if this datacenter has only some of the tokens, while
 /// another datacenter has all of them and would make a better primary.
-fn missing_tokens(site: Site<'_>, peers: &[Peer]) -> Option<String> {
-    let lacks_tokens = site.settings.has_acl && site.has_only_some_tokens();
-    if !lacks_tokens || is_promoted(site) {
+fn missing_tokens(context: ServerContext<'_>, peers: &[Peer]) -> Option<String> {
+    let lacks_tokens = context.settings.has_acl && context.has_only_some_tokens();
+    if !lacks_tokens || is_promoted(context) {
         return None;
     }
-    let (other, _) = related_peers(site, peers).find(|(_, standing)| standing.has_all_tokens)?;
+    let (other, _) = related_peers(context, peers).find(|(_, status)| status.has_all_tokens)?;
     Some(format!(
         "primary_datacenter names this datacenter, but {}. Promote {other} instead, or run \
          `tribune operator promote -force {}`",
-        promotion::lacks_tokens(site),
-        site.name()
+        promotion::lacks_tokens(context),
+        context.name()
     ))
 }
 
@@ -235,57 +242,57 @@ fn missing_tokens(site: Site<'_>, peers: &[Peer]) -> Option<String> {
 /// A takeover clears all conflicts. The other datacenters then report the rows in which they
 /// differ, but none of them has a version that was replaced here. An explicit promotion is exempt,
 /// because `operator promote` makes this check itself.
-fn unsettled_rows(site: Site<'_>) -> Option<String> {
+fn unsettled_rows(context: ServerContext<'_>) -> Option<String> {
     let has_replaced_rows = |scope: CopyScope| {
-        let mut conflicts = site.view.copies().conflicts(&scope);
+        let mut conflicts = context.view.copies().conflicts(&scope);
         conflicts.any(|(_, conflict)| conflict.kind == ConflictKind::Replaced)
     };
-    if is_promoted(site) || !site.owned_scopes().any(has_replaced_rows) {
+    if is_promoted(context) || !context.owned_scopes().any(has_replaced_rows) {
         return None;
     }
     Some(format!(
         "primary_datacenter names this datacenter, but it has the only record of rows that {} \
              has replaced. Settle them with `tribune operator copies`, or run \
              `tribune operator promote -force {}`",
-        site.primary(),
-        site.name()
+        context.primary(),
+        context.name()
     ))
 }
 
-fn keeps_own_tokens(site: Site<'_>) -> bool {
-    site.settings.has_acl && !site.is_primary() && site.has_own_tokens()
+fn keeps_own_tokens(context: ServerContext<'_>) -> bool {
+    context.settings.has_acl && !context.is_primary() && context.has_own_tokens()
 }
 
 /// Returns the write that tells the other servers about this server's `primary_datacenter`, unless
 /// the state already has that value.
-fn report_setting(site: Site<'_>) -> Option<Command> {
-    let obeyed = site.ownership().configured;
-    let primary = &site.settings.primary;
-    let reported = site
+fn report_setting(context: ServerContext<'_>) -> Option<Command> {
+    let obeyed = context.ownership().configured;
+    let primary = &context.settings.primary;
+    let reported = context
         .view
         .copies()
-        .configured(site.raft_id)
+        .configured(context.raft_id)
         .unwrap_or(&obeyed);
-    if reported == primary || site.view.server(site.raft_id).is_none() {
+    if reported == primary || context.view.server(context.raft_id).is_none() {
         return None;
     }
     Some(command(CopyCommand::Configured {
-        raft_id: site.raft_id,
+        raft_id: context.raft_id,
         primary: primary.clone(),
     }))
 }
 
 /// Returns the `primary_datacenter` that a majority of the servers report, if it has not taken
 /// effect yet.
-fn new_setting(site: Site<'_>) -> Option<&str> {
-    let obeyed = site.ownership().configured;
+fn new_setting(context: ServerContext<'_>) -> Option<&str> {
+    let obeyed = context.ownership().configured;
     let mut counts = SortedMap::<&str, usize>::new();
-    for server in site.view.current_servers() {
-        if let Some(primary) = site.view.copies().configured(server.raft_id) {
+    for server in context.view.current_servers() {
+        if let Some(primary) = context.view.copies().configured(server.raft_id) {
             *counts.entry(primary).or_default() += 1;
         }
     }
-    let half = site.view.current_servers().count() / 2;
+    let half = context.view.current_servers().count() / 2;
     counts
         .into_iter()
         .find(|(name, count)| *count > half && *name != obeyed)
@@ -293,15 +300,15 @@ fn new_setting(site: Site<'_>) -> Option<&str> {
 }
 
 /// Returns the write with which the leader stores settings that are not in the state yet.
-fn obey_settings(site: Site<'_>) -> Option<Command> {
-    if !site.is_leader {
+fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
+    if !context.is_leader {
         return None;
     }
-    if let Some(configured) = new_setting(site) {
-        return Some(site.arrange(ownership_after_config_change(site, configured)));
+    if let Some(configured) = new_setting(context) {
+        return Some(context.reconcile(ownership_after_config_change(context, configured)));
     }
-    let wanted = site.arrangement(site.view.copies().ownership().cloned());
-    let streams = site
+    let wanted = context.update(context.view.copies().ownership().cloned());
+    let streams = context
         .view
         .copies()
         .streams()
@@ -310,22 +317,23 @@ fn obey_settings(site: Site<'_>) -> Option<Command> {
     if streams.eq(&wanted.streams) {
         return None;
     }
-    Some(command(CopyCommand::Arrange(wanted)))
+    Some(command(CopyCommand::SetOwnership(wanted)))
 }
 
 /// Returns the ownership that results from changing `primary_datacenter` to `configured`.
 ///
 /// A configuration file that was updated after one promotion, but is read only after the next
 /// promotion, must not undo that later promotion.
-pub fn ownership_after_config_change(site: Site<'_>, configured: &str) -> Ownership {
-    let mut ownership = site.ownership();
-    let is_late = site.claim().is_some_and(|claim| {
+pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &str) -> Ownership {
+    let mut ownership = context.ownership();
+    let is_late = context.claim().is_some_and(|claim| {
         claim.term > ownership.configured_in.saturating_add(1) && claim.former.contains(configured)
     });
     configured.clone_into(&mut ownership.configured);
-    ownership.configured_in = site.claim().map_or(0, |claim| claim.term);
+    ownership.configured_in = context.claim().map_or(0, |claim| claim.term);
     if !is_late {
-        ownership.is_taking_over = configured == site.name() && ownership.primary != site.name();
+        ownership.is_taking_over =
+            configured == context.name() && ownership.primary != context.name();
         if !ownership.is_taking_over {
             configured.clone_into(&mut ownership.primary);
         }
@@ -336,24 +344,24 @@ pub fn ownership_after_config_change(site: Site<'_>, configured: &str) -> Owners
 /// Returns the write that makes a secondary with its own tokens start to copy tokens, if its
 /// primary has copied them from it. A former primary without a replication token must not keep
 /// changing the tokens that the new primary has taken over.
-fn join_own_federation(site: Site<'_>, peers: &[Peer]) -> Option<Command> {
-    let (_, primary) = answered(peers).find(|(name, _)| *name == site.primary())?;
-    let ownership = site.view.copies().ownership()?;
-    if !keeps_own_tokens(site) {
+fn join_own_federation(context: ServerContext<'_>, peers: &[Peer]) -> Option<Command> {
+    let (_, primary) = answered(peers).find(|(name, _)| *name == context.primary())?;
+    let ownership = context.view.copies().ownership()?;
+    if !keeps_own_tokens(context) {
         return None;
     }
 
-    let written_here = site.view.copies().written(&CopyScope::Access);
+    let written_here = context.view.copies().written(&CopyScope::Access);
     let seen_by_primary = primary.lineage.within(&CopyScope::Access);
     if !seen_by_primary.is_related_to(&written_here) {
         return None;
     }
 
-    let mut arrangement = site.arrangement(Some(ownership.clone()));
+    let mut update = context.update(Some(ownership.clone()));
     let stream = StreamSettings {
         source: ownership.primary.clone(),
-        lacks_tokens: site.lacks_tokens(),
+        lacks_tokens: context.lacks_tokens(),
     };
-    arrangement.streams.insert(CopyScope::Access, stream);
-    Some(command(CopyCommand::Arrange(arrangement)))
+    update.streams.insert(CopyScope::Access, stream);
+    Some(command(CopyCommand::SetOwnership(update)))
 }
