@@ -54,16 +54,16 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             "-config is not a JSON object. For a file, use -config=@FILE",
         ));
     }
-    let file: AclFile = serde_json::from_slice(json.as_bytes()).map_err(unreadable)?;
+    let file: AclFile = serde_json::from_slice(json.as_bytes()).map_err(parse_failure)?;
     let lists = [
         (Noun::Policy, file.policies),
         (Noun::Role, file.roles),
         (Noun::Token, file.tokens),
-        (Noun::Method, file.auth_methods),
+        (Noun::AuthMethod, file.auth_methods),
     ];
-    lists
-        .iter()
-        .try_for_each(|(noun, entries)| check_names(*noun, entries))?;
+    for (noun, entries) in &lists {
+        check_names(*noun, entries)?;
+    }
     let mut requests = Requests::new(console, flags)?;
     let mut wait = Wait::new(flags.duration("wait")?.unwrap_or_default());
     loop {
@@ -72,21 +72,26 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             return Ok(());
         };
         // While the servers restart to turn access control on, the leader may still have it off.
-        let is_disabled = failure
-            .text
-            .as_ref()
-            .is_some_and(|text| text.contains(ACL_DISABLED));
-        if !is_disabled || wait.is_over() {
+        if !is_acl_disabled(&failure) || wait.is_over() {
             return Err(failure);
         }
         wait.pause(requests.console, failure);
     }
 }
 
+/// Returns true if the agent has refused a request because ACLs are disabled. The response says so
+/// only in its text.
+fn is_acl_disabled(failure: &Failure) -> bool {
+    failure
+        .text
+        .as_ref()
+        .is_some_and(|text| text.contains(ACL_DISABLED))
+}
+
 fn apply(requests: &mut Requests<'_>, lists: &[(Noun, Entries)]) -> Result<(), Failure> {
     for &(noun, ref entries) in lists {
         for mut entry in entries.iter().cloned() {
-            let rules = if noun == Noun::Method {
+            let rules = if noun == Noun::AuthMethod {
                 entry.remove("BindingRules")
             } else {
                 None
@@ -94,19 +99,20 @@ fn apply(requests: &mut Requests<'_>, lists: &[(Noun, Entries)]) -> Result<(), F
             let rules = rules
                 .map(Entries::deserialize)
                 .transpose()
-                .map_err(unreadable)?;
+                .map_err(parse_failure)?;
             let name = store(requests, noun, entry.into())?;
             if let Some(rules) = rules {
                 replace_rules(requests, &name, rules)?;
             }
             requests
                 .console
-                .line(&format!("Applied {} {name:?}", noun.words().0));
+                .line(&format!("Applied {} {name:?}", noun.name()));
         }
     }
     Ok(())
 }
 
+/// Returns the field by which an entry of the file is matched with a stored object.
 fn name_field(noun: Noun) -> &'static str {
     if noun == Noun::Token {
         "AccessorID"
@@ -116,7 +122,7 @@ fn name_field(noun: Noun) -> &'static str {
 }
 
 fn check_names(noun: Noun, entries: &Entries) -> Result<(), Failure> {
-    let what = noun.words().0;
+    let what = noun.name();
     let key = name_field(noun);
     let mut seen = BTreeSet::new();
     for entry in entries {
@@ -172,57 +178,70 @@ impl Wait {
     }
 }
 
-/// Returns the name or accessor that identifies the entry.
+/// Creates or updates the object that `entry` describes. Returns its name, or its accessor if it is
+/// a token.
 fn store(requests: &mut Requests<'_>, noun: Noun, mut entry: Value) -> Result<String, Failure> {
-    let (what, list, id) = noun.words();
+    let what = noun.name();
     let key = name_field(noun);
     let name = text(&entry, key).to_owned();
     let failure = format!("Error applying {what} {name:?}");
     for field in ["/SecretID", "/Config/CACert", "/Config/ServiceAccountJWT"] {
         if let Some(Value::String(word)) = entry.pointer_mut(field) {
             let field = field.trim_start_matches('/');
-            load_text(requests.console, word, field)?
-                .trim()
-                .clone_into(word);
+            let loaded = load_text(requests.console, word, field)?;
+            loaded.trim().clone_into(word);
             if word.is_empty() {
                 return Err(Failure::text(format!("{failure}: {field} is empty")));
             }
         }
     }
-    let stored = requests.get(list, &[], &failure)?;
+    let stored = requests.get(noun.list_route(), &[], &failure)?;
     let mut path = noun.route();
-    if let Some(old) = items(&stored).iter().find(|it| text(it, key) == name) {
-        path = format!("{path}/{}", text(old, id));
-        // A token's lifetime counts from its creation.
+    if let Some(old) = items(&stored)
+        .iter()
+        .find(|object| text(object, key) == name)
+    {
+        path = format!("{path}/{}", text(old, noun.id_field()));
+        // A token's TTL counts from its creation, so an existing token keeps its expiration time.
         if let (Some(fields), Some(expiry)) = (entry.as_object_mut(), old.get("ExpirationTime")) {
             fields.remove("ExpirationTTL");
             fields.entry("ExpirationTime").or_insert(expiry.clone());
         }
     }
-    requests.send("PUT", &path, &entry, &failure).map(|_| name)
+    requests.send("PUT", &path, &entry, &failure)?;
+    Ok(name)
 }
 
-/// Adds the new rules first, so that no login fails in between. If one is refused, only the old
-/// rules remain.
+/// Replaces the binding rules of an auth method. The new rules are added before the old ones are
+/// deleted, so that no login fails in between. If a new rule is refused, only the old rules remain.
 fn replace_rules(requests: &Requests<'_>, method: &str, rules: Entries) -> Result<(), Failure> {
     let failure = format!("Error applying the binding rules of {method:?}");
     let old = requests.get("binding-rules", &[("authmethod", method)], &failure)?;
     let mut added = Vec::new();
-    let result = rules.into_iter().try_for_each(|mut rule| {
+    for mut rule in rules {
         rule.insert("AuthMethod".to_owned(), method.into());
-        requests
-            .send("PUT", "binding-rule", &rule.into(), &failure)
-            .map(|it| added.push(it))
-    });
-    for rule in if result.is_ok() { items(&old) } else { &added } {
-        let path = format!("binding-rule/{}", text(rule, "ID"));
-        requests.send("DELETE", &path, &Value::Null, &failure)?;
+        match requests.send("PUT", "binding-rule", &rule.into(), &failure) {
+            Ok(stored) => added.push(stored),
+            Err(refusal) => {
+                delete_rules(requests, &added, &failure)?;
+                return Err(refusal);
+            }
+        }
     }
-    result
+    delete_rules(requests, items(&old), &failure)
 }
 
-/// Leaves out the string that the parser quotes, which may be a secret.
-fn unreadable(why: impl std::fmt::Display) -> Failure {
+fn delete_rules(requests: &Requests<'_>, rules: &[Value], failure: &str) -> Result<(), Failure> {
+    for rule in rules {
+        let path = format!("binding-rule/{}", text(rule, "ID"));
+        requests.send("DELETE", &path, &Value::Null, failure)?;
+    }
+    Ok(())
+}
+
+/// Reports a parse error without the string that the parser quotes, because that string may be a
+/// secret.
+fn parse_failure(why: impl std::fmt::Display) -> Failure {
     let mut message = format!("Error parsing -config: {why}");
     if let (Some(start), Some(end)) = (message.find(" \""), message.rfind('"')) {
         message.replace_range(start..=end, "");

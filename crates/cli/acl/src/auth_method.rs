@@ -1,4 +1,5 @@
-//! `acl auth-method`: the ways to log in.
+//! `acl auth-method`: manages auth methods, which exchange a credential from another system for a
+//! token.
 
 use serde_json::{Value, json};
 use tribune_cli_base::input::load_text;
@@ -9,13 +10,14 @@ use super::requests::{Noun, Requests, required};
 use super::show::META;
 use super::{DESCRIPTION, NAME, NO_MERGE};
 
+/// Builds a list of flags from `$flag` and the flags that `create` and `update` share.
 macro_rules! with_settings {
     ($flag:expr) => {
         &[
             $flag,
             NAME,
             DESCRIPTION,
-            Flag::text("display-name", "Its display name."),
+            Flag::text("display-name", "The name to show in the UI."),
             Flag::text("max-token-ttl", "How long its tokens last, such as 8h."),
             Flag::text("token-locality", "Whether its tokens are local or global."),
             Flag::text(
@@ -24,16 +26,16 @@ macro_rules! with_settings {
             ),
             Flag::text(
                 "config",
-                "Its settings in JSON: a string, @FILE, or - for stdin.",
+                "The settings as JSON: a string, @FILE, or - for stdin.",
             ),
             Flag::text("kubernetes-host", "The URL of the Kubernetes API."),
             Flag::text(
                 "kubernetes-ca-cert",
-                "Its CA certificate: a string, or @FILE.",
+                "The CA certificate of the Kubernetes API: a string, or @FILE.",
             ),
             Flag::text(
                 "kubernetes-service-account-jwt",
-                "A token that may review tokens.",
+                "A service account's JWT with access to the TokenReview API.",
             ),
             FORMAT_FLAG,
             META,
@@ -71,7 +73,7 @@ pub const DELETE: Command = Command {
 Deletes an auth method, with its binding rules and tokens.
 ",
     flags: &[NAME],
-    run: Run::Flags(|console, flags| Noun::Method.delete(console, flags)),
+    run: Run::Flags(|console, flags| Noun::AuthMethod.delete(console, flags)),
     ..Command::FOR_SERVERS
 };
 
@@ -79,7 +81,7 @@ pub const LIST: Command = Command {
     name: "acl auth-method list",
     synopsis: "Lists the auth methods",
     flags: &[FORMAT_FLAG, META],
-    run: Run::Flags(|console, flags| Noun::Method.list(console, flags)),
+    run: Run::Flags(|console, flags| Noun::AuthMethod.list(console, flags)),
     ..Command::FOR_SERVERS
 };
 
@@ -87,7 +89,7 @@ pub const READ: Command = Command {
     name: "acl auth-method read",
     synopsis: "Shows an auth method",
     flags: &[NAME, FORMAT_FLAG, META],
-    run: Run::Flags(|console, flags| Noun::Method.read(console, flags)),
+    run: Run::Flags(|console, flags| Noun::AuthMethod.read(console, flags)),
     ..Command::FOR_SERVERS
 };
 
@@ -102,6 +104,7 @@ Changes an auth method. Fields that you omit are left unchanged.
     ..Command::FOR_SERVERS
 };
 
+/// Pairs each flag with the JSON field that it sets.
 const FIELDS: &[(&str, &str)] = &[
     ("name", "Name"),
     ("type", "Type"),
@@ -113,31 +116,30 @@ const FIELDS: &[(&str, &str)] = &[
 ];
 
 fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    required(flags, "type").and(required(flags, "name"))?;
+    required(flags, "type")?;
+    required(flags, "name")?;
     let mut requests = Requests::new(console, flags)?;
-    let method = filled(&mut requests, json!({}))?;
-    requests.create(Noun::Method, &method)
+    let method = apply_flags(&mut requests, json!({}))?;
+    requests.create(Noun::AuthMethod, &method)
 }
 
 fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let mut requests = Requests::new(console, flags)?;
-    let method = requests
-        .chosen(Noun::Method)
-        .and_then(|old| filled(&mut requests, old))?;
-    requests.update(Noun::Method, &method)
+    let old = requests.read_selected(Noun::AuthMethod)?;
+    let method = apply_flags(&mut requests, old)?;
+    requests.update(Noun::AuthMethod, &method)
 }
 
-fn filled(requests: &mut Requests<'_>, mut method: Value) -> Result<Value, Failure> {
+fn apply_flags(requests: &mut Requests<'_>, mut method: Value) -> Result<Value, Failure> {
     requests.fill(&mut method, FIELDS);
     if let Some(word) = requests.flags.given("config") {
-        let config = serde_json::from_slice::<Value>(
-            load_text(requests.console, word, "-config")?.as_bytes(),
-        );
-        let config =
-            config.map_err(|why| Failure::text(format!("Error parsing -config: {why}")))?;
-        method["Config"] = Some(config)
-            .filter(Value::is_object)
-            .ok_or(Failure::text("-config must be a JSON object"))?;
+        let json = load_text(requests.console, word, "-config")?;
+        let config: Value = serde_json::from_slice(json.as_bytes())
+            .map_err(|why| Failure::text(format!("Error parsing -config: {why}")))?;
+        if !config.is_object() {
+            return Err(Failure::text("-config must be a JSON object"));
+        }
+        method["Config"] = config;
     }
     for (flag, field) in [
         ("host", "Host"),

@@ -1,4 +1,4 @@
-//! `acl binding-rule`: which login gets which permissions.
+//! `acl binding-rule`: manages the rules that decide which permissions a login gets.
 
 use serde_json::{Value, json};
 use tribune_cli_base::output::FORMAT_FLAG;
@@ -11,7 +11,7 @@ use super::{DESCRIPTION, ID, NO_MERGE};
 const METHOD: Flag = Flag::text("method", "The name of the auth method.");
 const SELECTOR: Flag = Flag::text(
     "selector",
-    "A filter on the claims. Without one, all match.",
+    "A filter on the claims of a login. Without one, every login matches.",
 );
 const TYPE: Flag = Flag::text(
     "bind-type",
@@ -100,6 +100,7 @@ Changes a binding rule. Fields that you omit are left unchanged.
     ..Command::FOR_SERVERS
 };
 
+/// Pairs each flag with the JSON field that it sets.
 const FIELDS: &[(&str, &str)] = &[
     ("method", "AuthMethod"),
     ("description", "Description"),
@@ -109,26 +110,27 @@ const FIELDS: &[(&str, &str)] = &[
 ];
 
 fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    required(flags, "method").and(required(flags, "bind-name"))?;
+    required(flags, "method")?;
+    required(flags, "bind-name")?;
     let requests = Requests::new(console, flags)?;
-    let rule = filled(&requests, json!({}))?;
+    let rule = apply_flags(&requests, json!({}))?;
     requests.create(Noun::BindingRule, &rule)
 }
 
 fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let mut requests = Requests::new(console, flags)?;
-    let rule = requests
-        .chosen(Noun::BindingRule)
-        .and_then(|old| filled(&requests, old))?;
+    let old = requests.read_selected(Noun::BindingRule)?;
+    let rule = apply_flags(&requests, old)?;
     requests.update(Noun::BindingRule, &rule)
 }
 
-fn filled(requests: &Requests<'_>, mut rule: Value) -> Result<Value, Failure> {
+fn apply_flags(requests: &Requests<'_>, mut rule: Value) -> Result<Value, Failure> {
     requests.fill(&mut rule, FIELDS);
     if rule["BindType"].is_null() {
         rule["BindType"] = "service".into();
     }
     let variables = super::grants::variables(requests.flags.list("bind-vars"), '=')?;
+    // Without `-bind-vars`, a rule keeps its variables only while it binds a templated policy.
     if !variables.is_null() || rule["BindType"] != "templated-policy" {
         rule["BindVars"] = variables;
     }

@@ -1,4 +1,5 @@
-//! Login by browser: shows the page of the provider, and waits until the browser comes back.
+//! The OIDC login: opens the provider's page in a browser, and waits for the provider to redirect
+//! the browser to a local listener.
 
 use std::collections::BTreeMap;
 use std::process::Stdio;
@@ -18,13 +19,13 @@ use tribune_os::process::BROWSER_OPENER;
 
 use super::requests::{Requests, text};
 
-/// Servers accept a login for this time.
+/// The servers forget a login that is not completed within this time.
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(600);
 const FAILURE: &str = "Error logging in";
 
 type Params = BTreeMap<String, String>;
 
-/// Returns the token.
+/// Completes the `login` request in a browser, and returns the new token.
 pub(super) fn login(requests: &mut Requests<'_>, mut login: Value) -> Result<Value, Failure> {
     let address = requests
         .flags
@@ -33,8 +34,8 @@ pub(super) fn login(requests: &mut Requests<'_>, mut login: Value) -> Result<Val
         .map_err(|why| Failure::text(format!("Error listening at {address}: {why}")))?;
     login["RedirectURI"] = format!("http://{address}/oidc/callback").into();
     login["ClientNonce"] = uuid::Uuid::new_v4().to_string().into();
-    let page = requests.send("POST", "oidc/auth-url", &login, FAILURE)?;
-    let page = text(&page, "AuthURL");
+    let response = requests.send("POST", "oidc/auth-url", &login, FAILURE)?;
+    let page = text(&response, "AuthURL");
     let shown = tribune_api::visible::line(page);
     requests.console.eprint(&format!(
         "Complete the login in your browser:\n\n    {shown}\n\n"
@@ -55,17 +56,20 @@ pub(super) fn login(requests: &mut Requests<'_>, mut login: Value) -> Result<Val
             "{FAILURE}: the provider says {why:?}"
         )));
     }
-    (login["State"], login["Code"]) = (state.into(), json!(returned.get("code")));
+    login["State"] = state.into();
+    login["Code"] = json!(returned.get("code"));
     requests.send("POST", "oidc/callback", &login, FAILURE)
 }
 
+/// Serves HTTP until a request carries the expected `state`, and returns that request's query
+/// parameters.
 async fn await_browser(listener: std::net::TcpListener, state: String) -> io::Result<Params> {
     listener.set_nonblocking(true)?;
     let (sender, mut returned) = mpsc::channel(1);
     let page = move |url: &Uri| {
         let params = params(url.query().unwrap_or_default());
         if params.get("state") == Some(&state) {
-            // The first one counts.
+            // Only the first callback is used, so it does not matter if the channel is full.
             let _ = sender.try_send(params);
         }
         Reply::text(
@@ -81,6 +85,7 @@ async fn await_browser(listener: std::net::TcpListener, state: String) -> io::Re
     params.ok_or_else(|| io::Error::other("the browser did not come back within ten minutes"))
 }
 
+/// Decodes the query parameters of a URL, or of a bare query string.
 fn params(url: &str) -> Params {
     let decoded = |text: &str| {
         percent_decode_str(&text.replace('+', " "))

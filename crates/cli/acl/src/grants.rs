@@ -3,10 +3,11 @@
 use serde_json::{Value, json};
 use tribune_cli_base::input::load_text;
 use tribune_cli_base::{Failure, Flag};
+use tribune_config::value::Data;
 
 use super::requests::{Noun, Requests, items};
 
-/// These flags, and those that tokens and roles share.
+/// Builds a list of flags from the given ones and the flags that tokens and roles share.
 macro_rules! with_grants {
     ($($flag:expr),* $(,)?) => {
         &[
@@ -45,70 +46,114 @@ pub(super) const REPLACE_TEMPLATE_FILE: Flag = Flag::text(
     "Replaces all templated policies with the ones in a file.",
 );
 
-/// Puts the grants of the flags into a token or role. False if there are none. A plain flag
-/// replaces the grants of its kind, unless `adds` says otherwise.
+/// What a flag such as `-policy-name` does with the grants of its kind that are already there.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ExistingGrants {
+    Keep,
+    /// The flag replaces them, unless a flag such as `-merge-policies` is given too.
+    Replace,
+}
+
+/// The grants that the flags specify for one list of a token or role.
+struct GrantList {
+    /// The JSON field that holds the list.
+    field: &'static str,
+    /// The flag that keeps the existing items of the list.
+    merge_flag: Option<&'static str>,
+    grants: Result<Vec<Value>, Failure>,
+}
+
+/// Adds the policies, roles and identities that the flags specify to a token or role. Returns
+/// false if the flags specify none.
 pub(super) fn fill(
     requests: &mut Requests<'_>,
     object: &mut Value,
-    adds: bool,
+    existing: ExistingGrants,
 ) -> Result<bool, Failure> {
     let flags = requests.flags;
     let mut has_any = false;
-    for prefix in ["", "replace-", "append-"] {
-        let list = |name: &str| flags.list(&format!("{prefix}{name}")).iter();
-        let links = |noun, word: &str| {
-            let by_id = list(&format!("{word}-id"))
-                .map(|id| Ok(json!({ "ID": requests.whole_id(noun, id)? })));
-            list(&format!("{word}-name"))
-                .map(|name| Ok(json!({ "Name": name })))
-                .chain(by_id)
-                .collect()
-        };
-        let all: [(_, _, Result<Vec<Value>, Failure>); 5] = [
-            ("Policies", "merge-policies", links(Noun::Policy, "policy")),
-            ("Roles", "merge-roles", links(Noun::Role, "role")),
-            (
-                "ServiceIdentities",
-                "merge-service-identities",
-                list("service-identity").map(|text| service(text)).collect(),
-            ),
-            (
-                "NodeIdentities",
-                "merge-node-identities",
-                list("node-identity").map(|text| node(text)).collect(),
-            ),
-            (
-                "TemplatedPolicies",
-                "",
-                templates(
-                    requests,
-                    &format!("{prefix}templated-policy"),
-                    &format!("{prefix}templated-policy-file"),
-                ),
-            ),
-        ];
-        for (field, merge_flag, new) in all {
-            let new = new?;
-            let adds = prefix == "append-" || prefix.is_empty() && (adds || flags.bool(merge_flag));
-            if !new.is_empty() {
-                has_any = true;
-                object[field] = items(&object[field])
-                    .iter()
-                    .filter(|_| adds)
-                    .cloned()
-                    .chain(new)
-                    .collect();
+    for flag_prefix in ["", "replace-", "append-"] {
+        for list in grant_lists(requests, flag_prefix) {
+            let new = list.grants?;
+            if new.is_empty() {
+                continue;
             }
+            let keeps_existing = match flag_prefix {
+                "append-" => true,
+                "replace-" => false,
+                _ => {
+                    existing == ExistingGrants::Keep
+                        || list.merge_flag.is_some_and(|flag| flags.bool(flag))
+                }
+            };
+            let kept = if keeps_existing {
+                items(&object[list.field])
+            } else {
+                &[]
+            };
+            object[list.field] = kept.iter().cloned().chain(new).collect();
+            has_any = true;
         }
     }
     Ok(has_any)
 }
 
-fn service(text: &str) -> Result<Value, Failure> {
+/// Reads the grants from the flags whose names start with `flag_prefix`.
+fn grant_lists(requests: &mut Requests<'_>, flag_prefix: &str) -> [GrantList; 5] {
+    let services = requests
+        .flags
+        .list(&format!("{flag_prefix}service-identity"));
+    let nodes = requests.flags.list(&format!("{flag_prefix}node-identity"));
+    let template_flag = format!("{flag_prefix}templated-policy");
+    let template_file_flag = format!("{template_flag}-file");
+    [
+        GrantList {
+            field: "Policies",
+            merge_flag: Some("merge-policies"),
+            grants: links(requests, Noun::Policy, flag_prefix),
+        },
+        GrantList {
+            field: "Roles",
+            merge_flag: Some("merge-roles"),
+            grants: links(requests, Noun::Role, flag_prefix),
+        },
+        GrantList {
+            field: "ServiceIdentities",
+            merge_flag: Some("merge-service-identities"),
+            grants: services.iter().map(|text| service_identity(text)).collect(),
+        },
+        GrantList {
+            field: "NodeIdentities",
+            merge_flag: Some("merge-node-identities"),
+            grants: nodes.iter().map(|text| node_identity(text)).collect(),
+        },
+        GrantList {
+            field: "TemplatedPolicies",
+            merge_flag: None,
+            grants: templates(requests, &template_flag, &template_file_flag),
+        },
+    ]
+}
+
+/// Returns the links to policies or roles from a pair of flags such as `-role-name` and `-role-id`.
+fn links(requests: &Requests<'_>, noun: Noun, flag_prefix: &str) -> Result<Vec<Value>, Failure> {
+    let stem = format!("{flag_prefix}{}", noun.name());
+    let mut links = Vec::new();
+    for name in requests.flags.list(&format!("{stem}-name")) {
+        links.push(json!({ "Name": name }));
+    }
+    for id in requests.flags.list(&format!("{stem}-id")) {
+        links.push(json!({ "ID": requests.full_id(noun, id)? }));
+    }
+    Ok(links)
+}
+
+fn service_identity(text: &str) -> Result<Value, Failure> {
     match *text.split(':').collect::<Vec<_>>() {
         [name] => Ok(json!({ "ServiceName": name })),
-        [name, all] => {
-            Ok(json!({ "ServiceName": name, "Datacenters": Value::from_iter(all.split(',')) }))
+        [name, datacenters] => {
+            let datacenters: Value = datacenters.split(',').collect();
+            Ok(json!({ "ServiceName": name, "Datacenters": datacenters }))
         }
         _ => Err(Failure::text(format!(
             "Malformed -service-identity argument: {text:?}"
@@ -116,7 +161,7 @@ fn service(text: &str) -> Result<Value, Failure> {
     }
 }
 
-fn node(text: &str) -> Result<Value, Failure> {
+fn node_identity(text: &str) -> Result<Value, Failure> {
     match *text.split(':').collect::<Vec<_>>() {
         [name, datacenter] => Ok(json!({ "NodeName": name, "Datacenter": datacenter })),
         _ => Err(Failure::text(format!(
@@ -125,7 +170,8 @@ fn node(text: &str) -> Result<Value, Failure> {
     }
 }
 
-/// The templated policies of a flag with a name, and of one with a file.
+/// Returns the templated policy that the flag `name_flag` names, followed by those in the file that
+/// the flag `file_flag` names.
 pub(super) fn templates(
     requests: &mut Requests<'_>,
     name_flag: &str,
@@ -149,32 +195,33 @@ pub(super) fn templates(
     };
     let root =
         root.map_err(|why| Failure::text(format!("{file}:{}: {}", why.position, why.message)))?;
-    let tribune_config::value::Data::Object(blocks) = root.data else {
+    let Data::Object(blocks) = root.data else {
         return Ok(all);
     };
     for block in blocks {
-        let (true, Value::Object(named)) = (
-            block.key.eq_ignore_ascii_case("TemplatedPolicy"),
-            block.value.to_json(),
-        ) else {
-            return Err(Failure::text(format!(
-                "{file}:{}: expected a block TemplatedPolicy",
-                block.position
-            )));
+        let is_template = block.key.eq_ignore_ascii_case("TemplatedPolicy");
+        let named = match block.value.to_json() {
+            Value::Object(named) if is_template => named,
+            _ => {
+                return Err(Failure::text(format!(
+                    "{file}:{}: expected a block TemplatedPolicy",
+                    block.position
+                )));
+            }
         };
         for (name, value) in named {
-            let each = if let Value::Array(each) = value {
-                each
-            } else {
-                vec![value]
+            // A template that is used several times has a list with the variables of each use.
+            let uses = match value {
+                Value::Array(uses) => uses,
+                single => vec![single],
             };
-            all.extend(each.into_iter().map(|variables| template(&name, variables)));
+            all.extend(uses.into_iter().map(|variables| template(&name, variables)));
         }
     }
     Ok(all)
 }
 
-/// Null without any.
+/// Parses pairs such as `name:web` into a JSON object. Returns `null` if there are no pairs.
 pub(super) fn variables(pairs: &[String], separator: char) -> Result<Value, Failure> {
     let mut all = Value::Null;
     for pair in pairs {

@@ -1,22 +1,27 @@
 //! Tribune's own commands about permissions: who has them, why, and who uses them.
 
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 use tribune_api::acl::insight::{Explanation, Usage};
-use tribune_api::json::recode;
+
 use tribune_api::visible;
 use tribune_cli_base::output::{FORMAT_FLAG, table};
-use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
+use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, decode, failed};
 use tribune_ordering::Order as _;
 
 use super::requests::{Noun, Requests, required};
-use super::show::{self};
+use super::show;
 
 const ACCESSOR: Flag = Flag::text(
     "accessor-id",
     "The accessor of the token, a prefix of it, or \"anonymous\".",
 );
-const RECURSE: Flag = Flag::bool("recurse", "Ask for every name that begins with NAME.");
-/// The exit code for the answer no.
-const EXIT_NO: u8 = 2;
+const RECURSE: Flag = Flag::bool(
+    "recurse",
+    "Check the permission for every name that starts with NAME.",
+);
+/// The exit code of `acl explain` if the token lacks the permission.
+const EXIT_DENIED: u8 = 2;
 
 pub const EXPLAIN: Command = Command {
     name: "acl explain",
@@ -78,60 +83,59 @@ policy to deny.
 
 fn explain(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let requests = Requests::new(console, flags)?;
-    let mut params = question(flags)?;
+    let mut params = permission_params(flags)?;
     let accessor = flags
         .given("accessor-id")
-        .map(|id| requests.whole_id(Noun::Token, id))
+        .map(|id| requests.full_id(Noun::Token, id))
         .transpose()?;
     params.extend(accessor.as_deref().map(|id| ("accessor", id)));
     let answer = requests.get("explain", &params, "Error reading the permissions")?;
-    let Explanation { allow, reason, .. } = recode(&answer);
+    let Explanation { allow, reason, .. } = decode_response(&answer)?;
     let reason = visible::line(&reason);
-    show::print(
-        console,
-        flags,
-        &answer,
-        &format!("{}: {reason}\n", if allow { "Allowed" } else { "Denied" }),
-    )?;
+    let verdict = if allow { "Allowed" } else { "Denied" };
+    show::print(console, flags, &answer, &format!("{verdict}: {reason}\n"))?;
     if allow {
         Ok(())
     } else {
-        Err(Failure::code(EXIT_NO))
+        Err(Failure::code(EXIT_DENIED))
     }
 }
 
 fn who_can(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let answer = Requests::new(console, flags)?.get(
         "who-can",
-        &question(flags)?,
+        &permission_params(flags)?,
         "Error reading the permissions",
     )?;
-    let rows = recode::<Vec<Explanation>>(&answer)
+    let rows = decode_response::<Vec<Explanation>>(&answer)?
         .into_iter()
         .map(|token| [token.accessor_id, token.description, token.reason]);
     show::print(
         console,
         flags,
         &answer,
-        &titled(["AccessorID", "Description", "Why"], rows),
+        &table_with_header(["AccessorID", "Description", "Why"], rows),
     )
 }
 
-fn question(flags: &Parsed) -> Result<Vec<(&'static str, &str)>, Failure> {
+/// Converts the arguments `RESOURCE ACCESS [NAME]` and `-recurse` to query parameters.
+fn permission_params(flags: &Parsed) -> Result<Vec<(&'static str, &str)>, Failure> {
     let (resource, access, name) = match flags.words.as_slice() {
         [resource, access] => (resource, access, ""),
         [resource, access, name] => (resource, access, name.as_str()),
         _ => return Err(Failure::with_usage("Expected RESOURCE ACCESS [NAME]")),
     };
     let resource = if resource == "kv" { "key" } else { resource };
-    let recurse = flags.bool("recurse").then_some(("recurse", "true"));
-    Ok([("resource", resource), ("access", access), ("name", name)]
-        .into_iter()
-        .chain(recurse)
-        .collect())
+    let mut params = vec![("resource", resource), ("access", access), ("name", name)];
+    if flags.bool("recurse") {
+        params.push(("recurse", "true"));
+    }
+    Ok(params)
 }
 
 fn suggest(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    // Without `-accessor-id`, the value of `-token` is the accessor, and must not be used as the
+    // token of the request.
     let without_token = flags.without("token");
     let (flags, accessor) = match flags.given("accessor-id") {
         Some(accessor) => (flags, accessor),
@@ -141,11 +145,12 @@ fn suggest(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         ),
     };
     let requests = Requests::new(console, flags)?;
-    // Somebody may pass a secret by mistake. The agent hides this parameter in its log.
-    let params = [("accessor", &*requests.whole_id(Noun::Token, accessor)?)];
+    // A user may pass a secret instead of an accessor by mistake. It is sent as the parameter
+    // `accessor`, which the agent keeps out of its log.
+    let params = [("accessor", &*requests.full_id(Noun::Token, accessor)?)];
     let answer = requests.get("usage", &params, "Error reading the used permissions")?;
-    let usage: Usage = recode(&answer);
-    let mut notes = completeness(&usage);
+    let usage: Usage = decode_response(&answer)?;
+    let mut notes = completeness_note(&usage);
     if usage.rules.contains("_prefix ") {
         notes += "A prefix stands for a list, or for too many names to count. Check each one.\n";
     }
@@ -156,8 +161,8 @@ fn suggest(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 fn report(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let answer =
         Requests::new(console, flags)?.get("usage", &[], "Error reading the used permissions")?;
-    let usage: Usage = recode(&answer);
-    let mut shown = completeness(&usage);
+    let usage: Usage = decode_response(&answer)?;
+    let mut shown = completeness_note(&usage);
     for agent in &usage.missing_tokens {
         let line = format!(
             "{} lacks a valid token for: {}",
@@ -174,14 +179,12 @@ fn report(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .map(|used| [used.node, used.client, used.rule, used.count.to_string()])
         .collect();
     rows.order();
-    shown += &if rows.is_empty() {
-        "No program has sent an HTTP request without a token.\n".to_owned()
+    if rows.is_empty() {
+        shown += "No program has sent an HTTP request without a token.\n";
     } else {
-        format!(
-            "\nRequests without a token:\n{}",
-            titled(["Agent", "Client", "Right", "Requests"], rows)
-        )
-    };
+        shown += "\nRequests without a token:\n";
+        shown += &table_with_header(["Agent", "Client", "Permission", "Requests"], rows);
+    }
     if !usage.rules.is_empty() {
         shown += &format!(
             "\nAll permissions used without a token, including by DNS and agents:\n{}",
@@ -191,7 +194,8 @@ fn report(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     show::print(console, flags, &answer, &shown)
 }
 
-fn completeness(usage: &Usage) -> String {
+/// Says whether every agent has contributed to the usage counts.
+fn completeness_note(usage: &Usage) -> String {
     match visible::line(&usage.silent_agents.join(", ")).as_ref() {
         "" => format!("The counts are complete since {}.\n", usage.complete_since),
         agents => format!(
@@ -201,15 +205,34 @@ fn completeness(usage: &Usage) -> String {
     }
 }
 
-fn titled<const N: usize>(
-    titles: [&str; N],
+fn table_with_header<const N: usize>(
+    header: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
 ) -> String {
-    table(
-        &[titles.map(str::to_owned)]
-            .into_iter()
-            .chain(rows)
-            .map(Vec::from)
-            .collect::<Vec<_>>(),
-    )
+    let mut lines = vec![header.map(str::to_owned).to_vec()];
+    lines.extend(rows.into_iter().map(Vec::from));
+    table(&lines)
+}
+
+/// Decodes the agent's response. An empty value in place of an error would tell the user that
+/// nobody has or uses a permission.
+fn decode_response<T: DeserializeOwned>(response: &Value) -> Result<T, Failure> {
+    decode::answer(response).map_err(failed("Error decoding the agent's response"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_undecodable_response_is_an_error_instead_of_an_empty_report() {
+        assert!(decode_response::<Usage>(&json!({ "Uses": "many" })).is_err());
+        assert!(decode_response::<Vec<Explanation>>(&json!([{ "Allow": "yes" }])).is_err());
+        assert_eq!(
+            decode_response::<Vec<Explanation>>(&json!([])),
+            Ok(Vec::new())
+        );
+    }
 }

@@ -1,4 +1,4 @@
-//! `acl`: who may do what.
+//! The commands for access control: `acl` with its subcommands, `login` and `logout`.
 //!
 //! Source: recording cli/acl; Consul 2.1 documentation, "Consul ACLs" of the command line.
 
@@ -25,14 +25,14 @@ use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 
 use self::requests::{Noun, Requests};
 
-const ID: Flag = Flag::text("id", "Its id, or a prefix of it.");
-const NAME: Flag = Flag::text("name", "Its name.");
+const ID: Flag = Flag::text("id", "The ID, or a unique prefix of it.");
+const NAME: Flag = Flag::text("name", "The name of the object.");
 const DESCRIPTION: Flag = Flag::text("description", "A human-readable description.");
 const NO_MERGE: Flag = Flag::bool("no-merge", "Clear the fields that you do not specify.");
 
 pub const COMMAND: Command = Command {
     name: "acl",
-    synopsis: "Manages who may do what",
+    synopsis: "Manages access control: tokens, policies and roles",
     help: "
 Manages tokens, their policies and the ways to log in. The agent needs
 acl.enabled = true.
@@ -74,15 +74,8 @@ acl.enable_token_persistence.
 fn bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let secret = match flags.words.as_slice() {
         [] => String::new(),
-        [file] => load_text(
-            console,
-            &if file == "-" {
-                file.clone()
-            } else {
-                format!("@{file}")
-            },
-            "the secret",
-        )?,
+        [file] if file == "-" => load_text(console, file, "the secret")?,
+        [file] => load_text(console, &format!("@{file}"), "the secret")?,
         _ => return Err(Failure::text("Too many arguments (expected at most 1)")),
     };
     if !flags.words.is_empty() && secret.trim().is_empty() {
@@ -113,7 +106,8 @@ fn set_agent_token(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
         _ => return Err(Failure::text("Unknown token type")),
     };
     let secret = load_text(console, word, "the token")?;
-    // A failed command before this one in a pipe must not remove the token.
+    // An empty secret removes the token. Require an explicit "" for that, because standard input is
+    // also empty if the previous command in a pipeline has failed.
     if !word.is_empty() && secret.trim().lines().count() != 1 {
         return Err(Failure::text(
             "The token must be one line. To remove it, pass \"\" as TOKEN",

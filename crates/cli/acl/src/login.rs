@@ -1,4 +1,4 @@
-//! `login` and `logout`: trade a credential for a token, and give the token back.
+//! `login` exchanges a credential for a token, and `logout` deletes that token.
 //!
 //! Source: recordings cli/general, cli/acl.
 
@@ -24,7 +24,10 @@ you can read. A program presents a JWT; a person logs in with a browser.
 ",
     flags: &[
         Flag::text("method", "The name of the auth method."),
-        Flag::text("type", "Its type: jwt, kubernetes or oidc."),
+        Flag::text(
+            "type",
+            "The type of the auth method: jwt, kubernetes or oidc.",
+        ),
         Flag::text("bearer-token-file", "The file with the JWT."),
         Flag::text("token-sink-file", "The file for the new token."),
         Flag::map(
@@ -33,7 +36,7 @@ you can read. A program presents a JWT; a person logs in with a browser.
         ),
         Flag::text(
             "oidc-callback-listen-addr",
-            "Where the browser returns: localhost:8550.",
+            "The address that the browser is redirected to; localhost:8550 by default.",
         ),
     ],
     run: Run::Flags(login),
@@ -53,14 +56,8 @@ Deletes the token of this request, if it was created by a login.
 };
 
 fn login(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let required = |name| {
-        required(flags, name).map_err(|failure| Failure {
-            shows_usage: false,
-            ..failure
-        })
-    };
-    let method = required("method")?;
-    let sink = Path::new(required("token-sink-file")?);
+    let method = required_without_usage(flags, "method")?;
+    let sink = Path::new(required_without_usage(flags, "token-sink-file")?);
     let unwritable = |why: io::Error| {
         Failure::text(format!(
             "Error writing {}: {}",
@@ -71,20 +68,17 @@ fn login(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if sink.is_dir() {
         return Err(unwritable(io::Error::other("is a directory")));
     }
+    // Create the file before logging in, so that no token is created that cannot be saved.
     let mut file =
         tempfile::NamedTempFile::new_in(sink.parent().unwrap_or(sink)).map_err(unwritable)?;
-    let mut login = json!({ "AuthMethod": method, "Meta": Value::from_iter(flags.map("meta")) });
+    let meta: Value = flags.map("meta").collect();
+    let mut login = json!({ "AuthMethod": method, "Meta": meta });
     let mut requests = Requests::new(console, flags)?;
     let token = if flags.given("type") == Some("oidc") {
         super::browser::login(&mut requests, login)?
     } else {
-        let bearer = tribune_client::token_file(required("bearer-token-file")?);
-        let bearer = bearer.map_err(|why| {
-            Failure::text(
-                why.to_string()
-                    .trim_start_matches("Error loading token file: "),
-            )
-        })?;
+        let path = required_without_usage(flags, "bearer-token-file")?;
+        let bearer = tribune_client::token_file(path).map_err(bearer_file_failure)?;
         login["BearerToken"] = bearer.secret().into();
         requests.send("POST", "login", &login, "Error logging in")?
     };
@@ -93,6 +87,22 @@ fn login(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     file.persist(sink)
         .map(drop)
         .map_err(|why| unwritable(why.error))
+}
+
+/// Returns the value of a required flag. Like Consul, `login` reports a missing flag without its
+/// usage text.
+fn required_without_usage<'a>(flags: &'a Parsed, name: &str) -> Result<&'a str, Failure> {
+    required(flags, name).map_err(|failure| Failure {
+        shows_usage: false,
+        ..failure
+    })
+}
+
+/// Removes the prefix that the client's error has for the file of an ACL token, because this file
+/// holds a JWT.
+fn bearer_file_failure(error: tribune_client::Error) -> Failure {
+    let message = error.to_string();
+    Failure::text(message.trim_start_matches("Error loading token file: "))
 }
 
 fn logout(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

@@ -1,4 +1,4 @@
-//! `acl policy`: rules under a name.
+//! `acl policy`: manages policies, which are named sets of rules.
 
 use std::path::Path;
 
@@ -89,41 +89,46 @@ Changes a policy. Fields that you omit are left unchanged.
 fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     required(flags, "name")?;
     let mut requests = Requests::new(console, flags)?;
-    let policy = filled(&mut requests, json!({}))?;
+    let policy = apply_flags(&mut requests, json!({}))?;
     requests.create(Noun::Policy, &policy)
 }
 
 fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let mut requests = Requests::new(console, flags)?;
-    let policy = requests
-        .chosen(Noun::Policy)
-        .and_then(|old| filled(&mut requests, old))?;
+    let old = requests.read_selected(Noun::Policy)?;
+    let policy = apply_flags(&mut requests, old)?;
     requests.update(Noun::Policy, &policy)
 }
 
-fn filled(requests: &mut Requests<'_>, mut policy: Value) -> Result<Value, Failure> {
+fn apply_flags(requests: &mut Requests<'_>, mut policy: Value) -> Result<Value, Failure> {
     requests.fill(
         &mut policy,
         &[("name", "Name"), ("description", "Description")],
     );
     if let Some(word) = requests.flags.text("rules") {
         let rules = load_text(requests.console, word, "rules")?;
-        let warnings = match tribune_config::policy::parse(&rules) {
-            Ok(_) if rules.trim().is_empty() && !word.is_empty() => {
-                vec!["the rules are empty, so the policy grants no permissions".to_owned()]
-            }
-            Ok(parsed) => parsed.warnings,
-            Err(_) if Path::new(word).is_file() => vec![format!("for a file, write @{word}")],
-            Err(_) if requests.console.is_consul() => Vec::new(),
-            Err(error) => Vec::from_iter(error.hint()),
-        };
-        warnings
-            .iter()
-            .for_each(|why| requests.console.error(&format!("Warning: {why}")));
+        for warning in rule_warnings(requests.console, word, &rules) {
+            requests.console.error(&format!("Warning: {warning}"));
+        }
         policy["Rules"] = rules.into();
     }
-    if let datacenters @ [_, ..] = requests.flags.list("valid-datacenter") {
+    let datacenters = requests.flags.list("valid-datacenter");
+    if !datacenters.is_empty() {
         policy["Datacenters"] = datacenters.into();
     }
     Ok(policy)
+}
+
+/// Returns warnings about the `rules` that were loaded from `argument`, the value of `-rules`.
+/// Invalid rules get only a hint here, because it is the servers that refuse them.
+fn rule_warnings(console: &Console, argument: &str, rules: &str) -> Vec<String> {
+    match tribune_config::policy::parse(rules) {
+        Ok(_) if rules.trim().is_empty() && !argument.is_empty() => {
+            vec!["the rules are empty, so the policy grants no permissions".to_owned()]
+        }
+        Ok(parsed) => parsed.warnings,
+        Err(_) if Path::new(argument).is_file() => vec![format!("for a file, write @{argument}")],
+        Err(_) if console.is_consul() => Vec::new(),
+        Err(error) => error.hint().into_iter().collect(),
+    }
 }

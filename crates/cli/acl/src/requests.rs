@@ -1,5 +1,6 @@
-//! What the commands for tokens, policies, roles, auth methods and binding rules share: each finds
-//! its object by id, by the beginning of an id or by name, and then reads, writes or deletes it.
+//! The requests that the commands for tokens, policies, roles, auth methods and binding rules
+//! share. Each command finds its object by id, id prefix or name, and then reads, writes or deletes
+//! it.
 //!
 //! Source: recording cli/acl.
 
@@ -10,29 +11,46 @@ use tribune_client::{Client, raw};
 
 use super::show;
 
+/// A kind of ACL object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Noun {
     Policy,
     Role,
     Token,
-    Method,
+    AuthMethod,
     BindingRule,
 }
 
 impl Noun {
-    /// What people call it, the route of the list, and the field with the id.
-    pub fn words(self) -> (&'static str, &'static str, &'static str) {
+    /// Returns the name of this kind of object, as messages use it.
+    pub fn name(self) -> &'static str {
         match self {
-            Noun::Policy => ("policy", "policies", "ID"),
-            Noun::Role => ("role", "roles", "ID"),
-            Noun::Token => ("token", "tokens", "AccessorID"),
-            Noun::Method => ("auth method", "auth-methods", "Name"),
-            Noun::BindingRule => ("binding rule", "binding-rules", "ID"),
+            Noun::Policy => "policy",
+            Noun::Role => "role",
+            Noun::Token => "token",
+            Noun::AuthMethod => "auth method",
+            Noun::BindingRule => "binding rule",
         }
     }
 
-    fn name(self) -> &'static str {
-        self.words().0
+    /// Returns the route that lists all objects of this kind.
+    pub fn list_route(self) -> &'static str {
+        match self {
+            Noun::Policy => "policies",
+            Noun::Role => "roles",
+            Noun::Token => "tokens",
+            Noun::AuthMethod => "auth-methods",
+            Noun::BindingRule => "binding-rules",
+        }
+    }
+
+    /// Returns the JSON field whose value identifies an object in a URL.
+    pub fn id_field(self) -> &'static str {
+        match self {
+            Noun::Policy | Noun::Role | Noun::BindingRule => "ID",
+            Noun::Token => "AccessorID",
+            Noun::AuthMethod => "Name",
+        }
     }
 
     fn title(self) -> String {
@@ -48,7 +66,7 @@ impl Noun {
         let method = flags.given("method").map(|name| ("authmethod", name));
         let failure = format!("Failed to retrieve the {} list", self.name());
         let all =
-            Requests::new(console, flags)?.get(self.words().1, method.as_slice(), &failure)?;
+            Requests::new(console, flags)?.get(self.list_route(), method.as_slice(), &failure)?;
         show::list(console, flags, self, &all)
     }
 
@@ -56,19 +74,23 @@ impl Noun {
         let mut requests = Requests::new(console, flags)?;
         let found = match (flags.given("id"), flags.given("name")) {
             (None, Some(name)) => requests
-                .named(self, name)?
-                .ok_or(Failure::text(match self {
-                    Noun::Policy => format!("Error policy not found: {name}"),
-                    _ => format!("{} not found with name {name:?}", self.title()),
-                }))?,
-            _ => requests.chosen(self)?,
+                .find_by_name(self, name)?
+                .ok_or_else(|| self.not_found(name))?,
+            _ => requests.read_selected(self)?,
         };
         show::one(console, flags, self, &found)
     }
 
+    fn not_found(self, name: &str) -> Failure {
+        match self {
+            Noun::Policy => Failure::text(format!("Error policy not found: {name}")),
+            _ => Failure::text(format!("{} not found with name {name:?}", self.title())),
+        }
+    }
+
     pub fn delete(self, console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let mut requests = Requests::new(console, flags)?;
-        let id = requests.chosen_id(self)?;
+        let id = requests.selected_id(self)?;
         let failure = format!("Error deleting {} {id:?}", self.name());
         requests.send(
             "DELETE",
@@ -81,7 +103,8 @@ impl Noun {
     }
 }
 
-/// Requests to the routes below `/v1/acl/`. `failure` is what an error's text begins with.
+/// Sends requests to the routes below `/v1/acl/`. The `failure` argument of a method is the prefix
+/// of its error message.
 pub(super) struct Requests<'a> {
     pub console: &'a mut Console,
     pub flags: &'a Parsed,
@@ -92,7 +115,8 @@ const ROUTES: &str = "/v1/acl/";
 
 impl<'a> Requests<'a> {
     pub fn new(console: &'a mut Console, flags: &'a Parsed) -> Result<Self, Failure> {
-        // A new secret must not be lost to a mistake in the format.
+        // Check `-format` before any request is sent. Otherwise a command could create a token, and
+        // then fail to print its secret.
         wants_json(flags)?;
         Ok(Requests {
             client: console.client(flags)?,
@@ -123,23 +147,24 @@ impl<'a> Requests<'a> {
     }
 
     pub fn create(self, noun: Noun, new: &Value) -> Result<(), Failure> {
-        let made = self.send(
+        let stored = self.send(
             "PUT",
             &noun.route(),
             new,
             &format!("Failed to create new {}", noun.name()),
         )?;
-        show::one(self.console, self.flags, noun, &made)
+        show::one(self.console, self.flags, noun, &stored)
     }
 
     pub fn update(self, noun: Noun, new: &Value) -> Result<(), Failure> {
-        let id = text(new, noun.words().2);
+        let id = text(new, noun.id_field());
         let failure = format!("Error updating {} {id:?}", noun.name());
-        let made = self.send("PUT", &format!("{}/{id}", noun.route()), new, &failure)?;
-        show::one(self.console, self.flags, noun, &made)
+        let stored = self.send("PUT", &format!("{}/{id}", noun.route()), new, &failure)?;
+        show::one(self.console, self.flags, noun, &stored)
     }
 
-    /// Sets the field of each flag that is given.
+    /// Copies the values of flags into `object`. Each item of `fields` is the name of a flag and
+    /// the JSON field that the flag sets.
     pub fn fill(&self, object: &mut Value, fields: &[(&str, &str)]) {
         for (flag, field) in fields {
             if let Some(text) = self.flags.text(flag) {
@@ -148,9 +173,10 @@ impl<'a> Requests<'a> {
         }
     }
 
-    /// The object that the flags name. With `-no-merge`, only the fields that identify it.
-    pub fn chosen(&mut self, noun: Noun) -> Result<Value, Failure> {
-        let id = self.chosen_id(noun)?;
+    /// Reads the object that `-id`, `-accessor-id` or `-name` selects. With `-no-merge`, the result
+    /// has only the fields that identify the object.
+    pub fn read_selected(&mut self, noun: Noun) -> Result<Value, Failure> {
+        let id = self.selected_id(noun)?;
         let expanded = self.flags.bool("expanded").then_some(("expanded", "true"));
         let failure = format!("Error reading {} {id:?}", noun.name());
         let mut found = self.get(
@@ -158,48 +184,50 @@ impl<'a> Requests<'a> {
             expanded.as_slice(),
             &failure,
         )?;
-        if let (Value::Object(fields), true) = (&mut found, self.flags.bool("no-merge")) {
+        if self.flags.bool("no-merge")
+            && let Value::Object(fields) = &mut found
+        {
             fields.retain(|name, _| ["ID", "Name", "Type", "AuthMethod"].contains(&name.as_str()));
         }
         Ok(found)
     }
 
-    pub fn chosen_id(&mut self, noun: Noun) -> Result<String, Failure> {
+    pub fn selected_id(&mut self, noun: Noun) -> Result<String, Failure> {
         let flags = self.flags;
         if noun == Noun::Token && flags.given("id").is_some() {
             self.console
                 .error("Use the -accessor-id parameter to specify token by Accessor ID");
         }
-        match (
-            noun,
-            flags.given("accessor-id").or(flags.given("id")),
-            flags.given("name"),
-        ) {
-            (_, Some(id), _) => self.whole_id(noun, id),
-            (Noun::Token, ..) => Err(Failure::text("Must specify the -accessor-id parameter")),
-            (Noun::BindingRule, ..) => Err(Failure::text("Must specify the -id parameter")),
-            (Noun::Method, _, name) => name
-                .map(str::to_owned)
-                .ok_or(Failure::text("Must specify the -name parameter")),
-            (.., None) => Err(Failure::text(
+        if let Some(id) = flags.given("accessor-id").or(flags.given("id")) {
+            return self.full_id(noun, id);
+        }
+        match (noun, flags.given("name")) {
+            (Noun::Token, _) => Err(Failure::text("Must specify the -accessor-id parameter")),
+            (Noun::BindingRule, _) => Err(Failure::text("Must specify the -id parameter")),
+            (Noun::AuthMethod, Some(name)) => Ok(name.to_owned()),
+            (Noun::AuthMethod, None) => Err(Failure::text("Must specify the -name parameter")),
+            (Noun::Policy | Noun::Role, Some(name)) => self.id_of_name(noun, name),
+            (Noun::Policy | Noun::Role, None) => Err(Failure::text(
                 "Must specify either the -id or -name parameters",
             )),
-            (.., Some(name)) => {
-                let what = noun.name();
-                let colon = if noun == Noun::Policy { ":" } else { "" };
-                let missing =
-                    format!("Error determining {what} ID: No such {what} with name{colon} {name}");
-                Ok(text(
-                    &self.named(noun, name)?.ok_or(Failure::text(missing))?,
-                    "ID",
-                )
-                .to_owned())
-            }
         }
     }
 
-    /// The one id that begins like this.
-    pub fn whole_id(&self, noun: Noun, start: &str) -> Result<String, Failure> {
+    fn id_of_name(&self, noun: Noun, name: &str) -> Result<String, Failure> {
+        if let Some(found) = self.find_by_name(noun, name)? {
+            return Ok(text(&found, "ID").to_owned());
+        }
+        let what = noun.name();
+        // Consul's message has this colon for a policy, but not for a role.
+        let colon = if noun == Noun::Policy { ":" } else { "" };
+        Err(Failure::text(format!(
+            "Error determining {what} ID: No such {what} with name{colon} {name}"
+        )))
+    }
+
+    /// Expands a unique prefix of an id to the full id. The name of a built-in policy or token is
+    /// accepted too, because their ids are fixed.
+    pub fn full_id(&self, noun: Noun, start: &str) -> Result<String, Failure> {
         match (noun, start) {
             (Noun::Policy, "global-management") => return Ok(uuid::Uuid::from_u128(1).to_string()),
             (Noun::Token, "anonymous") | (Noun::Policy, "builtin/global-read-only") => {
@@ -208,12 +236,12 @@ impl<'a> Requests<'a> {
             _ if start.len() == uuid::fmt::Hyphenated::LENGTH => return Ok(start.to_owned()),
             _ => {}
         }
-        let (what, list, field) = noun.words();
+        let what = noun.name();
         let failure = format!("Error determining {what} ID");
-        let all = self.get(list, &[], &failure)?;
+        let all = self.get(noun.list_route(), &[], &failure)?;
         let mut ids = items(&all)
             .iter()
-            .map(|row| text(row, field))
+            .map(|row| text(row, noun.id_field()))
             .filter(|id| id.starts_with(start));
         let why = match (ids.next(), ids.next()) {
             (Some(id), None) => return Ok(id.to_owned()),
@@ -226,12 +254,12 @@ impl<'a> Requests<'a> {
         Err(Failure::text(format!("{failure}: {why}")))
     }
 
-    fn named(&self, noun: Noun, name: &str) -> Result<Option<Value>, Failure> {
-        let path = format!(
-            "{}/{}{name}",
-            noun.route(),
-            if noun == Noun::Method { "" } else { "name/" }
-        );
+    fn find_by_name(&self, noun: Noun, name: &str) -> Result<Option<Value>, Failure> {
+        let route = noun.route();
+        let path = match noun {
+            Noun::AuthMethod => format!("{route}/{name}"),
+            _ => format!("{route}/name/{name}"),
+        };
         let read = async {
             match raw::get(&self.client, ROUTES, &path, &[]).await {
                 Err(error) if error.status() == Some(404) => Ok(None),
@@ -249,10 +277,13 @@ pub(super) fn required<'a>(flags: &'a Parsed, name: &str) -> Result<&'a str, Fai
         .ok_or_else(|| Failure::with_usage(format!("Missing required '-{name}' flag")))
 }
 
+/// Returns a string field of a JSON object. The API omits empty strings, so a missing field is
+/// empty.
 pub(super) fn text<'a>(object: &'a Value, field: &str) -> &'a str {
     object[field].as_str().unwrap_or_default()
 }
 
+/// Returns the items of a JSON array. The API sends an empty list as `null`, or omits it.
 pub(super) fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }

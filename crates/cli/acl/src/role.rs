@@ -1,10 +1,10 @@
-//! `acl role`: policies and identities under a name.
+//! `acl role`: manages roles, which are named sets of policies and identities.
 
 use serde_json::json;
 use tribune_cli_base::output::FORMAT_FLAG;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 
-use super::grants::with_grants;
+use super::grants::{ExistingGrants, with_grants};
 use super::requests::{Noun, Requests, required};
 use super::show::META;
 use super::{ID, NAME, NO_MERGE, grants};
@@ -82,7 +82,7 @@ fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     required(flags, "name")?;
     let mut requests = Requests::new(console, flags)?;
     let mut role = json!({});
-    if !grants::fill(&mut requests, &mut role, true)? {
+    if !grants::fill(&mut requests, &mut role, ExistingGrants::Keep)? {
         return Err(Failure::text(
             "Cannot create a role without specifying -policy-name, -policy-id, -service-identity, \
              -node-identity, -templated-policy-file or -templated-policy at least once",
@@ -93,12 +93,14 @@ fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    flags.given("id").ok_or(Failure::text(
-        "Cannot update a role without specifying the -id parameter",
-    ))?;
+    if flags.given("id").is_none() {
+        return Err(Failure::text(
+            "Cannot update a role without specifying the -id parameter",
+        ));
+    }
     let mut requests = Requests::new(console, flags)?;
-    let mut role = requests.chosen(Noun::Role)?;
-    grants::fill(&mut requests, &mut role, true)?;
+    let mut role = requests.read_selected(Noun::Role)?;
+    grants::fill(&mut requests, &mut role, ExistingGrants::Keep)?;
     requests.fill(&mut role, FIELDS);
     requests.update(Noun::Role, &role)
 }

@@ -12,6 +12,7 @@ use super::requests::{Noun, items, text};
 
 pub(super) const META: Flag = Flag::bool("meta", "Also show the hash and the indexes.");
 
+/// Prints one object, as text or as JSON.
 pub(super) fn one(
     console: &mut Console,
     flags: &Parsed,
@@ -22,52 +23,52 @@ pub(super) fn one(
     let shown = if flags.bool("expanded") {
         fields(flags, noun, &escaped) + &expanded(&escaped)
     } else {
-        whole(flags, noun, &escaped)
+        describe(flags, noun, &escaped)
     };
     print(console, flags, &in_go_order(noun, row), &shown)
 }
 
+/// Prints a list of objects, as text or as JSON.
 pub(super) fn list(
     console: &mut Console,
     flags: &Parsed,
     noun: Noun,
     rows: &Value,
 ) -> Result<(), Failure> {
-    let entry = |row: &Value| {
-        let title = if noun == Noun::BindingRule {
-            "ID"
-        } else {
-            "Name"
-        };
-        let all = whole(flags, noun, row);
-        let lines = all
-            .lines()
-            .filter(|line| !line.starts_with(&format!("{title}:")));
-        let lines: String = lines.map(|line| format!("   {line}\n")).collect();
-        if noun == Noun::Token {
-            all
-        } else {
-            format!("{}:\n{lines}", text(row, title))
-        }
-    };
-    let entries: Vec<String> = items(&with_escaped_line_breaks(rows))
+    let escaped = with_escaped_line_breaks(rows);
+    let entries: Vec<String> = items(&escaped)
         .iter()
-        .map(entry)
+        .map(|row| list_entry(flags, noun, row))
         .collect();
     let separator = if noun == Noun::Token { "\n" } else { "" };
-    let shown = entries.join(separator);
-    print(
-        console,
-        flags,
-        &items(rows)
-            .iter()
-            .map(|row| in_go_order(noun, row))
-            .collect(),
-        &shown,
-    )
+    let json: Value = items(rows)
+        .iter()
+        .map(|row| in_go_order(noun, row))
+        .collect();
+    print(console, flags, &json, &entries.join(separator))
 }
 
-/// A copy with line breaks escaped, except in `Rules` and `Config`.
+/// Formats one object of a list. Except for a token, its name or id is a heading, and its other
+/// fields are indented below that.
+fn list_entry(flags: &Parsed, noun: Noun, row: &Value) -> String {
+    let description = describe(flags, noun, row);
+    let heading_field = match noun {
+        Noun::Token => return description,
+        Noun::BindingRule => "ID",
+        _ => "Name",
+    };
+    let heading_label = format!("{heading_field}:");
+    let mut entry = format!("{}:\n", text(row, heading_field));
+    for line in description.lines() {
+        if !line.starts_with(&heading_label) {
+            entry += &format!("   {line}\n");
+        }
+    }
+    entry
+}
+
+/// Returns a copy of `value` with line breaks escaped, so that a name cannot fake a line of output.
+/// `Rules` and `Config` are meant to span several lines, and stay as they are.
 fn with_escaped_line_breaks(value: &Value) -> Value {
     match value {
         Value::String(text) => visible::line(text).into_owned().into(),
@@ -83,7 +84,7 @@ fn with_escaped_line_breaks(value: &Value) -> Value {
     }
 }
 
-/// Prints one of two forms, by the flag `-format`.
+/// Prints `json` if `-format=json` is given, and `text` otherwise.
 pub(super) fn print(
     console: &mut Console,
     flags: &Parsed,
@@ -98,6 +99,7 @@ pub(super) fn print(
     Ok(())
 }
 
+/// Returns an object with the fields, and the order of fields, that Consul's CLI prints as JSON.
 fn in_go_order(noun: Noun, row: &Value) -> Value {
     let mut shown = match noun {
         Noun::Token => json!({ "CreateIndex": 0, "ModifyIndex": 0 }),
@@ -106,18 +108,17 @@ fn in_go_order(noun: Noun, row: &Value) -> Value {
         }
         _ => json!({}),
     };
-    for (name, value) in row
-        .as_object()
-        .into_iter()
-        .flatten()
-        .filter(|(name, _)| noun != Noun::Token || *name != "ID")
-    {
+    for (name, value) in row.as_object().into_iter().flatten() {
+        if noun == Noun::Token && name == "ID" {
+            continue;
+        }
         shown[name] = value.clone();
     }
     shown
 }
 
-fn whole(flags: &Parsed, noun: Noun, row: &Value) -> String {
+/// Formats an object as text: its simple fields, its grants, and its rules or configuration.
+fn describe(flags: &Parsed, noun: Noun, row: &Value) -> String {
     let mut shown = fields(flags, noun, row);
     for (title, field) in GRANTS {
         let lines = items(&row[field])
@@ -137,7 +138,8 @@ fn whole(flags: &Parsed, noun: Noun, row: &Value) -> String {
     shown
 }
 
-/// A label that ends with `?` is left out if its field is absent.
+/// Formats the simple fields of an object, one on each line. A label is the name of a JSON field,
+/// possibly with spaces. A label that ends with `?` is left out if its field is absent.
 fn fields(flags: &Parsed, noun: Noun, row: &Value) -> String {
     let (width, labels): (_, &[&str]) = match noun {
         Noun::Policy => (14, &["ID", "Name", "Description", "Datacenters"]),
@@ -155,7 +157,7 @@ fn fields(flags: &Parsed, noun: Noun, row: &Value) -> String {
                 "Expiration Time?",
             ],
         ),
-        Noun::Method => (
+        Noun::AuthMethod => (
             15,
             &[
                 "Name",
@@ -178,25 +180,37 @@ fn fields(flags: &Parsed, noun: Noun, row: &Value) -> String {
             ],
         ),
     };
-    let meta = ["Hash?", "Create Index", "Modify Index"]
-        .iter()
-        .filter(|_| flags.bool("meta"));
-    let line = |label: &&str| {
-        let value = match &row[label.replace([' ', '?'], "")] {
-            Value::Null if label.ends_with('?') => return None,
-            Value::String(time) if label.contains("Time") => {
-                time.replace('T', " ").replace('Z', " +0000 UTC")
-            }
-            Value::String(hash) if *label == "Hash?" => format!("{:x}", decode_base64(hash).ok()?),
-            Value::String(text) => text.clone(),
-            list @ (Value::Null | Value::Array(_)) => joined(list, ""),
-            other => other.to_string(),
-        };
-        Some(format!("{:width$}{value}\n", label.replace('?', "") + ":"))
-    };
-    labels.iter().chain(meta).filter_map(line).collect()
+    let mut labels = labels.to_vec();
+    if flags.bool("meta") {
+        labels.extend(["Hash?", "Create Index", "Modify Index"]);
+    }
+    let mut shown = String::new();
+    for label in labels {
+        if let Some(value) = field_value(row, label) {
+            let caption = label.replace('?', "") + ":";
+            shown += &format!("{caption:width$}{value}\n");
+        }
+    }
+    shown
 }
 
+/// Formats the field that a label of [`fields`] refers to. Returns `None` to omit the line.
+fn field_value(row: &Value, label: &str) -> Option<String> {
+    let field = label.replace([' ', '?'], "");
+    let value = match &row[field] {
+        Value::Null if label.ends_with('?') => return None,
+        Value::String(time) if label.contains("Time") => {
+            time.replace('T', " ").replace('Z', " +0000 UTC")
+        }
+        Value::String(hash) if label == "Hash?" => format!("{:x}", decode_base64(hash).ok()?),
+        Value::String(text) => text.clone(),
+        list @ (Value::Null | Value::Array(_)) => joined(list, ""),
+        other => other.to_string(),
+    };
+    Some(value)
+}
+
+/// The heading and the JSON field of each list of grants that a token or role can have.
 const GRANTS: [(&str, &str); 5] = [
     ("Policies", "Policies"),
     ("Roles", "Roles"),
@@ -206,26 +220,31 @@ const GRANTS: [(&str, &str); 5] = [
 ];
 
 fn grant_line(field: &str, grant: &Value) -> String {
-    let of = |name| text(grant, name);
+    let member = |name| text(grant, name);
     let datacenters = joined(&grant["Datacenters"], "all");
     match field {
-        "ServiceIdentities" => format!("{} (Datacenters: {datacenters})", of("ServiceName")),
-        "NodeIdentities" => format!("{} (Datacenter: {})", of("NodeName"), of("Datacenter")),
+        "ServiceIdentities" => format!("{} (Datacenters: {datacenters})", member("ServiceName")),
+        "NodeIdentities" => format!(
+            "{} (Datacenter: {})",
+            member("NodeName"),
+            member("Datacenter")
+        ),
         "TemplatedPolicies" => {
             let name = grant["TemplateVariables"]["name"]
                 .as_str()
                 .map(|name| format!("\n   Name: {name}"));
             format!(
                 "{}{}\n   Datacenters: {datacenters}",
-                of("TemplateName"),
+                member("TemplateName"),
                 name.unwrap_or_default()
             )
         }
-        _ => format!("{} - {}", of("ID"), of("Name")),
+        _ => format!("{} - {}", member("ID"), member("Name")),
     }
 }
 
-/// A token's grants with their rules, and the defaults of the agent.
+/// Formats what `-expanded` adds: the token's grants with their rules, and the agent's default
+/// policies.
 fn expanded(token: &Value) -> String {
     format!(
         "{}=== End of Authorizer Layer 0: Token ===\n\
@@ -236,58 +255,58 @@ fn expanded(token: &Value) -> String {
          matching rule (refer to default_policy option in agent configuration)\n\n\
          Down Policy: {}\n\tDescription: Defines what to do if this Token's information cannot be \
          read from the primary_datacenter (refer to down_policy option in agent configuration)\n",
-        with_rules(token, token),
+        grants_with_rules(token, token),
         token["ResolvedByAgent"],
         text(token, "AgentACLDefaultPolicy"),
         text(token, "AgentACLDownPolicy"),
     )
 }
 
-/// The grants of the token, or of one of its roles.
-fn with_rules(token: &Value, holder: &Value) -> String {
-    let block = |field: &str, grant: &Value| {
-        let all = items(&token["ExpandedPolicies"])
+/// Formats the grants of `holder`, which is the expanded token itself or one of its roles.
+fn grants_with_rules(token: &Value, holder: &Value) -> String {
+    let mut shown = String::new();
+    for (title, field) in GRANTS {
+        let blocks = items(&holder[field])
             .iter()
-            .chain(items(&token["ExpandedRoles"]));
-        let row = all.into_iter().find(|row| is_source(field, grant, row))?;
-        let (head, id) = match field {
-            "Policies" => (format!("Policy Name: {}", text(row, "Name")), true),
-            "Roles" => (format!("Role Name: {}", text(row, "Name")), true),
-            _ => (format!("Name: {}", grant_line(field, grant)), false),
-        };
-        let id = if id {
-            format!("ID: {}\n", text(row, "ID"))
-        } else {
-            String::new()
-        };
-        let rest = match row["Rules"].as_str() {
-            Some(rules) => section(
-                "Rules",
-                indent(&format!("{}\n\n", rules.trim_start()), "\t"),
-            ),
-            None => with_rules(token, row),
-        };
-        let body = indent(
-            &format!("{id}Description: {}\n{rest}", text(row, "Description")),
-            "\t",
-        );
-        Some(indent(&format!("{head}\n{body}"), "\t"))
-    };
-    GRANTS
-        .map(|(title, field)| {
-            section(
-                title,
-                items(&holder[field])
-                    .iter()
-                    .filter_map(|grant| block(field, grant))
-                    .collect(),
-            )
-        })
-        .concat()
+            .filter_map(|grant| grant_with_rules(token, field, grant));
+        shown += &section(title, blocks.collect());
+    }
+    shown
 }
 
-/// The answer does not say which policy an identity has, but that policy names both.
-fn is_source(field: &str, grant: &Value, row: &Value) -> bool {
+/// Formats one grant from the list `field`. Returns `None` if the expanded token does not include
+/// the policy or role behind the grant.
+fn grant_with_rules(token: &Value, field: &str, grant: &Value) -> Option<String> {
+    let policies = items(&token["ExpandedPolicies"]);
+    let roles = items(&token["ExpandedRoles"]);
+    let row = policies
+        .iter()
+        .chain(roles)
+        .find(|row| is_expansion_of(field, grant, row))?;
+    let heading = match field {
+        "Policies" => format!("Policy Name: {}", text(row, "Name")),
+        "Roles" => format!("Role Name: {}", text(row, "Name")),
+        _ => format!("Name: {}", grant_line(field, grant)),
+    };
+    let mut body = String::new();
+    if matches!(field, "Policies" | "Roles") {
+        body += &format!("ID: {}\n", text(row, "ID"));
+    }
+    body += &format!("Description: {}\n", text(row, "Description"));
+    if let Some(rules) = row["Rules"].as_str() {
+        let rules = format!("{}\n\n", rules.trim_start());
+        body += &section("Rules", indent(&rules, "\t"));
+    } else {
+        body += &grants_with_rules(token, row);
+    }
+    let body = indent(&body, "\t");
+    Some(indent(&format!("{heading}\n{body}"), "\t"))
+}
+
+/// Returns true if `row` is the policy or role behind `grant`. The response does not link an
+/// identity to its generated policy, so that policy is recognised by the template in its
+/// description and the name in its rules.
+fn is_expansion_of(field: &str, grant: &Value, row: &Value) -> bool {
     let (template, name) = match field {
         "ServiceIdentities" => ("builtin/service", &grant["ServiceName"]),
         "NodeIdentities" => ("builtin/node", &grant["NodeName"]),

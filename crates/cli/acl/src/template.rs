@@ -5,7 +5,7 @@ use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 
 use super::NAME;
 use super::requests::{Noun, Requests, required, text};
-use super::show::{self};
+use super::show;
 
 pub const COMMAND: Command = Command {
     name: "acl templated-policy",
@@ -76,8 +76,10 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 fn read(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let path = format!("templated-policy/name/{}", required(flags, "name")?);
     let found = Requests::new(console, flags)?.get(&path, &[], "Error reading templated policy")?;
-    let [name, description, schema, rules] =
-        ["TemplateName", "Description", "Schema", "Template"].map(|field| text(&found, field));
+    let name = text(&found, "TemplateName");
+    let description = text(&found, "Description");
+    let schema = text(&found, "Schema");
+    let rules = text(&found, "Template");
     let variables = match schema {
         "" => "None",
         _ if flags.bool("meta") => schema,
@@ -92,7 +94,8 @@ fn read(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 fn preview(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let mut requests = Requests::new(console, flags)?;
-    let [template] = &*super::grants::templates(&mut requests, "name", "file")? else {
+    let templates = super::grants::templates(&mut requests, "name", "file")?;
+    let [template] = templates.as_slice() else {
         return Err(Failure::text(
             "Must specify one templated policy, by -name or -file",
         ));

@@ -1,10 +1,10 @@
-//! `acl token`: the secrets that requests carry.
+//! `acl token`: manages tokens, the credentials that requests carry.
 
 use serde_json::json;
 use tribune_cli_base::output::FORMAT_FLAG;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 
-use super::grants::{self, with_grants};
+use super::grants::{self, ExistingGrants, with_grants};
 use super::requests::{Noun, Requests};
 use super::show::{self, META};
 use super::{DESCRIPTION, NAME};
@@ -36,13 +36,13 @@ Creates a token, and prints it.
     $ {program} acl token create -description=web -service-identity=web
 ",
     flags: with_grants![
-        Flag::text("accessor", "Its accessor, a UUID. Random by default."),
-        Flag::text("secret", "Its secret, a UUID. Random by default."),
+        Flag::text("accessor", "The accessor ID, a UUID. Random by default."),
+        Flag::text("secret", "The secret ID, a UUID. Random by default."),
         Flag::text(
             "expires-ttl",
             "How long it lasts, such as 8h. Forever by default."
         ),
-        Flag::bool("local", "It is valid only in this datacenter."),
+        Flag::bool("local", "Make the token valid only in this datacenter."),
         NAME,
         ROLE_ID,
         ROLE_NAME,
@@ -139,6 +139,7 @@ Creates a token with the permissions of another one, and a new secret.
     ..Command::FOR_SERVERS
 };
 
+/// Pairs each flag with the JSON field that it sets.
 const FIELDS: &[(&str, &str)] = &[
     ("accessor", "AccessorID"),
     ("secret", "SecretID"),
@@ -150,7 +151,7 @@ const FIELDS: &[(&str, &str)] = &[
 fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let mut requests = Requests::new(console, flags)?;
     let mut token = json!({ "Local": flags.bool("local") });
-    if !grants::fill(&mut requests, &mut token, false)? {
+    if !grants::fill(&mut requests, &mut token, ExistingGrants::Replace)? {
         return Err(Failure::text(
             "Cannot create a token without specifying -policy-name, -policy-id, -role-name, \
              -role-id, -service-identity, -node-identity, -templated-policy, or \
@@ -175,16 +176,18 @@ fn read(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let mut requests = for_one(console, flags)?;
-    let mut token = requests.chosen(Noun::Token)?;
-    grants::fill(&mut requests, &mut token, false)?;
+    require_accessor(flags)?;
+    let mut requests = Requests::new(console, flags)?;
+    let mut token = requests.read_selected(Noun::Token)?;
+    grants::fill(&mut requests, &mut token, ExistingGrants::Replace)?;
     requests.fill(&mut token, FIELDS);
     requests.update(Noun::Token, &token)
 }
 
 fn clone(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let mut requests = for_one(console, flags)?;
-    let path = format!("token/{}/clone", requests.chosen_id(Noun::Token)?);
+    require_accessor(flags)?;
+    let mut requests = Requests::new(console, flags)?;
+    let path = format!("token/{}/clone", requests.selected_id(Noun::Token)?);
     let token = requests.send(
         "PUT",
         &path,
@@ -194,11 +197,11 @@ fn clone(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     show::one(console, flags, Noun::Token, &token)
 }
 
-fn for_one<'a>(console: &'a mut Console, flags: &'a Parsed) -> Result<Requests<'a>, Failure> {
-    let missing = "Cannot update a token without specifying the -accessor-id parameter";
-    flags
-        .given("accessor-id")
-        .or(flags.given("id"))
-        .ok_or(Failure::text(missing))?;
-    Requests::new(console, flags)
+fn require_accessor(flags: &Parsed) -> Result<(), Failure> {
+    if flags.given("accessor-id").is_none() && flags.given("id").is_none() {
+        return Err(Failure::text(
+            "Cannot update a token without specifying the -accessor-id parameter",
+        ));
+    }
+    Ok(())
 }
