@@ -1,4 +1,5 @@
-//! `kv applied`: which nodes have the keys of a prefix. Pushes wait for the same.
+//! `kv applied`: shows which nodes have applied the keys of a prefix. `kv push -wait` and `kv undo
+//! -wait` use this module to wait for those nodes.
 
 use std::cmp::Reverse;
 use std::thread::sleep;
@@ -41,12 +42,13 @@ listed as listeners. It exits with 2 if a node does not have the newest keys.
 /// The exit code if the keys are written, but not all nodes have them.
 pub(super) const EXIT_INCOMPLETE: u8 = 2;
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(120);
-/// The first pause between two looks. It grows with the time so far.
+/// The shortest pause between two polls. The pause grows with the time already spent waiting.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 pub(super) const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// A node that has just begun to apply keys is known after this time.
+/// A node that has just started to apply keys appears in the list within this time, so an empty
+/// list is not final before then.
 const NEW_NODE_TIME: Duration = Duration::from_secs(1);
-/// A live table has so many nodes.
+/// The table that is redrawn during a wait shows at most this many nodes.
 const LIVE_ROWS_MAX: usize = 10;
 const HASH_CHARS: usize = 12;
 
@@ -60,48 +62,54 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let requests = Requests::new(console, flags)?;
     requests.require_history()?;
     let applied = if flags.bool("wait") {
-        settle(console, &requests, prefix, None, timeout(flags)?)?
+        poll_until_settled(console, &requests, prefix, None, timeout(flags)?)?
     } else {
-        read(&requests, prefix, ("applied", String::new()))?
+        read(&requests, prefix, Goal::Newest)?
     };
-    output::show(
-        console,
-        as_json,
-        &applied,
-        |Applied {
-             nodes,
-             listeners,
-             incomplete,
-         }| {
-            let summary = if *incomplete && nodes.is_empty() {
-                String::new()
-            } else {
-                summary(nodes) + "\n"
-            };
-            let tables = [nodes_table(nodes), listeners_table(listeners), summary];
-            tables
-                .into_iter()
-                .filter(|table| !table.is_empty())
-                .collect::<Vec<_>>()
-                .join("\n")
-        },
-    );
+    output::show(console, as_json, &applied, describe);
     verdict(&applied, flags.bool("wait"))
 }
 
-/// `goal` is a parameter: `applied` with an index, or `push` with an id.
-pub(super) fn read(
-    requests: &Requests,
-    prefix: &str,
-    goal: (&'static str, String),
-) -> Result<Applied, Failure> {
+/// Formats the nodes, the listeners and a summary, with blank lines between them.
+fn describe(applied: &Applied) -> String {
+    let mut sections = vec![
+        nodes_table(&applied.nodes),
+        listeners_table(&applied.listeners),
+    ];
+    let are_all_nodes_hidden = applied.incomplete && applied.nodes.is_empty();
+    if !are_all_nodes_hidden {
+        sections.push(summary(&applied.nodes) + "\n");
+    }
+    sections.retain(|section| !section.is_empty());
+    sections.join("\n")
+}
+
+/// The version of the keys that a node must have to count as current.
+#[derive(Clone, Copy)]
+pub(super) enum Goal {
+    Newest,
+    /// The keys as they were written at this index.
+    Index(u64),
+    /// The values of the staged rollout with this id.
+    Rollout(u64),
+}
+
+/// Reads how far each node is from `goal`.
+pub(super) fn read(requests: &Requests, prefix: &str, goal: Goal) -> Result<Applied, Failure> {
     let mut params = vec![("recurse", String::new())];
-    params.extend((goal.0 != "applied").then(|| ("applied", String::new())));
-    params.push(goal);
+    match goal {
+        Goal::Newest => params.push(("applied", String::new())),
+        Goal::Index(index) => params.push(("applied", index.to_string())),
+        Goal::Rollout(id) => {
+            params.push(("applied", String::new()));
+            params.push(("push", id.to_string()));
+        }
+    }
     requests.get((KV, prefix), &params)
 }
 
-/// Waits until all nodes have what was written, or else the newest keys, or cannot, and says which.
+/// Waits until every node has applied `written` or has failed, and prints the result. Without
+/// `written`, it waits for the newest keys.
 pub(super) fn wait(
     console: &mut Console,
     requests: &Requests,
@@ -110,12 +118,13 @@ pub(super) fn wait(
     timeout: Duration,
 ) -> Result<(), Failure> {
     let began = Instant::now();
-    let applied = settle(console, requests, prefix, written, timeout)?;
-    conclude(console, &applied, began)
+    let applied = poll_until_settled(console, requests, prefix, written, timeout)?;
+    report_wait(console, &applied, began)
 }
 
-/// Shows the end of a wait that began at this time.
-pub(super) fn conclude(
+/// Prints the result of a wait: the nodes that are not current, the slowest node and a summary.
+/// Fails unless all nodes are current.
+pub(super) fn report_wait(
     console: &mut Console,
     applied: &Applied,
     began: Instant,
@@ -136,7 +145,9 @@ pub(super) fn conclude(
     verdict(applied, true)
 }
 
-pub(super) fn settle(
+/// Polls until no node is still on its way to `written`, or until the timeout. A terminal shows the
+/// progress meanwhile.
+pub(super) fn poll_until_settled(
     console: &mut Console,
     requests: &Requests,
     prefix: &str,
@@ -148,23 +159,26 @@ pub(super) fn settle(
 
     loop {
         let is_late = began.elapsed() >= timeout;
-        // The servers may be electing a leader.
+
         let answer = match written {
             Some(written) => requests.wait(requests.client.kv().applied(prefix, written)),
-            None => read(requests, prefix, ("applied", String::new())),
+            None => read(requests, prefix, Goal::Newest),
         };
+        // A transient error is retried, because the servers may be electing a leader.
         let applied = match answer {
-            Err(failure) if is_late || !requests.may_pass() => return Err(failure),
+            Err(failure) if is_late || !requests.last_error_is_transient() => return Err(failure),
             applied => applied.ok(),
         };
         if let Some(mut applied) = applied {
             keep_vanished(&mut applied.nodes, known);
             known = applied.nodes.clone();
-            let mut states = applied.nodes.iter().map(|node| node.state);
-            let is_open = states
-                .any(|state| matches!(state, NodeState::Behind | NodeState::Silent))
-                || applied.nodes.is_empty() && began.elapsed() < NEW_NODE_TIME;
-            if is_late || !is_open {
+            let is_pending = applied
+                .nodes
+                .iter()
+                .any(|node| matches!(node.state, NodeState::Behind | NodeState::Silent));
+            let nodes_may_appear = applied.nodes.is_empty() && began.elapsed() < NEW_NODE_TIME;
+            let is_settled = !is_pending && !nodes_may_appear;
+            if is_late || is_settled {
                 console.live("");
                 return Ok(applied);
             }
@@ -174,9 +188,10 @@ pub(super) fn settle(
     }
 }
 
-/// A node whose program has ended is no longer listed. That must not turn a wait into a success.
+/// Adds the `known` nodes that have disappeared from `nodes`. The servers stop listing a node whose
+/// program has exited, which must not make the wait succeed.
 fn keep_vanished(nodes: &mut Vec<NodeProgress>, mut known: Vec<NodeProgress>) {
-    let listed = SortedSet::from_iter(nodes.iter().map(|node| &node.node));
+    let listed: SortedSet<_> = nodes.iter().map(|node| &node.node).collect();
     known.retain(|node| !listed.contains(&node.node));
     for node in known
         .iter_mut()
@@ -188,23 +203,27 @@ fn keep_vanished(nodes: &mut Vec<NodeProgress>, mut known: Vec<NodeProgress>) {
     nodes.append(&mut known);
 }
 
-/// Whoever waits wants a proof, and no node is none.
-fn verdict(
-    Applied {
-        nodes, incomplete, ..
-    }: &Applied,
-    needs_node: bool,
-) -> Result<(), Failure> {
-    let hidden = "The token may not read all nodes that apply these keys, or not their prefixes";
-    let is_current = nodes.iter().all(|node| node.state == NodeState::Current);
-    match is_current && !(needs_node && nodes.is_empty()) {
-        _ if *incomplete => Err(Failure {
+/// Fails unless every node is current. With `needs_node`, an empty list fails too, because a user
+/// who waits wants proof that the keys have arrived somewhere.
+fn verdict(applied: &Applied, needs_node: bool) -> Result<(), Failure> {
+    if applied.incomplete {
+        let hidden =
+            "The token may not read all nodes that apply these keys, or not their prefixes";
+        return Err(Failure {
             code: EXIT_INCOMPLETE,
             ..Failure::text(hidden)
-        }),
-        true => Ok(()),
-        false => Err(Failure::code(EXIT_INCOMPLETE)),
+        });
     }
+    let lacks_node = needs_node && applied.nodes.is_empty();
+    if lacks_node
+        || applied
+            .nodes
+            .iter()
+            .any(|node| node.state != NodeState::Current)
+    {
+        return Err(Failure::code(EXIT_INCOMPLETE));
+    }
+    Ok(())
 }
 
 fn summary(nodes: &[NodeProgress]) -> String {
@@ -219,16 +238,16 @@ fn summary(nodes: &[NodeProgress]) -> String {
     }
 }
 
-/// The worst nodes, and the number of good ones.
+/// Formats the progress of a wait: the nodes that are not current, worst first, and a summary.
 pub(super) fn live_table(nodes: &[NodeProgress]) -> String {
-    let mut open: Vec<_> = nodes
+    let mut pending: Vec<_> = nodes
         .iter()
-        .filter(|it| it.state != NodeState::Current)
+        .filter(|node| node.state != NodeState::Current)
         .cloned()
         .collect();
-    open.order_by_key(|node| Reverse(node.state));
-    open.truncate(LIVE_ROWS_MAX);
-    nodes_table(&open) + &summary(nodes)
+    pending.order_by_key(|node| Reverse(node.state));
+    pending.truncate(LIVE_ROWS_MAX);
+    nodes_table(&pending) + &summary(nodes)
 }
 
 fn nodes_table(nodes: &[NodeProgress]) -> String {
@@ -253,7 +272,8 @@ fn nodes_table(nodes: &[NodeProgress]) -> String {
         let hashes = syncs
             .iter()
             .map(|sync| sync.hash.chars().take(HASH_CHARS).collect::<String>());
-        let [indexes, hashes] = [Vec::from_iter(indexes), hashes.collect()].map(|it| it.join(","));
+        let indexes = indexes.collect::<Vec<_>>().join(",");
+        let hashes = hashes.collect::<Vec<_>>().join(",");
         let error = error.split_whitespace().collect::<Vec<_>>().join(" ");
         rows.push(vec![
             node.clone(),

@@ -1,20 +1,22 @@
-//! `kv push -wait -all-datacenters`: waits for the copies of a push, and for the nodes that apply
-//! them. A purge of the history waits for the copies too.
+//! `kv push -wait -all-datacenters`: waits until other datacenters have copied a push, and their
+//! nodes have applied it. Purging the history also waits for those copies.
 //!
-//! Invariant: a datacenter that cannot be asked counts as one that lacks the keys.
+//! Invariant: an unreachable datacenter counts as one that lacks the keys.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use serde_json::Value;
 use tribune_api::kv::KvPair;
 use tribune_api::operator::copies::Unreached;
 use tribune_api::operator::datacenter::{DatacenterStatus, Replication};
 use tribune_api::push::{Applied, NodeProgress, NodeState, Written};
 use tribune_cli_base::http::DATACENTERS_ROUTE;
 use tribune_cli_base::{Console, Failure, Parsed, decode};
+use tribune_client::raw;
 use tribune_sorted::SortedMap;
 
-use super::applied::{self, conclude, settle};
+use super::applied::{self, poll_until_settled, report_wait};
 use super::requests::{Requests, failure, unexpected_answer};
 
 const PAUSE: Duration = Duration::from_millis(100);
@@ -32,12 +34,7 @@ pub(super) fn check(flags: &Parsed, home: &Requests, prefix: &str) -> Result<(),
             "{prefix} is copied from {source}: use -datacenter={source}"
         )));
     }
-    let lacks_copy = |it: &DatacenterStatus| {
-        it.report
-            .as_ref()
-            .is_some_and(|it| !it.incomplete && it.key_copies().next().is_none())
-    };
-    if !others.is_empty() && others.iter().all(lacks_copy) {
+    if !others.is_empty() && others.iter().all(is_known_to_copy_nothing) {
         return Err(failure(format!(
             "No datacenter copies {prefix}: add it to kv_replication"
         )));
@@ -45,20 +42,43 @@ pub(super) fn check(flags: &Parsed, home: &Requests, prefix: &str) -> Result<(),
     Ok(())
 }
 
-/// Waits for the copies after old values were erased, and names those that may still have them.
+fn is_known_to_copy_nothing(datacenter: &DatacenterStatus) -> bool {
+    let Some(report) = &datacenter.report else {
+        return false;
+    };
+    !report.incomplete && report.key_copies().next().is_none()
+}
+
+/// Waits until an erasure of old values has reached the datacenters that copy `key`, and warns
+/// about each datacenter that may still have those values.
 pub(super) fn warn_of_unreached(console: &mut Console, home: &Requests, key: &str) {
-    // An agent of an earlier version has no such route.
-    let all: Vec<Unreached> = home
-        .get(("/v1/kv-copies/", key), &Vec::new())
-        .unwrap_or_default();
-    for Unreached { datacenter, why } in all {
-        console.error(&format!(
-            "Warning: {datacenter} may still have old values: {why}"
-        ));
+    let response = home.block_on(raw::get(&home.client, "/v1/kv-copies/", key, &[]));
+    for warning in erasure_warnings(response) {
+        console.error(&warning);
     }
 }
 
-/// The datacenter of the push, and the others.
+fn erasure_warnings(response: Result<Value, tribune_client::Error>) -> Vec<String> {
+    let unreached: Result<Vec<Unreached>, String> = match response {
+        Ok(json) => decode::answer(&json).map_err(|error| error.to_string()),
+        // An agent or a server of an earlier version does not have this route.
+        Err(error) if matches!(error.status(), Some(404 | 501)) => return Vec::new(),
+        Err(error) => Err(error.to_string()),
+    };
+    match unreached {
+        Ok(unreached) => unreached
+            .iter()
+            .map(|Unreached { datacenter, why }| {
+                format!("Warning: {datacenter} may still have old values: {why}")
+            })
+            .collect(),
+        Err(why) => vec![format!(
+            "Warning: cannot check whether other datacenters still have old values: {why}"
+        )],
+    }
+}
+
+/// Returns the status of the datacenter that the push is written in, and of all other datacenters.
 fn list(
     flags: &Parsed,
     home: &Requests,
@@ -72,10 +92,12 @@ fn list(
     let name = flags.given("datacenter");
     let own = all
         .iter()
-        .position(|it| name.is_none_or(|name| it.name.eq_ignore_ascii_case(name)));
+        .position(|status| name.is_none_or(|name| status.name.eq_ignore_ascii_case(name)));
     Ok((own.map(|own| all.remove(own)), all))
 }
 
+/// Waits for the nodes of the home datacenter, then for those of each other datacenter, and prints
+/// the combined result.
 pub(super) fn wait(
     console: &mut Console,
     flags: &Parsed,
@@ -85,26 +107,25 @@ pub(super) fn wait(
 ) -> Result<(), Failure> {
     let began = Instant::now();
     let timeout = applied::timeout(flags)?;
-    let mut all = settle(console, home, prefix, written, timeout)?;
+    let mut all = poll_until_settled(console, home, prefix, written, timeout)?;
     let datacenters = loop {
         let (_, others) = list(flags, home, prefix)?;
-        if began.elapsed() >= timeout || others.iter().all(|it| it.report.is_some()) {
+        if began.elapsed() >= timeout || others.iter().all(|status| status.report.is_some()) {
             break others;
         }
         sleep(applied::PAUSE_MAX);
     };
     for datacenter in &datacenters {
         let name = &datacenter.name;
-        let there = Requests::new(console, &flags.with("datacenter", name))?;
-        match wait_for_one(console, (home, &there), datacenter, prefix, began + timeout) {
+        let remote = Requests::new(console, &flags.with("datacenter", name))?;
+        match wait_for_one(console, home, &remote, datacenter, prefix, began + timeout) {
             Ok(Applied {
                 nodes, incomplete, ..
             }) => {
-                let named = |it: NodeProgress| NodeProgress {
-                    node: format!("{}.{name}", it.node),
-                    ..it
-                };
-                all.nodes.extend(nodes.into_iter().map(named));
+                for mut progress in nodes {
+                    progress.node = format!("{}.{name}", progress.node);
+                    all.nodes.push(progress);
+                }
                 all.incomplete |= incomplete;
             }
             Err(Failure { text, .. }) => all.nodes.push(NodeProgress {
@@ -115,12 +136,14 @@ pub(super) fn wait(
             }),
         }
     }
-    conclude(console, &all, began)
+    report_wait(console, &all, began)
 }
 
+/// Waits until one other datacenter has copied the keys, and its nodes have applied them.
 fn wait_for_one(
     console: &mut Console,
-    (home, there): (&Requests, &Requests),
+    home: &Requests,
+    remote: &Requests,
     datacenter: &DatacenterStatus,
     prefix: &str,
     until: Instant,
@@ -142,34 +165,14 @@ fn wait_for_one(
         ..
     } in report.key_copies()
     {
+        // One of the two prefixes starts with the other, so the greater one is the longer one, and
+        // covers the keys that they share.
         let shared = prefix.max(copied.as_str());
-        loop {
-            let is_late = Instant::now() >= until;
-            let (copy, source) = match there.list(shared) {
-                Ok((copy, _)) => (copy, home.list(shared)?.0),
-                Err(failure) if is_late || !there.may_pass() => return Err(failure),
-                Err(_) => {
-                    sleep(PAUSE);
-                    continue;
-                }
-            };
-            match first_difference(&copy, &source) {
-                None => break,
-                Some(pair) if is_late => {
-                    let why = if pair.session.is_empty() {
-                        error
-                    } else {
-                        "A session holds it there"
-                    };
-                    return Err(Failure::text(format!("{} is not copied. {why}", pair.key)));
-                }
-                Some(_) => sleep(PAUSE),
-            }
-        }
+        wait_for_copy(home, remote, shared, error, until)?;
         console.line(&format!("{} has a copy of {shared}", datacenter.name));
-        let found = settle(
+        let found = poll_until_settled(
             console,
-            there,
+            remote,
             shared,
             None,
             until.saturating_duration_since(Instant::now()),
@@ -180,7 +183,41 @@ fn wait_for_one(
     Ok(all)
 }
 
-/// Locks are not copied, and the copy keeps its own locks.
+/// Polls until the keys below `prefix` are the same in both datacenters. `replication_error` is the
+/// remote datacenter's last error, which explains a timeout.
+fn wait_for_copy(
+    home: &Requests,
+    remote: &Requests,
+    prefix: &str,
+    replication_error: &str,
+    until: Instant,
+) -> Result<(), Failure> {
+    loop {
+        let is_late = Instant::now() >= until;
+        match remote.list(prefix) {
+            Ok((copy, _)) => {
+                let (source, _) = home.list(prefix)?;
+                let Some(pair) = first_difference(&copy, &source) else {
+                    return Ok(());
+                };
+                if is_late {
+                    let why = if pair.session.is_empty() {
+                        replication_error
+                    } else {
+                        "A session holds it there"
+                    };
+                    return Err(Failure::text(format!("{} is not copied. {why}", pair.key)));
+                }
+            }
+            Err(failure) if is_late || !remote.last_error_is_transient() => return Err(failure),
+            Err(_) => {}
+        }
+        sleep(PAUSE);
+    }
+}
+
+/// Returns the first key that differs between the copy and its source. Locks are ignored, because
+/// they are not copied, and the copy keeps its own.
 fn first_difference<'a>(copy: &'a [KvPair], source: &'a [KvPair]) -> Option<&'a KvPair> {
     let mut pairs = SortedMap::<&str, (Option<&KvPair>, Option<&KvPair>)>::new();
     for pair in copy {
@@ -189,10 +226,34 @@ fn first_difference<'a>(copy: &'a [KvPair], source: &'a [KvPair]) -> Option<&'a 
     for pair in source {
         pairs.entry(&pair.key).or_default().1 = Some(pair);
     }
-    pairs.into_values().find_map(|(old, new)| {
-        let content = |pair: &'a KvPair| (&pair.value, pair.flags);
-        let is_lock = new.or(old).is_some_and(|pair| !pair.session.is_empty());
-        old.or(new)
-            .filter(|_| !is_lock && old.map(content) != new.map(content))
-    })
+    let content = |pair: &'a KvPair| (&pair.value, pair.flags);
+    for (copied, original) in pairs.into_values() {
+        let is_lock = original
+            .or(copied)
+            .is_some_and(|pair| !pair.session.is_empty());
+        if !is_lock && copied.map(content) != original.map(content) {
+            return copied.or(original);
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_check_of_the_copies_is_reported_unless_the_route_is_missing() {
+        for (status, warning_count) in [(500, 1), (404, 0), (501, 0)] {
+            let error = tribune_client::Error::Status {
+                status,
+                body: String::new(),
+            };
+            assert_eq!(
+                erasure_warnings(Err(error)).len(),
+                warning_count,
+                "{status}"
+            );
+        }
+    }
 }

@@ -49,7 +49,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return Err(Failure::text("Cannot specify both -cas and -recurse!"));
     }
     if index == Some(0) {
-        // The doubled word is the recorded one. Source: transcripts/cli/kv.txt.
+        // Consul's message also has "than than". Source: transcripts/cli/kv.txt.
         let text = "Cannot delete a key that does not exist. \
                     Provide a -modify-index greater than than 0.";
         return Err(Failure::text(text));
@@ -57,18 +57,18 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let kv = client.kv();
     let failed = format!("Error! Failed deleting key {key}");
-    let exact = key_bytes(console, word);
+    let raw_key = key_bytes(console, word);
     if let Some(index) = index {
-        if !console.wait(with_reason(kv.delete_cas(exact, index), flags), &failed)? {
+        if !console.wait(with_reason(kv.delete_cas(raw_key, index), flags), &failed)? {
             return Err(Failure::text(format!(
                 "Error! Did not delete key {key}: CAS failed"
             )));
         }
     } else {
         let delete = if recurse {
-            kv.delete_tree(exact)
+            kv.delete_tree(raw_key)
         } else {
-            kv.delete(exact)
+            kv.delete(raw_key)
         };
         console.wait(with_reason(delete, flags), &failed)?;
     }

@@ -9,12 +9,14 @@ use tribune_cli_base::Console;
 
 use super::requests::count;
 
-/// Before a question, only so many lines of one value are shown, and only of so many values.
-pub(super) const SHORT: usize = 40;
-/// After this time, the difference of two long texts is no longer the smallest one.
+/// The preview before a confirmation shows at most this many values, and this many lines of each.
+pub(super) const PREVIEW_MAX: usize = 40;
+/// Limits the search for the smallest diff of two long texts. After this time, a larger diff is
+/// accepted.
 const COMPARE_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// A key or file before and after a change; none if it is absent.
+/// A key or file before and after a change. A side is `None` if the key or file does not exist
+/// then.
 pub(super) struct Difference<'a> {
     pub name: &'a str,
     pub before: Option<Content<'a>>,
@@ -42,12 +44,10 @@ impl<'a> Content<'a> {
 
 impl<'a> Difference<'a> {
     pub fn of_key(diff: &'a KeyDiff) -> Difference<'a> {
-        let [before, after] =
-            [&diff.before, &diff.after].map(|pair| pair.as_ref().map(Content::of_key));
         Difference {
             name: &diff.key,
-            before,
-            after,
+            before: diff.before.as_ref().map(Content::of_key),
+            after: diff.after.as_ref().map(Content::of_key),
         }
     }
 
@@ -60,24 +60,22 @@ impl<'a> Difference<'a> {
     }
 }
 
-/// Shows all names, and at most `most` lines of each of the first `most` values.
-pub(super) fn show(console: &mut Console, all: &[Difference<'_>], most: usize) {
-    for (
-        number,
-        Difference {
+/// Prints the name of every difference. For the first `limit` differences, it also prints up to
+/// `limit` lines of the diff.
+pub(super) fn show(console: &mut Console, all: &[Difference<'_>], limit: usize) {
+    for (number, difference) in all.iter().enumerate() {
+        let Difference {
             name,
             before,
             after,
-        },
-    ) in all.iter().enumerate()
-    {
+        } = difference;
         let change = match (before, after) {
             (None, _) => "added",
             (_, None) => "deleted",
             _ => "changed",
         };
         console.line(&format!("{change:<7}  {name}"));
-        if number >= most {
+        if number >= limit {
             continue;
         }
         let old = before.unwrap_or_default();
@@ -93,16 +91,19 @@ pub(super) fn show(console: &mut Console, all: &[Difference<'_>], most: usize) {
         } else {
             lines(old.value, new.value)
         };
-        lines
-            .iter()
-            .take(most)
-            .for_each(|line| console.line(&format!("    {line}")));
-        if lines.len() > most {
-            console.line(&format!("    ({} more)", count(lines.len() - most, "line")));
+        for line in lines.iter().take(limit) {
+            console.line(&format!("    {line}"));
+        }
+        if lines.len() > limit {
+            console.line(&format!(
+                "    ({} more)",
+                count(lines.len() - limit, "line")
+            ));
         }
     }
 }
 
+/// Returns the lines of a unified diff, or a single remark if such a diff would not be readable.
 fn lines(before: &[u8], after: &[u8]) -> Vec<String> {
     let text = |bytes| {
         str::from_utf8(bytes)
@@ -116,10 +117,7 @@ fn lines(before: &[u8], after: &[u8]) -> Vec<String> {
             after.len()
         )];
     };
-    if [(old, new), (new, old)]
-        .iter()
-        .any(|(one, other)| one.strip_prefix('\u{feff}') == Some(other))
-    {
+    if old.strip_prefix('\u{feff}') == Some(new) || new.strip_prefix('\u{feff}') == Some(old) {
         return vec!["(only the byte-order mark differs)".to_owned()];
     }
     if old.lines().eq(new.lines()) && !old.is_empty() && !new.is_empty() {
@@ -130,7 +128,9 @@ fn lines(before: &[u8], after: &[u8]) -> Vec<String> {
         .diff_lines(old, new);
     let mut lines = Vec::new();
     for group in diff.grouped_ops(2) {
-        lines.extend((!lines.is_empty()).then(|| "...".to_owned()));
+        if !lines.is_empty() {
+            lines.push("...".to_owned());
+        }
         for change in group
             .iter()
             .flat_map(|operation| diff.iter_changes(operation))

@@ -29,7 +29,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let pairs = console.wait(client.kv().list(prefix), "Error querying Consul agent")?;
     let entry = |pair: KvPair| {
-        // An empty value is `""` here and not null.
+        // An export has `""` for an empty value, whereas the HTTP API has `null`.
         Entry {
             key: pair.key,
             flags: pair.flags,
@@ -42,8 +42,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// With tabs, and Go's escapes of HTML characters, which JSON has only within strings. Source:
-/// transcripts/cli/kv.txt.
+/// Formats an export as Consul does: indented with tabs, and with Go's escapes for HTML characters.
+/// Replacing them in the whole text is safe, because in JSON they can only occur within strings.
+/// Source: transcripts/cli/kv.txt.
 fn render(entries: &[Entry]) -> Result<String, Failure> {
     let mut text = indented(entries, "\t")?;
     for symbol in ['<', '>', '&', '\u{2028}', '\u{2029}'] {

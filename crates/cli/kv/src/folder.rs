@@ -1,5 +1,6 @@
-//! Reads the files of a folder for a push or a pull. Hidden files, such as `.git`, are left out.
-//! Links are refused: one in a repository could point at any file of the machine.
+//! Reads the files of a directory for a push or a pull. Hidden files, such as `.git`, are left out.
+//! Symbolic links are refused, because a link in a repository could point to any file on the
+//! machine.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,7 +9,8 @@ use std::path::{Path, PathBuf};
 use tribune_client::io_text;
 use tribune_file_sync::folder::Files;
 
-/// More than a push may have, since spread files lose their comments.
+/// Limits the total size of the files. It exceeds the limit of a push, because `-spread` drops
+/// comments, so the keys may be smaller than their files.
 const BYTES_MAX: u64 = 64 << 20;
 const FILES_MAX: usize = 100_000;
 
@@ -20,7 +22,7 @@ pub(super) struct ReadError {
     problem: Problem,
 }
 
-/// What is wrong with it.
+/// The reason for a [`ReadError`].
 #[derive(Debug, thiserror::Error)]
 enum Problem {
     #[error("{}", io_text(.0))]
@@ -35,13 +37,14 @@ enum Problem {
     TooLarge,
 }
 
-/// True if a part of the name begins with a dot, and is a name of a file.
+/// Returns true if a component of the path starts with a dot, other than `.` and `..`.
 pub(super) fn is_hidden(name: &str) -> bool {
     name.split('/')
         .any(|part| part.starts_with('.') && part != "." && part != "..")
 }
 
-/// Also returns the hidden names, except Git's and Tribune's files: nobody expects keys for them.
+/// Returns the files below `root`, and the names of the hidden files that were skipped. Git's and
+/// Tribune's own files are not named, because nobody expects keys for them.
 pub(super) fn read(root: &Path) -> Result<(Files, BTreeSet<String>), ReadError> {
     let mut hidden = BTreeSet::new();
     let mut files = Files::new();
@@ -57,30 +60,35 @@ pub(super) fn read(root: &Path) -> Result<(Files, BTreeSet<String>), ReadError> 
         for entry in entries.map_err(|error| failed(&folder, Problem::Io(error)))? {
             let name = format!("{folder}{}", entry.file_name().to_string_lossy());
             if is_hidden(&name) {
-                let is_own = |tool| name[folder.len()..].starts_with(tool);
-                hidden.extend((!is_own(".git") && !is_own(".tribune-")).then(|| name.clone()));
+                let file_name = &name[folder.len()..];
+                if !file_name.starts_with(".git") && !file_name.starts_with(".tribune-") {
+                    hidden.insert(name);
+                }
                 continue;
             }
-            let found = entry
+            let metadata = entry
                 .metadata()
                 .map_err(|error| failed(&name, Problem::Io(error)))?;
-            bytes += if found.is_file() { found.len() } else { 0 };
-            match found.file_type() {
-                _ if entry.file_name().to_str().is_none() => {
-                    return Err(failed(&name, Problem::Name));
-                }
-                kind if kind.is_dir() => folders.push(name + "/"),
-                kind if kind.is_symlink() => return Err(failed(&name, Problem::Link)),
-                kind if !kind.is_file() => return Err(failed(&name, Problem::NotRegular)),
-                _ if bytes > BYTES_MAX || files.len() >= FILES_MAX => {
-                    return Err(failed("", Problem::TooLarge));
-                }
-                _ => {
-                    let content = fs::read(entry.path())
-                        .map_err(|error| failed(&name, Problem::Io(error)))?;
-                    files.insert(name, content.into());
-                }
+            if entry.file_name().to_str().is_none() {
+                return Err(failed(&name, Problem::Name));
             }
+            if metadata.is_dir() {
+                folders.push(name + "/");
+                continue;
+            }
+            if metadata.is_symlink() {
+                return Err(failed(&name, Problem::Link));
+            }
+            if !metadata.is_file() {
+                return Err(failed(&name, Problem::NotRegular));
+            }
+            bytes += metadata.len();
+            if bytes > BYTES_MAX || files.len() >= FILES_MAX {
+                return Err(failed("", Problem::TooLarge));
+            }
+            let content =
+                fs::read(entry.path()).map_err(|error| failed(&name, Problem::Io(error)))?;
+            files.insert(name, content.into());
         }
     }
     Ok((files, hidden))

@@ -1,4 +1,4 @@
-//! `kv get`: one key, a tree, or the names below a prefix.
+//! `kv get`: shows one key, a tree of keys, or the names below a prefix.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -38,64 +38,62 @@ Shows the value of a key, and exits 1 if there is none.
 };
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let names = flags.bool("keys");
-    let tree = flags.bool("recurse");
+    let lists_names = flags.bool("keys");
+    let is_recursive = flags.bool("recurse");
     let in_base64 = flags.bool("base64");
     let word = one_word(&flags.words)?.unwrap_or("");
     let key = without_slash(word);
-    if key.is_empty() && !names && !tree {
+    if key.is_empty() && !lists_names && !is_recursive {
         return Err(missing_key());
     }
     let client = console.client(flags)?;
-    let exact = key_bytes(console, word);
-    if names {
-        let read = client.kv().keys(exact, flags.text_or("separator", "/"));
+    let raw_key = key_bytes(console, word);
+    if lists_names {
+        let read = client.kv().keys(raw_key, flags.text_or("separator", "/"));
         for name in console.wait(read, FAILED)? {
             console.data(format!("{}\n", console.name(&name)).as_bytes());
         }
-    } else if tree {
-        let pairs = console.wait(client.kv().list(exact), FAILED)?;
+    } else if is_recursive {
+        let pairs = console.wait(client.kv().list(raw_key), FAILED)?;
         let is_detailed = flags.bool("detailed");
         let shown = pairs.iter().map(|pair| {
             let key = console.name(&pair.key);
-            let begin = if is_detailed {
+            let label = if is_detailed {
                 details(pair, &key)
             } else {
                 format!("{key}:")
             };
-            with_value(&begin, pair, in_base64)
+            with_value(&label, pair, in_base64)
         });
         let shown: Vec<Vec<u8>> = shown.collect();
         console.data(&shown.join(if is_detailed { b"\n".as_slice() } else { b"" }));
     } else {
-        let found = console.wait(client.kv().get(exact), FAILED)?;
+        let found = console.wait(client.kv().get(raw_key), FAILED)?;
         let pair = found.ok_or_else(|| Failure::text(format!("Error! No key exists at: {key}")))?;
         let key = console.name(&pair.key);
-        let begin = if flags.bool("detailed") {
+        let label = if flags.bool("detailed") {
             details(&pair, &key)
         } else {
             String::new()
         };
-        console.data(&with_value(&begin, &pair, in_base64));
+        console.data(&with_value(&label, &pair, in_base64));
     }
     Ok(())
 }
 
 const FAILED: &str = "Error querying Consul agent";
 
-/// A text, the value and a line end.
-fn with_value(begin: &str, pair: &KvPair, in_base64: bool) -> Vec<u8> {
+/// Returns `label`, followed by the key's value and a line break.
+fn with_value(label: &str, pair: &KvPair, in_base64: bool) -> Vec<u8> {
     let bytes = pair.value.0.as_ref();
-    let encoded = if in_base64 {
-        STANDARD.encode(bytes)
-    } else {
-        String::new()
-    };
-    let value = if in_base64 { encoded.as_bytes() } else { bytes };
-    [begin.as_bytes(), value, b"\n"].concat()
+    if in_base64 {
+        return format!("{label}{}\n", STANDARD.encode(bytes)).into_bytes();
+    }
+    [label.as_bytes(), bytes, b"\n"].concat()
 }
 
-/// All but the value, which comes last, since it may have several lines.
+/// Formats the rows of `-detailed`, up to the label of the value. The value comes last, because it
+/// may have several lines.
 fn details(pair: &KvPair, key: &str) -> String {
     let session = if pair.session.is_empty() {
         "-"

@@ -44,9 +44,9 @@ content of a file (@file), or standard input (-).
 pub(super) struct Entry {
     pub(super) key: String,
     pub(super) flags: u64,
-    /// Base64.
+    /// The value, encoded as base64.
     pub(super) value: String,
-    /// Only an export of Consul Enterprise has these.
+    /// Only an export from Consul Enterprise has a namespace and a partition.
     #[serde(skip_serializing)]
     pub(super) namespace: String,
     #[serde(skip_serializing)]
@@ -69,23 +69,24 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let values = entries.iter().map(value).collect::<Result<Vec<_>, _>>()?;
     let client = console.client(flags)?;
     let prefix = flags.text_or("prefix", "");
-    let key = |(entry, value): (&Entry, Value)| {
+    let mut keys = Vec::new();
+    for (entry, value) in entries.iter().zip(values) {
         let key = joined(prefix, &entry.key);
         let body_bytes = OP_BYTES + key.len() + entry.value.len();
-        Key {
+        keys.push(Key {
             key,
             value,
             body_bytes,
-        }
-    };
-    let keys: Vec<Key> = entries.iter().zip(values).map(key).collect();
+        });
+    }
     if let Some(number) = keys.iter().position(|entry| entry.key.is_empty()) {
         let number = number + 1;
         return Err(Failure::text(format!(
             "Error! Entry {number} has no key. {NOTHING_IMPORTED}"
         )));
     }
-    // An export has every key, also those that only a transaction or an escaped path can write.
+    // An export includes keys that only a transaction or an escaped path can write. They are
+    // imported too, but with a warning.
     for Key { key, .. } in &keys {
         if key.starts_with('/') || key.contains(char::is_control) {
             console.error(&format!(
@@ -103,12 +104,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 struct Key {
     key: String,
     value: Value,
-    /// About its size in the body of a transaction.
+    /// The approximate size of this key's operation in the body of a transaction.
     body_bytes: usize,
 }
 
-/// Writes the keys in their order, many in one transaction. A transaction that is refused is tried
-/// again by halves, until the key that is to blame is alone or the server takes the size.
+/// Writes the keys in order, with many keys in each transaction. If a transaction is refused, its
+/// size is halved until the server accepts it, or until the offending key is alone in it.
 async fn write_all(
     keys: &[Key],
     write: impl AsyncFn(&[Key]) -> Result<(), Error>,
@@ -119,7 +120,7 @@ async fn write_all(
     let mut limit = TXN_OPS_MAX;
     while !rest.is_empty() {
         let (batch, others) = rest.split_at(batch_len(rest, count_max));
-        match write_patiently(&write, batch).await {
+        match write_with_retries(&write, batch).await {
             Ok(()) => {
                 batch.iter().for_each(|entry| imported(&entry.key));
                 rest = others;
@@ -137,8 +138,8 @@ async fn write_all(
     Ok(())
 }
 
-/// Writes a batch. While the servers limit requests it waits.
-async fn write_patiently(
+/// Writes a batch, and retries while the servers' rate limit refuses it.
+async fn write_with_retries(
     write: impl AsyncFn(&[Key]) -> Result<(), Error>,
     batch: &[Key],
 ) -> Result<(), Error> {
@@ -156,14 +157,15 @@ async fn write_patiently(
     }
 }
 
-/// What is imported, and what is not.
+/// Builds the error for a failed `batch`, which tells the user how far the import got. `rest` has
+/// the keys from the start of that batch.
 fn failure(keys: &[Key], rest: &[Key], batch: &[Key], error: &Error) -> Failure {
     let first = rest.first().map_or("", |entry| &entry.key);
     let done = keys.len() - rest.len();
     let total = keys.len();
     let unknown = batch.len();
     let others = if error.is_transient() {
-        // The answer may be lost after the write.
+        // The write may have succeeded although its response was lost.
         format!("of the next {unknown}, from {first:?}, either all are or none")
     } else {
         format!("the others, from {first:?}, are not")
@@ -181,28 +183,26 @@ fn failure(keys: &[Key], rest: &[Key], batch: &[Key], error: &Error) -> Failure 
     ))
 }
 
-/// How many of the next keys fit into a transaction.
+/// Returns how many of the next keys fit into one transaction, which is at least one.
 fn batch_len(keys: &[Key], count_max: usize) -> usize {
     let mut bytes = 0;
-    let fitting = keys.iter().take(count_max).take_while(|entry| {
+    let mut count = 0;
+    for entry in keys.iter().take(count_max) {
         bytes += entry.body_bytes;
-        bytes <= TXN_BYTES_MAX
-    });
-    fitting.count().max(1)
+        if bytes > TXN_BYTES_MAX {
+            break;
+        }
+        count += 1;
+    }
+    count.max(1)
 }
 
 async fn write(client: &Client, batch: &[Key]) -> Result<(), Error> {
-    if let [
-        Key {
-            key,
-            value,
-            body_bytes,
-        },
-    ] = batch
-        && (is_plain(key) || *body_bytes > TXN_BYTES_MAX)
+    if let [only] = batch
+        && (is_plain(&only.key) || only.body_bytes > TXN_BYTES_MAX)
     {
-        // Alone, a value may be larger than in a transaction.
-        return client.kv().put(key, value.clone()).await;
+        // A plain write accepts a larger value than a transaction does.
+        return client.kv().put(&only.key, only.value.clone()).await;
     }
     let ops: Vec<_> = batch
         .iter()
@@ -221,7 +221,8 @@ async fn write(client: &Client, batch: &[Key]) -> Result<(), Error> {
     }
 }
 
-/// An agent may refuse any other key in a path, but not in a transaction.
+/// Returns true if every agent accepts the key in a URL path. Other keys are safer in a
+/// transaction.
 fn is_plain(key: &str) -> bool {
     let is_usual = |symbol: char| matches!(symbol, ' '..='~') || symbol.is_alphanumeric();
     !key.starts_with(['/', ' ']) && !key.ends_with(' ') && key.chars().all(is_usual)
@@ -230,19 +231,19 @@ fn is_plain(key: &str) -> bool {
 /// The most operations of a transaction that every version of Consul takes.
 const TXN_OPS_MAX: usize = 64;
 
-/// The size of a transaction's body. Servers take half a MiB by default.
+/// Limits the body of a transaction. Servers accept 512 KiB by default.
 const TXN_BYTES_MAX: usize = 384 << 10;
 
 /// The bytes of an operation in JSON besides its key and its value.
 const OP_BYTES: usize = 128;
 
-/// The status of a request beyond the limits of the servers. It has changed nothing.
+/// The status of a request that the servers' rate limit has refused. Such a request has no effect.
 const TOO_MANY_REQUESTS: u16 = 429;
 
-/// The pause after such an answer: what servers ask for.
+/// The pause before a rate-limited request is retried. It is the time that servers ask for.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The longest time without any progress.
+/// The import gives up if the rate limit refuses one batch for this long.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The status of a body with too many bytes or operations.
@@ -259,8 +260,8 @@ enum DocumentError {
     Invalid(DecodeError),
 }
 
-/// A whole document: unlike a request's body it must end where its value ends, since a file that
-/// was cut or joined badly must not be imported in part. Errors are worded as Go words them.
+/// Parses an export. Unlike a request body, it must not have trailing data, because a file that was
+/// truncated or concatenated must not be imported in part. The errors use Go's wording.
 fn parse(bytes: &[u8]) -> Result<Vec<Entry>, DocumentError> {
     let entries = decode(bytes, Unknown::Ignore).map_err(|error| match error {
         DecodeError::Syntax(ParseError::Empty | ParseError::Truncated) => DocumentError::Truncated,
@@ -274,7 +275,8 @@ fn parse(bytes: &[u8]) -> Result<Vec<Entry>, DocumentError> {
 
 const NOTHING_IMPORTED: &str = "Nothing was imported";
 
-/// The key of another namespace would overwrite the key of the same name here.
+/// Refuses an entry from another namespace or partition, because it would overwrite the key of the
+/// same name here.
 fn require_default_tenancy(entry: &Entry) -> Result<(), Failure> {
     for (field, name) in [
         ("namespace", &entry.namespace),
@@ -292,7 +294,8 @@ fn require_default_tenancy(entry: &Entry) -> Result<(), Failure> {
     Ok(())
 }
 
-/// All values are decoded before the first write, so that a bad entry changes nothing.
+/// Decodes an entry's value. All values are decoded before the first write, so that a bad entry
+/// changes nothing.
 fn value(entry: &Entry) -> Result<Value, Failure> {
     let bytes = decode_base64(&entry.value).map_err(|error| {
         Failure::text(format!(

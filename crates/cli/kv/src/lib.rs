@@ -41,21 +41,22 @@ changes.
     ..Command::PARENT
 };
 
-/// Old habits put a slash before a key; no key begins with one.
+/// Removes a leading slash. Users often write one, but keys do not start with a slash.
 fn without_slash(key: &str) -> &str {
     key.strip_prefix('/').unwrap_or(key)
 }
 
-/// The same of a word that may not be UTF-8.
+/// Returns the original bytes of a key argument, which may not be UTF-8, without a leading slash.
 fn key_bytes<'a>(console: &'a Console, word: &'a str) -> &'a [u8] {
     let bytes = console.bytes_of(word);
     bytes.strip_prefix(b"/").unwrap_or(bytes)
 }
 
-/// What the error of a failed write begins with. Source: transcripts/cli/kv.txt.
+/// The prefix of the error for a failed write. Source: transcripts/cli/kv.txt.
 const FAILED: &str = "Error! Failed writing data";
 
-/// Why a key with a slash at its start is not written: [`without_slash`] would read another one.
+/// Returns the error for writing a key with a leading slash. Such a key could not be read back,
+/// because [`without_slash`] would turn it into another key.
 fn leading_slash(key: &str) -> String {
     format!("Invalid key. Key must not begin with a '/': {key}")
 }

@@ -1,4 +1,4 @@
-//! `kv limits` and `kv purge`: what the history keeps.
+//! `kv limits` sets how much history is kept, and `kv purge` removes old values from it.
 
 use serde_json::Value;
 use tribune_api::history::HistoryLimits;
@@ -9,7 +9,7 @@ use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, o
 
 use super::history::loss;
 use super::requests::{
-    ALL, RECURSE, Requests, YES, confirm, count, failure, params, quoted, written_target,
+    ALL, RECURSE, Requests, YES, confirm, count, failure, params, quoted, write_target,
 };
 use super::{datacenters, without_slash};
 
@@ -67,17 +67,16 @@ them when, stay. Existing backups are not changed.
 const ROUTE: &str = "/v1/kv-limits/";
 
 fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let path = (
-        ROUTE,
-        without_slash(one_word(&flags.words)?.unwrap_or_default()),
-    );
+    let prefix = without_slash(one_word(&flags.words)?.unwrap_or_default());
+    let path = (ROUTE, prefix);
     let mut query = params(flags, &["age", "bytes", "history"]);
     let as_json = wants_json(flags)?;
     let writes = flags.bool("reset") || !query.is_empty();
     if writes && !flags.words.is_empty() {
-        written_target(flags)?;
+        write_target(flags)?;
     }
-    // Only this needs the parameter, which agents of an earlier version refuse.
+    // The parameter `all` is needed only to turn off the history of all keys. It is not sent
+    // otherwise, because agents of an earlier version refuse it.
     if flags.bool("all") && flags.text("history") == Some("0") {
         query.push(("all", String::new()));
     }
@@ -88,50 +87,41 @@ fn limits(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if writes && flags.words.is_empty() && !flags.bool("all") {
         allow_missing_prefix(console, flags, &requests)?;
     }
-    match (flags.bool("reset"), query.is_empty()) {
-        (true, _) => requests.send("DELETE", path, &query, &Value::Null)?,
-        (false, false) => requests.send("PUT", path, &query, &Value::Null)?,
-        (false, true) => true,
-    };
+    if writes {
+        let method = if flags.bool("reset") { "DELETE" } else { "PUT" };
+        requests.send::<bool>(method, path, &query, &Value::Null)?;
+    }
     let all: Vec<HistoryLimits> = requests.get(path, &Vec::new())?;
-    output::show(console, as_json, &all, |all| {
-        let row = |HistoryLimits {
-                       prefix,
-                       history,
-                       age,
-                       bytes,
-                       used_bytes,
-                   }: &HistoryLimits| {
-            let prefix = if prefix.is_empty() {
-                "(all)".to_owned()
-            } else {
-                prefix.clone()
-            };
-            vec![
-                prefix,
-                history.to_string(),
-                age.clone(),
-                bytes.to_string(),
-                used_bytes.to_string(),
-            ]
-        };
-        let head = ["Prefix", "History", "Age", "Bytes", "Used"]
-            .map(str::to_owned)
-            .into();
-        table(
-            &[head]
-                .into_iter()
-                .chain(all.iter().map(row))
-                .collect::<Vec<_>>(),
-        )
-    });
+    output::show(console, as_json, &all, |all| limits_table(all));
     if flags.text("history") == Some("0") {
-        datacenters::warn_of_unreached(console, &requests, path.1);
+        datacenters::warn_of_unreached(console, &requests, prefix);
     }
     Ok(())
 }
 
-/// An unquoted empty variable looks like this call, but scripts also make it on purpose.
+fn limits_table(all: &[HistoryLimits]) -> String {
+    let header = ["Prefix", "History", "Age", "Bytes", "Used"];
+    let mut rows = vec![header.map(str::to_owned).to_vec()];
+    for limits in all {
+        let prefix = if limits.prefix.is_empty() {
+            "(all)"
+        } else {
+            &limits.prefix
+        };
+        rows.push(vec![
+            prefix.to_owned(),
+            limits.history.to_string(),
+            limits.age.clone(),
+            limits.bytes.to_string(),
+            limits.used_bytes.to_string(),
+        ]);
+    }
+    table(&rows)
+}
+
+/// Decides whether limits may be set with neither a prefix nor `-all`. An empty, unquoted shell
+/// variable produces such a call, but existing scripts also make it on purpose. It is therefore
+/// allowed with a warning, unless it would delete versions.
 fn allow_missing_prefix(
     console: &mut Console,
     flags: &Parsed,
@@ -159,7 +149,7 @@ fn allow_missing_prefix(
 }
 
 fn purge(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (key, query) = written_target(flags)?;
+    let (key, query) = write_target(flags)?;
     let what = if key.is_empty() {
         "all keys".to_owned()
     } else {

@@ -1,4 +1,5 @@
-//! `kv push` and `kv pull`: a folder of files as a prefix of keys.
+//! `kv push` writes a directory of files as the keys below a prefix, and `kv pull` does the
+//! reverse.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,10 +16,10 @@ use tribune_ordering::CollectOrdered as _;
 use tribune_sorted::{SortedMap, SortedSet};
 
 use super::applied::{self, TIMEOUT, WAIT};
-use super::difference::{self, Content, Difference, SHORT};
+use super::difference::{self, Content, Difference, PREVIEW_MAX};
 use super::folder::{self, is_hidden};
 use super::requests::{
-    DRY_RUN, PUSH, Params, REASON, Requests, YES, confirm, count, failure, left_out, params,
+    DRY_RUN, PUSH, Params, REASON, Requests, YES, confirm, count, failure, params, print_left_out,
     quoted, with_params,
 };
 use super::{datacenters, formats, steps};
@@ -110,24 +111,29 @@ fn arguments(flags: &Parsed) -> Result<(String, &Path), Failure> {
     }
 }
 
-/// The keys that can be files by their names after the prefix, and the index of the prefix.
+/// Returns the keys that can be files, by their name relative to `prefix`, and the index of the
+/// response.
 fn read_keys(
     requests: &Requests,
     prefix: &str,
 ) -> Result<(SortedMap<String, KvPair>, u64), Failure> {
-    let named = |pair: KvPair| Some((pair.key.strip_prefix(prefix)?.to_owned(), pair));
     let (pairs, index) = requests.list(prefix)?;
-    let keys = pairs
-        .into_iter()
-        .filter(|pair| !pair.key.ends_with('/'))
-        .filter_map(named);
-    Ok((keys.filter(|(name, _)| !is_hidden(name)).collect(), index))
+    let mut keys = Vec::new();
+    for pair in pairs {
+        if let Some(name) = pair.key.strip_prefix(prefix)
+            && !pair.key.ends_with('/')
+            && !is_hidden(name)
+        {
+            keys.push((name.to_owned(), pair));
+        }
+    }
+    Ok((keys.into_iter().collect(), index))
 }
 
 fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (prefix, root) = arguments(flags)?;
     check_wait(flags)?;
-    let is_in_steps = flags.text("to").or(flags.text("percent")).is_some();
+    let is_staged = flags.text("to").or(flags.text("percent")).is_some();
     let (files, hidden) =
         folder::read(root).map_err(|why| nothing_written(&escape_message(&why.to_string())))?;
     // This error has a line for each file, and `values` has escaped each of them.
@@ -137,34 +143,29 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         datacenters::check(flags, &requests, &prefix)?;
     }
     let (mut keys, index) = read_keys(&requests, &prefix)?;
-    left_out(console, "Hidden", hidden);
+    print_left_out(console, "Hidden", hidden);
     let deletes = flags.bool("delete");
     let has_files = !values.is_empty();
-    left_out(
-        console,
-        "Of a session",
-        remove_held(&mut keys, &mut values, deletes),
-    );
+    let held = remove_held(&mut keys, &mut values, deletes);
+    print_left_out(console, "Of a session", held);
     let edits = edits(&prefix, &values, &keys, deletes);
     if edits.iter().any(|edit| edit.delete) && !flags.bool("all") {
         refuse_sweeping_delete(&prefix, root, has_files)?;
     }
     let mut query = params(flags, &["reason", "to", "percent", "hold"]);
-    query.extend(
-        params(flags, &["timeout"])
-            .into_iter()
-            .filter(|_| is_in_steps),
-    );
-    // Nobody is asked with -yes, so the edits need not travel twice.
+    if is_staged {
+        query.extend(params(flags, &["timeout"]));
+    }
+    // With `-yes`, the real write follows at once and is checked anyway, so the dry run is sent
+    // without the edits.
     let tried = if flags.bool("yes") && !flags.bool("dry-run") {
         &[][..]
     } else {
         &edits
     };
-    if requests
-        .dry_run((PUSH, &prefix), &query, &json!(tried))?
-        .is_some()
-    {
+    let dry_run_result = requests.dry_run((PUSH, &prefix), &query, &json!(tried))?;
+    // Servers that support dry runs also support a condition on the whole prefix.
+    if dry_run_result.is_some() {
         query.push(("cas", index.to_string()));
     }
     show_edits(console, &prefix, &edits, &keys);
@@ -174,7 +175,7 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .count();
     if kept > 0 && !deletes {
         console.line(&format!(
-            "Without a file, and kept without -delete: {}",
+            "Keeping {} without a file, because -delete is not given",
             count(kept, "key")
         ));
     }
@@ -187,30 +188,35 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             flags,
             &format!("Write {}?", count(edits.len(), "key")),
         )?;
-        // If nobody has approved a difference, keys that have no file may change at any time.
-        let is_blind = flags.bool("yes") && !deletes;
-        let all = || {
+        // With `-yes` nobody has reviewed the difference, and without `-delete` the keys that have
+        // no file do not matter. A concurrent change to such a key then need not fail the push.
+        let tolerates_other_changes = flags.bool("yes") && !deletes;
+        let edits_for_all_files = || {
             values
                 .keys()
                 .map(|name| edit(&prefix, name, &values, &keys))
                 .collect()
         };
-        let written = send(&requests, &prefix, &edits, query, is_blind.then_some(all))?;
+        let fallback = tolerates_other_changes.then_some(edits_for_all_files);
+        let written = send(&requests, &prefix, &edits, query, fallback)?;
         let keys = count(written.keys, "key");
-        if is_in_steps {
-            console.line(&format!("Began push {} of {keys} in steps", written.index));
+        if is_staged {
+            console.line(&format!(
+                "Started staged rollout {} of {keys}",
+                written.index
+            ));
             console.line(&format!(
                 "To stop and undo it: tribune kv steps -stop {prefix}"
             ));
-            if flags.bool("wait") {
-                steps::follow(console, &requests, &prefix, written.index)?;
-                if flags.bool("all-datacenters") {
-                    wait(console, flags, &requests, &prefix, None)?;
-                }
-                return require_values(&requests, &prefix, values, deletes);
+            if !flags.bool("wait") {
+                console.line(&format!("Follow it with: tribune kv steps -wait {prefix}"));
+                return Ok(());
             }
-            console.line(&format!("Follow it with: tribune kv steps -wait {prefix}"));
-            return Ok(());
+            steps::follow(console, &requests, &prefix, written.index)?;
+            if flags.bool("all-datacenters") {
+                wait(console, flags, &requests, &prefix, None)?;
+            }
+            return require_values(&requests, &prefix, values, deletes);
         }
         console.line(&format!("Wrote {keys} at index {}", written.index));
         pushed = Some(written);
@@ -230,12 +236,17 @@ fn remove_held(
     deletes: bool,
 ) -> Vec<String> {
     let held = keys.remove_if(|_, pair| !pair.session.is_empty());
-    let differs = |(name, pair): &(String, KvPair)| {
-        values
-            .remove(name)
-            .map_or(deletes, |value| value != pair.value.0)
-    };
-    held.filter(differs).map(|(_, pair)| pair.key).collect()
+    let mut changed = Vec::new();
+    for (name, pair) in held {
+        let would_change = match values.remove(&name) {
+            Some(value) => value != pair.value.0,
+            None => deletes,
+        };
+        if would_change {
+            changed.push(pair.key);
+        }
+    }
+    changed
 }
 
 fn show_edits(
@@ -252,10 +263,10 @@ fn show_edits(
             flags: edit.flags,
         }),
     });
-    difference::show(console, &Vec::from_iter(shown), SHORT);
+    difference::show(console, &shown.collect::<Vec<_>>(), PREVIEW_MAX);
 }
 
-/// Refuses a mistake in the flags of the wait, before anything is written.
+/// Validates the flags that control waiting, before anything is written.
 fn check_wait(flags: &Parsed) -> Result<(), Failure> {
     if flags.bool("all-datacenters") && !flags.bool("wait") {
         return Err(failure(
@@ -279,7 +290,8 @@ fn wait(
     }
 }
 
-/// After a conflict, `fallback` gives edits that are sent without the condition on the prefix.
+/// Sends a push. If another write has changed the prefix and there is a `fallback`, its edits are
+/// sent instead, without the condition on the whole prefix.
 fn send(
     requests: &Requests,
     prefix: &str,
@@ -300,18 +312,19 @@ fn send(
     })
 }
 
-/// Both are more likely a failed build or an empty variable than intended.
+/// Refuses `-delete` with an empty directory or an empty prefix. Those are more likely to come from
+/// a failed build or an empty variable than to be intended.
 fn refuse_sweeping_delete(prefix: &str, root: &Path, has_files: bool) -> Result<(), Failure> {
-    let why = match (has_files, prefix.is_empty()) {
-        (false, _) => format!(
+    let why = if !has_files {
+        format!(
             "{} has no files, so -delete would remove all keys of {}",
             root.display(),
             quoted(prefix)
-        ),
-        (_, true) => {
-            "with the prefix /, -delete would remove all other keys of the cluster".to_owned()
-        }
-        _ => return Ok(()),
+        )
+    } else if prefix.is_empty() {
+        "with the prefix /, -delete would remove all other keys of the cluster".to_owned()
+    } else {
+        return Ok(());
     };
     Err(nothing_written(&escape_message(&format!(
         "{why}. If you mean that, pass -all"
@@ -323,7 +336,8 @@ fn nothing_written(why: &str) -> Failure {
     Failure::multiline(format!("Error! {why}\nNothing was written"))
 }
 
-/// The servers know only the keys that a push has changed, and not the rest of its folder.
+/// Fails if the keys no longer match the directory. The servers cannot check that, because they
+/// know only the keys that a push has changed.
 fn require_values(
     requests: &Requests,
     prefix: &str,
@@ -356,7 +370,8 @@ enum ValuesError {
     },
 }
 
-/// The values of a folder by their names.
+/// Checks or spreads the files, and returns the values to write by their name relative to the
+/// prefix.
 fn values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, ValuesError> {
     let checks = flags.text("check").is_none() || flags.bool("check");
     let mut values = Files::new();
@@ -375,14 +390,7 @@ fn values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, ValuesErro
             .flatten()
             .map(|(_, value)| value.len())
             .sum::<usize>();
-        let added = found.and_then(|all| {
-            all.into_iter().try_for_each(|(key, value)| {
-                match values.insert(key.clone(), value.into()) {
-                    Some(_) => Err(formats::FormatError::RepeatedKey(key)),
-                    None => Ok(()),
-                }
-            })
-        });
+        let added = found.and_then(|pairs| insert_new(&mut values, pairs));
         if let Err(why) = added {
             errors.push(escape_message(&format!(
                 "{}: {why}",
@@ -405,14 +413,32 @@ fn values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, ValuesErro
     }
 }
 
+/// Adds `pairs` to `values`, and fails at the first key that is already there.
+fn insert_new(
+    values: &mut Files,
+    pairs: Vec<(String, Vec<u8>)>,
+) -> Result<(), formats::FormatError> {
+    for (key, value) in pairs {
+        let replaced = values.insert(key.clone(), value.into());
+        if replaced.is_some() {
+            return Err(formats::FormatError::RepeatedKey(key));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the edits that make `keys` match `values`.
 fn edits(
     prefix: &str,
     values: &Files,
     keys: &SortedMap<String, KvPair>,
     deletes: bool,
 ) -> Vec<KeyEdit> {
-    let deleted = keys.keys().filter(|_| deletes);
-    let names: SortedSet<&String> = values.keys().chain(deleted).collect();
+    let names: SortedSet<&String> = if deletes {
+        values.keys().chain(keys.keys()).collect()
+    } else {
+        values.keys().collect()
+    };
     let differs = |name: &&String| values.get(*name) != keys.get(*name).map(|pair| &pair.value.0);
     names
         .into_iter()
@@ -421,7 +447,8 @@ fn edits(
         .collect()
 }
 
-/// It needs its key to be as it was read.
+/// Returns the edit for one name. The edit applies only if the key has not changed since it was
+/// read.
 fn edit(prefix: &str, name: &str, values: &Files, keys: &SortedMap<String, KvPair>) -> KeyEdit {
     let new = values.get(name);
     let old = keys.get(name);
@@ -454,11 +481,11 @@ fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     } else {
         Files::new()
     };
-    let old: BTreeSet<String> = files
-        .keys()
-        .filter(|_| flags.bool("delete"))
-        .cloned()
-        .collect();
+    let old: BTreeSet<String> = if flags.bool("delete") {
+        files.keys().cloned().collect()
+    } else {
+        BTreeSet::new()
+    };
     let kept = files
         .keys()
         .filter(|name| !old.contains(*name))
@@ -471,7 +498,7 @@ fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         after: values.get(name).map(|value| Content::of_file(value)),
     });
     let shown: Vec<_> = shown.filter(|file| file.before != file.after).collect();
-    difference::show(console, &shown, SHORT);
+    difference::show(console, &shown, PREVIEW_MAX);
     if shown.is_empty() {
         console.line("No differences");
     } else if !flags.bool("dry-run") {

@@ -1,4 +1,4 @@
-//! `kv put`: sets a key, perhaps only if it has not changed, perhaps with its lock.
+//! `kv put`: sets a key, optionally with check-and-set, or while acquiring or releasing its lock.
 
 use tribune_cli_base::input::load;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
@@ -59,7 +59,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     let mut bytes = load(console, data).map_err(|text| Failure::text(format!("Error! {text}")))?;
     if flags.bool("base64") {
-        // Consul's program reports a bad value, stores an empty one and exits 0. This one stops.
+        // For invalid base64, Consul's CLI prints an error, stores an empty value and exits with 0.
+        // Tribune writes nothing and fails.
         let decoded = decode_base64(&String::from_utf8_lossy(&bytes));
         let failed = |why| Failure::text(format!("Error! Cannot base 64 decode data: {why}"));
         bytes = decoded.map_err(failed)?.to_vec();
@@ -72,75 +73,76 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let kv = client.kv();
     let session = flags.text_or("session", "");
-    let exact = console.bytes_of(key);
-    let (is_written, success, refusal) = match condition {
-        Some("cas") => {
-            let index = flags.uint("modify-index").unwrap_or(0);
-            let why = match index {
-                0 => "CAS performed with index=0 and key already exists.",
-                _ => "CAS failed",
-            };
-            let refusal = format!("Did not write to {key}: {why}");
-            (
-                console.wait(with_reason(kv.cas(exact, value, index), flags), FAILED)?,
-                "Data written to",
-                refusal,
-            )
-        }
-        Some("acquire") => {
-            let is_acquired = console.wait(
-                with_reason(kv.acquire(exact, value, session), flags),
-                FAILED,
-            )?;
-            (
-                is_acquired,
-                "Lock acquired on",
-                "Did not acquire lock".to_owned(),
-            )
-        }
-        Some(_) => {
-            let is_released = console.wait(
-                with_reason(kv.release(exact, value, session), flags),
-                FAILED,
-            )?;
-            (
-                is_released,
-                "Lock released on",
-                "Did not release lock".to_owned(),
-            )
-        }
-        None => {
-            console.wait(with_reason(kv.put(exact, value), flags), FAILED)?;
-            (true, "Data written to", String::new())
-        }
+    let raw_key = console.bytes_of(key);
+    let index = flags.uint("modify-index").unwrap_or(0);
+    let Some(condition) = condition else {
+        console.wait(with_reason(kv.put(raw_key, value), flags), FAILED)?;
+        console.line(&format!("Success! Data written to: {key}"));
+        return Ok(());
     };
+    let (write, success) = match condition {
+        Condition::Cas => (kv.cas(raw_key, value, index), "Data written to"),
+        Condition::Acquire => (kv.acquire(raw_key, value, session), "Lock acquired on"),
+        Condition::Release => (kv.release(raw_key, value, session), "Lock released on"),
+    };
+    let is_written = console.wait(with_reason(write, flags), FAILED)?;
     if !is_written {
-        return Err(Failure::text(format!("Error! {refusal}")));
+        return Err(Failure::text(format!(
+            "Error! {}",
+            condition.refusal(key, index)
+        )));
     }
     console.line(&format!("Success! {success}: {key}"));
     Ok(())
 }
 
-/// The flag that makes the write conditional, if there is one.
-fn condition(flags: &Parsed) -> Result<Option<&'static str>, Failure> {
-    let mut given = ["cas", "acquire", "release"]
-        .into_iter()
-        .filter(|name| flags.bool(name));
-    let condition = given.next();
-    let has_session = !flags.text_or("session", "").is_empty();
-    // Without its flag a condition would have no effect, and the key would be written.
-    let complaint = match condition {
-        _ if given.next().is_some() => "Only one of -cas, -acquire and -release may be given",
-        None | Some("acquire" | "release") if flags.text("modify-index").is_some() => {
-            "Missing -cas (required with -modify-index)"
+/// What a write depends on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Condition {
+    Cas,
+    Acquire,
+    Release,
+}
+
+impl Condition {
+    /// Returns the message for a write that was refused because the condition does not hold.
+    fn refusal(self, key: &str, modify_index: u64) -> String {
+        match self {
+            Condition::Cas if modify_index == 0 => format!(
+                "Did not write to {key}: CAS performed with index=0 and key already exists."
+            ),
+            Condition::Cas => format!("Did not write to {key}: CAS failed"),
+            Condition::Acquire => "Did not acquire lock".to_owned(),
+            Condition::Release => "Did not release lock".to_owned(),
         }
-        None | Some("cas") if has_session => {
-            "Missing -acquire or -release (required with -session)"
-        }
-        Some("acquire" | "release") if !has_session => {
-            "Missing -session (required with -acquire and -release)"
-        }
-        _ => return Ok(condition),
+    }
+}
+
+/// Returns the condition that the flags put on the write. `-modify-index` and `-session` are
+/// refused without the flag that uses them, because the key would be written unconditionally.
+fn condition(flags: &Parsed) -> Result<Option<Condition>, Failure> {
+    let refused = |why| Err(Failure::text(format!("Error! {why}")));
+    let condition = match (
+        flags.bool("cas"),
+        flags.bool("acquire"),
+        flags.bool("release"),
+    ) {
+        (false, false, false) => None,
+        (true, false, false) => Some(Condition::Cas),
+        (false, true, false) => Some(Condition::Acquire),
+        (false, false, true) => Some(Condition::Release),
+        _ => return refused("Only one of -cas, -acquire and -release may be given"),
     };
-    Err(Failure::text(format!("Error! {complaint}")))
+    if flags.text("modify-index").is_some() && condition != Some(Condition::Cas) {
+        return refused("Missing -cas (required with -modify-index)");
+    }
+    let has_session = !flags.text_or("session", "").is_empty();
+    let needs_session = matches!(condition, Some(Condition::Acquire | Condition::Release));
+    if has_session && !needs_session {
+        return refused("Missing -acquire or -release (required with -session)");
+    }
+    if needs_session && !has_session {
+        return refused("Missing -session (required with -acquire and -release)");
+    }
+    Ok(condition)
 }

@@ -1,4 +1,4 @@
-//! The requests of the commands for history and pushes.
+//! Blocking requests, flags and messages that the commands for history and pushes share.
 
 use std::cell::Cell;
 
@@ -16,8 +16,12 @@ use super::{missing_key, without_slash};
 pub(super) const KV: &str = "/v1/kv/";
 pub(super) const PUSH: &str = "/v1/kv-push/";
 
-pub(super) const ALL: Flag = Flag::bool("all", "Apply it to all keys, in place of a prefix.");
-pub(super) const DRY_RUN: Flag = Flag::bool("dry-run", "Only check it, and show the difference.");
+pub(super) const ALL: Flag =
+    Flag::bool("all", "Apply the command to all keys instead of a prefix.");
+pub(super) const DRY_RUN: Flag = Flag::bool(
+    "dry-run",
+    "Check the change and show the difference, but write nothing.",
+);
 pub(super) const REASON: Flag = Flag::text(
     "reason",
     "The reason for the change, recorded in the history.",
@@ -30,10 +34,11 @@ pub(super) const YES: Flag = Flag::bool("yes", "Do not ask for confirmation.");
 
 pub(super) type Params = Vec<(&'static str, String)>;
 
+/// A client whose requests block until their response arrives.
 pub(super) struct Requests {
     pub client: Client,
     runtime: Runtime,
-    may_pass: Cell<bool>,
+    last_error_is_transient: Cell<bool>,
 }
 
 impl Requests {
@@ -41,10 +46,16 @@ impl Requests {
         Ok(Requests {
             client: console.client(flags)?,
             runtime: runtime()?,
-            may_pass: Cell::new(false),
+            last_error_is_transient: Cell::new(false),
         })
     }
 
+    /// Runs a request, and leaves its error to the caller.
+    pub fn block_on<T>(&self, request: impl Future<Output = T>) -> T {
+        self.runtime.block_on(request)
+    }
+
+    /// Runs a request, and converts its error to a message for the user.
     pub fn wait<T>(
         &self,
         request: impl IntoFuture<Output = Result<T, tribune_client::Error>>,
@@ -56,7 +67,7 @@ impl Requests {
     }
 
     fn note_failure(&self, error: &tribune_client::Error) -> Failure {
-        self.may_pass.set(error.is_transient());
+        self.last_error_is_transient.set(error.is_transient());
         let has_no_route = error.status() == Some(404);
         failure(if has_no_route {
             EARLIER_VERSION.to_owned()
@@ -65,9 +76,9 @@ impl Requests {
         })
     }
 
-    /// True if the last error may pass by itself.
-    pub fn may_pass(&self) -> bool {
-        self.may_pass.get()
+    /// Returns true if the last failed request may succeed when it is retried.
+    pub fn last_error_is_transient(&self) -> bool {
+        self.last_error_is_transient.get()
     }
 
     pub fn get<T: DeserializeOwned>(
@@ -87,14 +98,15 @@ impl Requests {
         Ok((decode(answer)?, index))
     }
 
-    /// The JSON of an answer, and its index.
+    /// Returns the JSON of a response, and its index.
     pub fn read(&self, path: (&str, &str), params: &Params) -> Result<(Value, u64), Failure> {
         let answer = self.wait(raw::read(&self.client, path, &borrowed(params)).answer())?;
         Ok((answer.value, answer.meta.index))
     }
 
-    /// Lets the servers check a write without making it. None if they or the agent have an earlier
-    /// version. Those enforce no rules, so this refuses while a staged rollout runs.
+    /// Asks the servers to check a write without making it. Returns `None` if they or the agent are
+    /// too old for that. Such servers do not protect a staged rollout from other writes, so this
+    /// function then fails if one is running.
     pub fn dry_run(
         &self,
         (route, key): (&str, &str),
@@ -113,7 +125,7 @@ impl Requests {
             Err(error) if matches!(error.status(), Some(404 | 501)) => {}
             answer => return answer.map(Some).map_err(failure),
         }
-        match self.newest_push(key)? {
+        match self.newest_rollout_state(key)? {
             Some(RolloutState::Running) => Err(failure(
                 "a staged rollout is in progress: see `tribune kv steps`",
             )),
@@ -121,14 +133,15 @@ impl Requests {
         }
     }
 
-    pub fn newest_push(&self, prefix: &str) -> Result<Option<RolloutState>, Failure> {
+    pub fn newest_rollout_state(&self, prefix: &str) -> Result<Option<RolloutState>, Failure> {
         Ok(self
             .get::<Vec<Rollout>>((PUSH, prefix), &Vec::new())?
             .first()
             .map(|push| push.state))
     }
 
-    /// All keys of a prefix with their index; an error if the token may not read some.
+    /// Returns all keys below a prefix, and the index of the response. Fails if the token may not
+    /// read some of them.
     pub fn list(&self, prefix: &str) -> Result<(Vec<KvPair>, u64), Failure> {
         let answer = self.wait(self.client.kv().list(prefix).answer())?;
         if answer.meta.filtered_by_acl {
@@ -143,7 +156,8 @@ impl Requests {
         Ok((answer.value, answer.meta.index))
     }
 
-    /// A list of keys does not tell a client without a token that it lacks some. This route does.
+    /// Fails if the token may not read all keys below `prefix`. This needs its own request, because
+    /// a list does not tell a client without a token that keys were filtered out.
     pub fn require_read(&self, prefix: &str) -> Result<(), Failure> {
         match self
             .runtime
@@ -170,7 +184,8 @@ impl Requests {
         ))?)
     }
 
-    /// An agent of an earlier version ignores `?history` and so on, and answers something else.
+    /// Fails if the agent is too old to know about history. Such an agent would ignore parameters
+    /// like `?history`, and respond with the current keys.
     pub fn require_history(&self) -> Result<(), Failure> {
         match self
             .runtime
@@ -203,7 +218,7 @@ pub(super) fn failure(why: impl std::fmt::Display) -> Failure {
     Failure::text(format!("Error! {why}"))
 }
 
-/// The flags with these names that were given, as parameters.
+/// Returns a query parameter for each of the named flags that is given.
 pub(super) fn params(flags: &Parsed, names: &[&'static str]) -> Params {
     names
         .iter()
@@ -211,7 +226,7 @@ pub(super) fn params(flags: &Parsed, names: &[&'static str]) -> Params {
         .collect()
 }
 
-/// A write with the reason of its flags.
+/// Adds the value of `-reason` to a write.
 pub(super) fn with_reason<T>(write: Write<T>, flags: &Parsed) -> Write<T> {
     with_params(write, &params(flags, &["reason"]))
 }
@@ -222,18 +237,21 @@ pub(super) fn with_params<T>(write: Write<T>, params: &Params) -> Write<T> {
         .fold(write, |write, (name, value)| write.option(name, value))
 }
 
-/// The key of a command, with the parameter for a prefix.
+/// Returns the key or prefix that a command is about, and the query parameter for `-recurse`.
 pub(super) fn target(flags: &Parsed) -> Result<(&str, Params), Failure> {
     let key = without_slash(one_word(&flags.words)?.unwrap_or_default());
-    match flags.bool("recurse") {
-        true => Ok((key, vec![("recurse", String::new())])),
-        false if key.is_empty() => Err(missing_key()),
-        false => Ok((key, Vec::new())),
+    if flags.bool("recurse") {
+        return Ok((key, vec![("recurse", String::new())]));
     }
+    if key.is_empty() {
+        return Err(missing_key());
+    }
+    Ok((key, Vec::new()))
 }
 
-/// The same for a write. An empty variable in a script must not mean all keys.
-pub(super) fn written_target(flags: &Parsed) -> Result<(&str, Params), Failure> {
+/// Like [`target`], but for a command that writes. Selecting all keys requires `-all`, so that an
+/// empty variable in a script cannot do it.
+pub(super) fn write_target(flags: &Parsed) -> Result<(&str, Params), Failure> {
     let key = without_slash(one_word(&flags.words)?.unwrap_or_default());
     match (flags.bool("all"), key.is_empty()) {
         (true, true) => Ok((key, vec![("recurse", String::new())])),
@@ -243,7 +261,7 @@ pub(super) fn written_target(flags: &Parsed) -> Result<(&str, Params), Failure> 
     }
 }
 
-/// Asks, unless `-yes` is given.
+/// Asks the user for confirmation, unless `-yes` is given. Fails if the user declines.
 pub(super) fn confirm(
     console: &mut Console,
     flags: &Parsed,
@@ -259,9 +277,13 @@ pub(super) fn confirm(
 }
 
 /// Names the keys or files that a command leaves out, if there are any.
-pub(super) fn left_out(console: &mut Console, why: &str, names: impl IntoIterator<Item = String>) {
+pub(super) fn print_left_out(
+    console: &mut Console,
+    why: &str,
+    names: impl IntoIterator<Item = String>,
+) {
     const LISTED_MAX: usize = 40;
-    let names = Vec::from_iter(names);
+    let names: Vec<String> = names.into_iter().collect();
     let Some((first, others)) = names.split_first() else {
         return;
     };
@@ -269,18 +291,17 @@ pub(super) fn left_out(console: &mut Console, why: &str, names: impl IntoIterato
         0 => format!("{why}, and left out: {first}"),
         more => format!("{why}, and left out: {first} and {more} more"),
     });
-    others
-        .iter()
-        .take(LISTED_MAX)
-        .for_each(|name| console.line(&format!("    {name}")));
+    for name in others.iter().take(LISTED_MAX) {
+        console.line(&format!("    {name}"));
+    }
 }
 
-/// A key or prefix for a message. The prefix `/` stands for all keys.
+/// Quotes a key or prefix for a message. The empty prefix, which covers all keys, is shown as `/`.
 pub(super) fn quoted(key: &str) -> String {
     format!("{:?}", if key.is_empty() { "/" } else { key })
 }
 
-/// `1 key`, `2 keys`.
+/// Formats a number with its noun, such as `1 key` or `2 keys`.
 pub(super) fn count(number: impl TryInto<u64>, noun: &str) -> String {
     let number = number.try_into().unwrap_or(u64::MAX);
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })

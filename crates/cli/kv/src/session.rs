@@ -1,4 +1,4 @@
-//! `session`: sessions, which hold locks. Consul's program has no such command; this one is ours.
+//! `session`: manages sessions, which hold locks. Consul's CLI has no such command.
 
 use tribune_cli_base::output::{FORMAT_FLAG, block, show, table, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
@@ -21,7 +21,7 @@ keys; when it ends, they are released or deleted.
     ..Command::PARENT
 };
 
-/// The only argument: the id of a session.
+/// Returns the command's only argument, which is the id of a session.
 fn only_id(flags: &Parsed) -> Result<&str, Failure> {
     match flags.words.as_slice() {
         [id] if !id.is_empty() => Ok(id),
@@ -82,7 +82,7 @@ Creates a session on the agent's node and prints its id.
         FORMAT_FLAG,
         Flag::text(
             "lock-delay",
-            "How long a key it lost stays unavailable, such as 15s (the default); at most 1m.",
+            "How long its keys cannot be locked after it ends; 15s by default, at most 1m.",
         ),
         Flag::text("name", "A human-readable name."),
         Flag::text("node", "The node, if not the agent's own."),
@@ -137,7 +137,7 @@ fn request(flags: &Parsed) -> Result<SessionCreate, Failure> {
         let text = "Error! Only one of -no-checks and -node-check or -service-check may be given";
         return Err(Failure::text(text));
     }
-    let names_none = node_checks.is_empty() && !flags.bool("no-checks");
+    let overrides_node_checks = !node_checks.is_empty() || flags.bool("no-checks");
     let check = |id: &String| ServiceCheck {
         id: id.clone(),
         ..ServiceCheck::default()
@@ -146,8 +146,9 @@ fn request(flags: &Parsed) -> Result<SessionCreate, Failure> {
         node: option("node"),
         name: option("name"),
         lock_delay: lock_delay.map(LockDelay),
-        // Absent means the node's health, empty means nothing.
-        node_checks: (!names_none).then(|| node_checks.to_vec()),
+        // Without this field, the session depends on the node's health. With an empty list, it
+        // depends on no check.
+        node_checks: overrides_node_checks.then(|| node_checks.to_vec()),
         service_checks: (!service_checks.is_empty())
             .then(|| service_checks.iter().map(check).collect()),
         behavior: option("behavior"),
@@ -175,11 +176,9 @@ says. Exits 1 if there is none with this id.
 fn destroy(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let id = only_id(flags)?;
     let client = console.client(flags)?;
-    // The servers accept any id: a typing error must not look like a success.
-    existing(
-        console.wait(client.session().info(id), "Error! Failed reading session")?,
-        id,
-    )?;
+    // The servers report success for any id, so check first that the id is not a typo.
+    let found = console.wait(client.session().info(id), "Error! Failed reading session")?;
+    existing(found, id)?;
     console.wait(
         client.session().destroy(id),
         "Error! Failed destroying session",

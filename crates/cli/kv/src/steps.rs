@@ -10,7 +10,7 @@ use tribune_cli_base::output::{FORMAT_FLAG, table, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, output};
 use tribune_sorted::SortedSet;
 
-use super::applied::{self, EXIT_INCOMPLETE, PAUSE_MAX};
+use super::applied::{self, EXIT_INCOMPLETE, Goal, PAUSE_MAX};
 use super::requests::{PUSH, Requests, count, failure};
 
 pub const COMMAND: Command = Command {
@@ -38,7 +38,7 @@ carry them out, so they continue without the command that started them.
     ..Command::FOR_SERVERS
 };
 
-/// The command gives up after this time without an answer.
+/// Following a rollout fails after this long without a response from the servers.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -55,67 +55,64 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             .ok_or_else(|| failure(format!("No staged rollout for: {prefix}")))?;
         return follow(console, &requests, &newest.prefix, newest.id);
     }
-    output::show(console, as_json, &all, |all| {
-        let row = |push: &Rollout| {
-            let state = match push.state {
-                RolloutState::Running => "running",
-                RolloutState::Done => "done",
-                RolloutState::Undone => "undone",
-                RolloutState::Failed => "failed",
-            };
-            let step = format!("{} of {}", push.step, push.steps.len() + 1);
-            let texts = [
-                &push.prefix,
-                state,
-                &step,
-                &push.author,
-                &push.reason,
-                &push.error,
-            ];
-            [push.id.to_string()]
-                .into_iter()
-                .chain(texts.map(str::to_owned))
-                .collect()
-        };
-        let head =
-            ["ID", "Prefix", "State", "Step", "Author", "Reason", "Error"].map(str::to_owned);
-        table(
-            &[head.into()]
-                .into_iter()
-                .chain(all.iter().map(row))
-                .collect::<Vec<_>>(),
-        )
-    });
+    output::show(console, as_json, &all, |all| rollouts_table(all));
     Ok(())
 }
 
-/// Shows a push until it has ended.
+fn rollouts_table(rollouts: &[Rollout]) -> String {
+    let header = ["ID", "Prefix", "State", "Step", "Author", "Reason", "Error"];
+    let mut rows = vec![header.map(str::to_owned).to_vec()];
+    for push in rollouts {
+        let state = match push.state {
+            RolloutState::Running => "running",
+            RolloutState::Done => "done",
+            RolloutState::Undone => "undone",
+            RolloutState::Failed => "failed",
+        };
+        rows.push(vec![
+            push.id.to_string(),
+            push.prefix.clone(),
+            state.to_owned(),
+            format!("{} of {}", push.step, push.steps.len() + 1),
+            push.author.clone(),
+            push.reason.clone(),
+            push.error.clone(),
+        ]);
+    }
+    table(&rows)
+}
+
+/// Prints the steps of a staged rollout as they happen, until the rollout ends.
 pub(super) fn follow(
     console: &mut Console,
     requests: &Requests,
     prefix: &str,
     id: u64,
 ) -> Result<(), Failure> {
-    let mut shown = 0;
-    let mut heard_at = Instant::now();
+    let mut steps_shown = 0;
+    let mut last_response_at = Instant::now();
     loop {
         match requests.get::<Vec<Rollout>>((PUSH, prefix), &Vec::new()) {
             Ok(all) => {
                 let push = all.into_iter().find(|push| push.id == id);
-                let push = push.ok_or_else(|| failure("the servers no longer know the push"))?;
-                for step in shown..push.step {
+                let push =
+                    push.ok_or_else(|| failure("the servers no longer list this staged rollout"))?;
+                for step in steps_shown..push.step {
                     console.live("");
                     console.line(&step_line(&push, step));
                 }
-                shown = push.step;
-                heard_at = Instant::now();
+                steps_shown = push.step;
+                last_response_at = Instant::now();
                 if push.state != RolloutState::Running {
                     console.live("");
-                    return end(console, requests, &push);
+                    return report_end(console, requests, &push);
                 }
                 show_nodes(console, requests, &push);
             }
-            Err(failure) if heard_at.elapsed() > SILENCE_MAX || !requests.may_pass() => {
+            Err(failure)
+                if last_response_at.elapsed() > SILENCE_MAX
+                    || !requests.last_error_is_transient() =>
+            {
                 return Err(failure);
             }
             Err(_) => {}
@@ -134,36 +131,44 @@ fn step_line(push: &Rollout, step: usize) -> String {
     format!("Step {} of {}: {nodes}", step + 1, push.steps.len() + 1)
 }
 
+/// Shows on a terminal how far the nodes of the steps so far have got.
 fn show_nodes(console: &mut Console, requests: &Requests, push: &Rollout) {
-    let goal = match push.written {
-        0 => ("push", push.id.to_string()),
-        index => ("applied", index.to_string()),
+    if !console.is_terminal() {
+        return;
+    }
+    // Only the last step writes the keys, and that step concerns all nodes.
+    let is_written = push.written > 0;
+    let goal = if is_written {
+        Goal::Index(push.written)
+    } else {
+        Goal::Rollout(push.id)
     };
-    if console.is_terminal()
-        && let Ok(mut applied) = applied::read(requests, &push.prefix, goal)
-    {
+    let Ok(mut applied) = applied::read(requests, &push.prefix, goal) else {
+        return;
+    };
+    if !is_written {
         let selected: SortedSet<_> = push.steps.iter().take(push.step).flatten().collect();
         applied
             .nodes
-            .retain(|it| push.written > 0 || selected.contains(&&it.node.to_lowercase()));
-        let is_held = applied
-            .nodes
-            .iter()
-            .all(|node| node.state == NodeState::Current);
-        let hold = if is_held {
-            ". The health checks come after the hold"
-        } else {
-            ""
-        };
-        console.live(&(applied::live_table(&applied.nodes) + hold));
+            .retain(|progress| selected.contains(&&progress.node.to_lowercase()));
     }
+    let mut text = applied::live_table(&applied.nodes);
+    if applied
+        .nodes
+        .iter()
+        .all(|node| node.state == NodeState::Current)
+    {
+        text += ". The health checks come after the hold";
+    }
+    console.live(&text);
 }
 
-fn end(console: &mut Console, requests: &Requests, push: &Rollout) -> Result<(), Failure> {
+fn report_end(console: &mut Console, requests: &Requests, push: &Rollout) -> Result<(), Failure> {
     let what = match push.state {
         RolloutState::Undone => "stopped and undone",
         RolloutState::Failed => "stopped",
-        // The servers have checked that nobody replaced the values.
+        // `keys` can be zero, because the servers have already checked that nobody replaced the
+        // values.
         _ => {
             let written = Some(Written {
                 index: push.written,

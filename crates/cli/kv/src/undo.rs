@@ -8,12 +8,12 @@ use tribune_api::push::RolloutState;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
 
 use super::applied::{self, TIMEOUT, WAIT};
-use super::difference::{self, Difference, SHORT};
+use super::difference::{self, Difference, PREVIEW_MAX};
 use super::history::author;
-use super::history::notes::{Past, burst_notes};
+use super::history::notes::{KeyHistory, burst_notes};
 use super::requests::{
-    ALL, DRY_RUN, REASON, RECURSE, Requests, YES, confirm, count, decode, failure, left_out,
-    params, with_params, written_target,
+    ALL, DRY_RUN, REASON, RECURSE, Requests, YES, confirm, count, decode, failure, params,
+    print_left_out, with_params, write_target,
 };
 
 pub const COMMAND: Command = Command {
@@ -49,29 +49,30 @@ further back, pass -index.
 const UNDO: &str = "/v1/kv-undo/";
 
 fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (key, of_target) = written_target(flags)?;
+    let (key, target_params) = write_target(flags)?;
     let timeout = applied::timeout(flags)?;
-    let is_prefix = key.ends_with('/') || !of_target.is_empty();
+    let is_prefix = key.ends_with('/') || !target_params.is_empty();
     let requests = Requests::new(console, flags)?;
     requests.require_history()?;
-    let past = Past {
+    let past = KeyHistory {
         requests: &requests,
         key,
-        of_target: &of_target,
+        target_params: &target_params,
     };
-    // Nothing may change after this index, which is before the difference is read.
+    // The undo is refused if a key changes after the index `cas`. That index is read before the
+    // difference, so the user confirms exactly what is written.
     let (versions, cas) = past.recent()?;
     if versions.is_empty() && !is_prefix {
         return Err(failure(format!(
             "No history for: {key}. A prefix needs a trailing slash"
         )));
     }
-    introduce(console, &past, &versions, flags.text("index"))?;
-    let of_undo = [of_target.clone(), params(flags, &["index", "reason"])].concat();
-    let tried = requests.dry_run((UNDO, key), &of_undo, &Value::Null)?;
-    if tried.is_none()
+    describe_last_change(console, &past, &versions, flags.text("index"))?;
+    let undo_params = [target_params.clone(), params(flags, &["index", "reason"])].concat();
+    let dry_run_result = requests.dry_run((UNDO, key), &undo_params, &Value::Null)?;
+    if dry_run_result.is_none()
         && flags.text("index").is_none()
-        && requests.newest_push(key)? == Some(RolloutState::Undone)
+        && requests.newest_rollout_state(key)? == Some(RolloutState::Undone)
     {
         return Err(failure(
             "a staged rollout has already been rolled back: pass -index",
@@ -83,24 +84,28 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let index = index
             .or(versions.first().map(|last| last.index - 1))
             .unwrap_or(cas);
-        left_out(
+        print_left_out(
             console,
             "Without history",
             without_history(&requests, key, index, &keys)?,
         );
     }
-    // The servers decide which keys stay as they are.
-    if let Some(changes) = tried.map(decode::<Vec<KeyDiff>>).transpose()? {
+    // The dry run lists the keys that the servers would change. They spare the others, which are
+    // held locks.
+    if let Some(changes) = dry_run_result.map(decode::<Vec<KeyDiff>>).transpose()? {
         let changed: BTreeSet<_> = changes.into_iter().map(|change| change.key).collect();
         let spared = keys.extract_if(.., |diff| !changed.contains(&diff.key));
-        left_out(console, "Of a session", spared.map(|diff| diff.key));
+        print_left_out(console, "Of a session", spared.map(|diff| diff.key));
     }
     let mut undone = None;
     if keys.is_empty() {
         console.line("No differences");
     } else {
-        let back = keys.iter().map(|diff| Difference::of_key(diff).reversed());
-        difference::show(console, &Vec::from_iter(back), SHORT);
+        let reverted: Vec<_> = keys
+            .iter()
+            .map(|diff| Difference::of_key(diff).reversed())
+            .collect();
+        difference::show(console, &reverted, PREVIEW_MAX);
     }
     if !keys.is_empty() && !flags.bool("dry-run") {
         confirm(
@@ -109,7 +114,7 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             &format!("Write {}?", count(keys.len(), "key")),
         )?;
         let undo = requests.client.kv().undo(key).option("cas", cas);
-        let written = requests.wait(with_params(undo, &of_undo))?;
+        let written = requests.wait(with_params(undo, &undo_params))?;
         console.line(&format!(
             "Wrote {} at index {}",
             count(written.keys, "key"),
@@ -125,9 +130,9 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 /// Says what the last change was, and what the difference will not show.
-fn introduce(
+fn describe_last_change(
     console: &mut Console,
-    past: &Past<'_>,
+    past: &KeyHistory<'_>,
     versions: &[KeyVersion],
     index: Option<&str>,
 ) -> Result<(), Failure> {
@@ -158,32 +163,33 @@ fn introduce(
     for line in undo_note.iter().flat_map(|note| note.lines()) {
         console.line(line);
     }
-    // These notes may quote a key, so their line breaks are escaped and not split at.
+    // A burst note quotes a key, which may contain line breaks, so each note is printed as one
+    // escaped line.
     for note in burst_notes(versions, index) {
         console.line(&note);
     }
     Ok(())
 }
 
-/// The keys that were written after an index, and that the history knows nothing of.
+/// Returns the keys that were written after `index` but have no history, so that an undo cannot
+/// revert them.
 fn without_history(
     requests: &Requests,
     prefix: &str,
     index: u64,
     differences: &[KeyDiff],
 ) -> Result<BTreeSet<String>, Failure> {
-    let written = requests
-        .list(prefix)?
-        .0
-        .into_iter()
-        .filter(|pair| pair.modify_index > index);
+    let (pairs, _) = requests.list(prefix)?;
+    let written = pairs.into_iter().filter(|pair| pair.modify_index > index);
     let mut keys: BTreeSet<_> = written.map(|pair| pair.key).collect();
-    differences
-        .iter()
-        .for_each(|known| _ = keys.remove(&known.key));
+    for known in differences {
+        keys.remove(&known.key);
+    }
     if !keys.is_empty() {
         let earlier = requests.wait(requests.client.kv().list(prefix).option("at", index))?;
-        earlier.iter().for_each(|known| _ = keys.remove(&known.key));
+        for known in &earlier {
+            keys.remove(&known.key);
+        }
     }
     Ok(keys)
 }

@@ -48,7 +48,7 @@ kv:PREFIX, key:NAME, checks, checks:node:NAME and checks:service:NAME.
         ),
         Flag::text(
             "from",
-            "The ID of an event, an index or now: where -feed begins.",
+            "Where -feed starts: the ID of an event, an index, or now.",
         ),
         Flag::text("key", "The key, for -type=key."),
         Flag::text(
@@ -57,7 +57,7 @@ kv:PREFIX, key:NAME, checks, checks:node:NAME and checks:service:NAME.
         ),
         Flag::text(
             "passingonly",
-            "true for instances that pass, for -type=service.",
+            "With -type=service: true lists only instances that pass their checks.",
         ),
         Flag::text("prefix", "The key prefix, for -type=keyprefix."),
         Flag::text("service", "The service, for -type=service and checks."),
@@ -102,7 +102,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     let plan = plan(flags)?;
     let client = console.client(flags)?;
-    // An agent that is not there is an error now; the watch retries after later errors.
+    // Fail at once if the agent is unreachable. After this first request, the watch retries on
+    // errors.
     let is_for_all = flags.text("datacenter") == Some(ALL_DATACENTERS);
     let first = if is_for_all {
         console.client(&flags.without("datacenter"))?
@@ -146,12 +147,13 @@ fn run_feed(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     runtime()?.block_on(print_feed(console, feed))
 }
 
-/// Ends when nobody reads the output.
+/// Prints each event as one line of JSON, until the output is closed.
 async fn print_feed(console: &mut Console, mut feed: Feed) -> Result<(), Failure> {
     let mut has_begun = false;
     while !console.is_output_closed && console.write_error.is_none() {
         match feed.next_json().await {
             Ok((name, data)) => {
+                // Join two JSON objects as text: the event's name and id, and then its own fields.
                 let head = json!({ "Event": name, "ID": feed.last_id() }).to_string();
                 let fields = data.strip_prefix('{').unwrap_or("}");
                 console.data(format!("{},{fields}\n", head.trim_end_matches('}')).as_bytes());
@@ -196,18 +198,21 @@ fn plan(flags: &Parsed) -> Result<WatchPlan, Failure> {
     WatchPlan::parse(parameters).map_err(|error| Failure::text(error.to_string()))
 }
 
-/// The program for each change; None: show the value once.
+/// Returns the program to run at each change, or `None` if the value is only to be shown once.
 fn program(console: &Console, flags: &Parsed) -> Option<Exec> {
     let words = &flags.words;
-    let shell = flags.text("shell").is_none() || flags.bool("shell");
-    let args = if shell {
+    if words.is_empty() {
+        return None;
+    }
+    let uses_shell = flags.text("shell").is_none() || flags.bool("shell");
+    let args = if uses_shell {
         let shell = console.variable("SHELL").filter(|shell| !shell.is_empty());
         let shell = shell.unwrap_or_else(|| SHELL_DEFAULT.to_owned());
         vec![shell, "-c".to_owned(), words.join(" ")]
     } else {
         words.clone()
     };
-    (!words.is_empty()).then_some(Exec {
+    Some(Exec {
         args,
         timeout: Exec::TIMEOUT,
     })
@@ -258,7 +263,7 @@ async fn follow(
     }
 }
 
-/// Reports each error, and tries again.
+/// Waits for the next change. Errors are printed and retried.
 async fn next_change(console: &mut Console, runner: &mut Runner, client: &Client) -> Change {
     loop {
         match runner.next_over_http(client).await {
@@ -268,7 +273,7 @@ async fn next_change(console: &mut Console, runner: &mut Runner, client: &Client
     }
 }
 
-/// The texts of Go's programs.
+/// Describes an exit status in Go's wording, as Consul does.
 fn how_ended(status: ExitStatus) -> String {
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("exit status {code}"),

@@ -53,8 +53,9 @@ async fn write_input(stdin: Option<ChildStdin>, change: &Change) -> Infallible {
 
 struct Handler {
     child: Child,
-    /// None at a terminal. There the program stays in the process group of this command, so that
-    /// it can ask for a password, and gets Ctrl-C and Ctrl-Z from the terminal.
+    /// The program's process group, or `None` if this command has a terminal. The program then
+    /// stays in this command's group, so that it can ask for a password, and gets Ctrl-C and Ctrl-Z
+    /// from the terminal.
     processes: Option<Processes>,
 }
 

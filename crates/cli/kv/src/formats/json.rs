@@ -1,41 +1,50 @@
-//! JSON as configuration files have it: .NET allows comments, and a comma after the last item.
+//! Converts the lenient JSON of configuration files to strict JSON. .NET allows comments, and a
+//! comma after the last item.
 //!
 //! Source: the documentation of `System.Text.Json`, "How to allow some kinds of invalid JSON".
 
-/// Replaces both by spaces, so that errors keep their positions. A trailing comma is also the most
-/// common slip, so it needs a sign of such a reader: the name of the file, or a comment.
+/// Replaces comments and trailing commas with spaces, so that errors keep their positions. A
+/// trailing comma is also the most common typo, so it is accepted only if the file seems meant for
+/// a lenient parser: it is a settings file, or it has a comment.
 pub(super) fn to_strict(text: &str, is_settings: bool) -> String {
     let mut bytes = text.as_bytes().to_vec();
     let mut at = 0;
     let mut is_lenient = is_settings;
-    let mut last = b'[';
-    let mut comma = None;
-    let mut trailing = Vec::new();
+    let mut previous = b'[';
+    let mut pending_comma = None;
+    let mut trailing_commas = Vec::new();
     while let Some(&byte) = bytes.get(at) {
+        // Inside a multi-byte character `rest` is empty, which is fine: no comment starts there.
         let rest = text.get(at..).unwrap_or_default();
         if let Some(length) = comment_bytes(rest) {
-            bytes[at..at + length]
-                .iter_mut()
-                .filter(|it| **it != b'\n')
-                .for_each(|it| *it = b' ');
+            for commented in &mut bytes[at..at + length] {
+                if *commented != b'\n' {
+                    *commented = b' ';
+                }
+            }
             at += length;
             is_lenient = true;
             continue;
         }
         if !byte.is_ascii_whitespace() {
-            trailing.extend(comma.filter(|_| b"]}".contains(&byte)));
-            comma = (byte == b',' && !b"[{".contains(&last)).then_some(at);
-            last = byte;
+            if matches!(byte, b']' | b'}') {
+                trailing_commas.extend(pending_comma);
+            }
+            let is_comma_after_item = byte == b',' && !matches!(previous, b'[' | b'{');
+            pending_comma = is_comma_after_item.then_some(at);
+            previous = byte;
         }
         at += if byte == b'"' { string_bytes(rest) } else { 1 };
     }
-    trailing
-        .into_iter()
-        .filter(|_| is_lenient)
-        .for_each(|at| bytes[at] = b' ');
+    if is_lenient {
+        for position in trailing_commas {
+            bytes[position] = b' ';
+        }
+    }
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
+/// Returns the length of the comment at the start of `text`, if there is one.
 fn comment_bytes(text: &str) -> Option<usize> {
     if text.starts_with("//") {
         return Some(text.find('\n').unwrap_or(text.len()));
@@ -43,16 +52,19 @@ fn comment_bytes(text: &str) -> Option<usize> {
     Some(text.strip_prefix("/*")?.find("*/")? + 4)
 }
 
+/// Returns the length of the string at the start of `text`, including both quotes.
 fn string_bytes(text: &str) -> usize {
-    let mut is_escaped = true;
-    let is_end = |byte| {
-        let was_escaped = is_escaped;
-        is_escaped = !was_escaped && byte == b'\\';
-        !was_escaped && byte == b'"'
-    };
-    text.bytes()
-        .position(is_end)
-        .map_or(text.len(), |at| at + 1)
+    let mut is_escaped = false;
+    for (at, byte) in text.bytes().enumerate().skip(1) {
+        if is_escaped {
+            is_escaped = false;
+        } else if byte == b'\\' {
+            is_escaped = true;
+        } else if byte == b'"' {
+            return at + 1;
+        }
+    }
+    text.len()
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! The formats of configuration files: checks their syntax, and spreads a file into one key for
-//! each value. Items of a list have their numbers as names. `1.10` keeps its digits: it may be a
-//! version.
+//! Checks the syntax of configuration files, and spreads a file into one key for each value. The
+//! items of a list are named by their position. Numbers keep their spelling, because `1.10` may be
+//! a version.
 
 mod error;
 mod json;
@@ -21,7 +21,7 @@ pub(super) use self::error::FormatError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
     Json,
-    /// JSON with a name such as `appsettings.json`.
+    /// A JSON file with a name such as `appsettings.json`. It may have trailing commas.
     Settings,
     Yaml,
     Toml,
@@ -31,7 +31,7 @@ pub(super) enum Format {
 
 const DEPTH_MAX: usize = 128;
 
-/// The values of a file, each with the names on the way to it.
+/// The scalar values of a file, each with the path of names that leads to it.
 #[derive(Clone, Debug, Default)]
 struct Leaves {
     all: Vec<(Vec<String>, String)>,
@@ -50,12 +50,13 @@ impl Leaves {
     }
 }
 
+/// Returns `path` with `name` appended.
 fn below(path: &[String], name: impl ToString) -> Vec<String> {
     path.iter().cloned().chain([name.to_string()]).collect()
 }
 
 impl Format {
-    /// The name without its extension, and the format of that.
+    /// Returns a file's name without its extension, and the format that the extension stands for.
     pub fn of(name: &str) -> Option<(&str, Format)> {
         let (stem, extension) = name.rsplit_once('.')?;
         let format = match extension.to_ascii_lowercase().as_str() {
@@ -73,7 +74,8 @@ impl Format {
     pub fn check(self, content: &[u8]) -> Result<(), FormatError> {
         let text = self.text(content)?;
         match self {
-            // The second parser has the clearer errors, but limits numbers and depth.
+            // Parsing into a `Value` gives clearer errors, but limits numbers and nesting. It
+            // therefore runs only after the more tolerant parse has failed.
             Format::Json | Format::Settings => parse_json::<IgnoredAny>(&text)
                 .map(drop)
                 .or_else(|_| parse_json::<serde_json::Value>(&text).map(drop)),
@@ -84,7 +86,7 @@ impl Format {
         }
     }
 
-    /// The keys below `stem` with their values.
+    /// Returns one key below `stem` for each value in the file.
     pub fn spread(self, stem: &str, content: &[u8]) -> Result<Vec<(String, Vec<u8>)>, FormatError> {
         self.check(content)?;
         let text = self.text(content)?;
@@ -112,45 +114,54 @@ impl Format {
                 }
             }
         }
-        let key = |(path, value): (Vec<String>, String)| {
+        let mut keys = Vec::new();
+        for (path, value) in leaves.all {
             let key = [vec![stem.to_owned()], path].concat().join("/");
             if key
                 .split('/')
                 .any(|part| part.is_empty() || part.starts_with('.'))
             {
-                Err(FormatError::InvalidKey(key))
-            } else {
-                Ok((key, value.into_bytes()))
+                return Err(FormatError::InvalidKey(key));
             }
-        };
-        leaves.all.into_iter().map(key).collect()
+            keys.push((key, value.into_bytes()));
+        }
+        Ok(keys)
     }
 
-    /// Without a byte-order mark, and with the line ends of Unix.
+    /// Returns the text to parse: without a byte-order mark, with Unix line endings, and for JSON
+    /// without comments.
     fn text(self, content: &[u8]) -> Result<String, FormatError> {
-        let text = match str::from_utf8(content) {
-            _ if content.starts_with(b"\xff\xfe") || content.starts_with(b"\xfe\xff") => {
-                // libyaml and .NET read UTF-16.
-                let is_read = matches!(self, Format::Json | Format::Settings | Format::Yaml);
-                let text = tribune_api::text::read(content).ok().filter(|_| is_read);
-                text.ok_or(FormatError::Utf16)?.into_owned()
-            }
-            Ok(text) => text.trim_start_matches('\u{feff}').to_owned(),
-            // Java reads such a file as Latin-1.
-            Err(_) if self == Format::Properties => {
-                content.iter().copied().map(char::from).collect()
-            }
-            Err(error) => {
-                return Err(FormatError::NotUtf8 {
-                    byte: error.valid_up_to() + 1,
-                });
-            }
-        };
-        let text = text.replace("\r\n", "\n").replace('\r', "\n");
+        let text = self
+            .decode(content)?
+            .replace("\r\n", "\n")
+            .replace('\r', "\n");
         Ok(match self {
             Format::Json | Format::Settings => json::to_strict(&text, self == Format::Settings),
             _ => text,
         })
+    }
+
+    /// Decodes a file in any encoding that the usual parsers of its format accept.
+    fn decode(self, content: &[u8]) -> Result<String, FormatError> {
+        let is_utf16 = content.starts_with(b"\xff\xfe") || content.starts_with(b"\xfe\xff");
+        if is_utf16 {
+            // Only libyaml and .NET read UTF-16.
+            if !matches!(self, Format::Json | Format::Settings | Format::Yaml) {
+                return Err(FormatError::Utf16);
+            }
+            let text = tribune_api::text::read(content).map_err(|_| FormatError::Utf16)?;
+            return Ok(text.into_owned());
+        }
+        match str::from_utf8(content) {
+            Ok(text) => Ok(text.trim_start_matches('\u{feff}').to_owned()),
+            // Java reads a properties file as Latin-1 if it is not valid UTF-8.
+            Err(_) if self == Format::Properties => {
+                Ok(content.iter().copied().map(char::from).collect())
+            }
+            Err(error) => Err(FormatError::NotUtf8 {
+                byte: error.valid_up_to() + 1,
+            }),
+        }
     }
 }
 
@@ -159,8 +170,10 @@ fn parse_json<'a, T: serde::Deserialize<'a>>(text: &'a str) -> Result<T, FormatE
 }
 
 fn spread_json(raw: &RawValue, path: Vec<String>, leaves: &mut Leaves) -> Result<(), FormatError> {
+    if path.len() > DEPTH_MAX {
+        return Err(FormatError::TooDeep(DEPTH_MAX));
+    }
     match raw.get() {
-        _ if path.len() > DEPTH_MAX => Err(FormatError::TooDeep(DEPTH_MAX)),
         text if text.starts_with('{') => parse_json::<BTreeMap<String, &RawValue>>(text)?
             .into_iter()
             .try_for_each(|(name, raw)| spread_json(raw, below(&path, name), leaves)),
@@ -194,12 +207,12 @@ fn spread_toml(
     leaves: &mut Leaves,
 ) -> Result<(), FormatError> {
     match value {
-        DeValue::Table(all) => all.iter().try_for_each(|(name, it)| {
-            spread_toml(it.get_ref(), below(&path, name.get_ref()), leaves)
+        DeValue::Table(all) => all.iter().try_for_each(|(name, member)| {
+            spread_toml(member.get_ref(), below(&path, name.get_ref()), leaves)
         }),
         DeValue::Array(all) => (0..)
             .zip(all.iter())
-            .try_for_each(|(at, it)| spread_toml(it.get_ref(), below(&path, at), leaves)),
+            .try_for_each(|(at, item)| spread_toml(item.get_ref(), below(&path, at), leaves)),
         DeValue::String(text) => leaves.add(path, text.to_string()),
         DeValue::Integer(number) => {
             let whole = i128::from_str_radix(number.as_str(), number.radix());
@@ -229,22 +242,22 @@ fn spread_hcl(
     leaves: &mut Leaves,
 ) -> Result<(), FormatError> {
     match data {
-        Data::Object(all) => all
-            .iter()
-            .try_for_each(|it| spread_hcl(&it.value, lines, below(&path, &it.key), leaves)),
+        Data::Object(all) => all.iter().try_for_each(|member| {
+            spread_hcl(&member.value, lines, below(&path, &member.key), leaves)
+        }),
         Data::List(all) => (0..)
             .zip(all)
-            .try_for_each(|(at, it)| spread_hcl(it, lines, below(&path, at), leaves)),
+            .try_for_each(|(at, item)| spread_hcl(item, lines, below(&path, at), leaves)),
         Data::Null => leaves.add(path, String::new()),
         Data::Text(text) => leaves.add(path, text.clone()),
         Data::Int(number) => leaves.add(path, number.to_string()),
         Data::Float(_) => {
-            let line = lines.get(position.line - 1).unwrap_or(&"").chars();
-            let is_part = |sign: &char| sign.is_ascii_digit() || "+-.eE".contains(*sign);
-            leaves.add(
-                path,
-                line.skip(position.column - 1).take_while(is_part).collect(),
-            )
+            // The parsed number has lost its spelling, so the digits are taken from the source.
+            let line = lines.get(position.line - 1).unwrap_or(&"");
+            let from_number = line.chars().skip(position.column - 1);
+            let spelling = from_number
+                .take_while(|symbol| symbol.is_ascii_digit() || "+-.eE".contains(*symbol));
+            leaves.add(path, spelling.collect())
         }
         Data::Bool(truth) => leaves.add(path, truth.to_string()),
     }
@@ -260,7 +273,7 @@ mod tests {
         all.sort();
         Ok(all
             .iter()
-            .map(|(key, it)| format!("{key}={} ", String::from_utf8_lossy(it)))
+            .map(|(key, value)| format!("{key}={} ", String::from_utf8_lossy(value)))
             .collect())
     }
 

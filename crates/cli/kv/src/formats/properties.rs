@@ -8,7 +8,7 @@ use super::FormatError;
 
 const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 
-/// Of a repeated name, the last one counts.
+/// Returns the properties by name. If a name is repeated, its last value wins.
 pub(super) fn parse(text: &str) -> Result<BTreeMap<String, String>, FormatError> {
     let mut all = BTreeMap::new();
     let mut lines = (1..).zip(text.split('\n').map(|line| line.trim_start_matches(BLANKS)));
@@ -18,28 +18,48 @@ pub(super) fn parse(text: &str) -> Result<BTreeMap<String, String>, FormatError>
         }
         let mut line = first.to_owned();
         let mut last = first;
-        while last.chars().rev().take_while(|sign| *sign == '\\').count() % 2 == 1 {
+        while is_continued(last) {
             line.pop();
             last = lines.next().map_or("", |(_, next)| next);
             line.push_str(last);
         }
-        let mut is_escaped = false;
-        let ends_name = |sign: char| {
-            let was_escaped = is_escaped;
-            is_escaped = !was_escaped && sign == '\\';
-            !was_escaped && (sign == '=' || sign == ':' || BLANKS.contains(&sign))
-        };
-        let (name, rest) = line.split_at(line.find(ends_name).unwrap_or(line.len()));
+        let (name, rest) = line.split_at(name_bytes(&line));
         let rest = rest.trim_start_matches(BLANKS);
         let value = rest
             .strip_prefix(['=', ':'])
             .unwrap_or(rest)
             .trim_start_matches(BLANKS);
-        let (name, value) = (unescape(name).zip(unescape(value)))
-            .ok_or(FormatError::UnicodeEscape { line: number })?;
+        let invalid_escape = || FormatError::UnicodeEscape { line: number };
+        let name = unescape(name).ok_or_else(invalid_escape)?;
+        let value = unescape(value).ok_or_else(invalid_escape)?;
         all.insert(name, value);
     }
     Ok(all)
+}
+
+/// Returns true if a line ends with a backslash that is not itself escaped.
+fn is_continued(line: &str) -> bool {
+    let backslashes = line
+        .chars()
+        .rev()
+        .take_while(|character| *character == '\\')
+        .count();
+    backslashes % 2 == 1
+}
+
+/// Returns the length of the name at the start of a line. It ends at the first unescaped separator.
+fn name_bytes(line: &str) -> usize {
+    let mut is_escaped = false;
+    for (at, character) in line.char_indices() {
+        if is_escaped {
+            is_escaped = false;
+        } else if character == '\\' {
+            is_escaped = true;
+        } else if matches!(character, '=' | ':') || BLANKS.contains(&character) {
+            return at;
+        }
+    }
+    line.len()
 }
 
 /// Spring Boot starts another document at `#---` or `!---`, unless that continues a comment.
@@ -49,33 +69,47 @@ pub(super) fn has_several_documents(text: &str) -> bool {
     let mut has_value = false;
     let mut has_ended = false;
     let mut previous = None;
-    text.split('\n').any(|line| {
+    for line in text.split('\n') {
         let first = line.trim_start_matches(BLANKS).chars().next();
-        has_ended |= has_value && matches!(line.trim_end(), "#---" | "!---") && previous != first;
-        previous = first;
+        let is_separator = matches!(line.trim_end(), "#---" | "!---") && previous != first;
+        if is_separator && has_value {
+            has_ended = true;
+        }
         let is_value = !matches!(first, None | Some('#' | '!'));
+        if is_value && has_ended {
+            return true;
+        }
         has_value |= is_value;
-        has_ended && is_value
-    })
+        previous = first;
+    }
+    false
 }
 
+/// Resolves backslash escapes. Returns `None` if `\u` is not followed by four hexadecimal digits.
 fn unescape(text: &str) -> Option<String> {
     let mut units = Vec::new();
-    let mut signs = text.chars();
-    while let Some(sign) = signs.next() {
-        let sign = match (sign, if sign == '\\' { signs.next() } else { None }) {
-            (_, Some('u')) => {
-                let digits = (0..4).map(|_| signs.next().filter(char::is_ascii_hexdigit));
-                units.push(u16::from_str_radix(&digits.collect::<Option<String>>()?, 16).ok()?);
+    let mut characters = text.chars();
+    while let Some(character) = characters.next() {
+        let escaped = if character == '\\' {
+            characters.next()
+        } else {
+            None
+        };
+        let character = match escaped {
+            Some('u') => {
+                let digits = (0..4).map(|_| characters.next().filter(char::is_ascii_hexdigit));
+                let digits: String = digits.collect::<Option<_>>()?;
+                units.push(u16::from_str_radix(&digits, 16).ok()?);
                 continue;
             }
-            (_, Some('t')) => '\t',
-            (_, Some('n')) => '\n',
-            (_, Some('r')) => '\r',
-            (_, Some('f')) => '\x0c',
-            (sign, escaped) => escaped.unwrap_or(sign),
+            Some('t') => '\t',
+            Some('n') => '\n',
+            Some('r') => '\r',
+            Some('f') => '\x0c',
+            Some(other) => other,
+            None => character,
         };
-        units.extend_from_slice(sign.encode_utf16(&mut [0; 2]));
+        units.extend_from_slice(character.encode_utf16(&mut [0; 2]));
     }
     Some(String::from_utf16_lossy(&units))
 }
@@ -87,13 +121,13 @@ mod tests {
     use super::*;
 
     fn escape(text: &str) -> String {
-        let escaped = |sign: char| match sign {
-            ' ' | '=' | ':' | '\\' | '#' | '!' => format!("\\{sign}"),
-            '!'..='~' => sign.to_string(),
-            _ => sign
+        let escaped = |character: char| match character {
+            ' ' | '=' | ':' | '\\' | '#' | '!' => format!("\\{character}"),
+            '!'..='~' => character.to_string(),
+            _ => character
                 .encode_utf16(&mut [0; 2])
                 .iter()
-                .map(|it| format!("\\u{it:04x}"))
+                .map(|unit| format!("\\u{unit:04x}"))
                 .collect(),
         };
         text.chars().map(escaped).collect()
@@ -106,7 +140,8 @@ mod tests {
             between in "( |=|:| = |\t: )",
             noise in "[a\\\\u0 =:\n#]{0,20}",
         ) {
-            let lines = all.iter().map(|(name, it)| escape(name) + &between + &escape(it) + "\n");
+            let lines = all.iter()
+                .map(|(name, value)| escape(name) + &between + &escape(value) + "\n");
             prop_assert_eq!(parse(&lines.collect::<String>()), Ok(all));
             let _ = parse(&noise);
         }

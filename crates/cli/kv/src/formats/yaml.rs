@@ -1,5 +1,5 @@
-//! YAML as a stream of events. So values keep their spelling, and aliases have a limit: a few lines
-//! of them can stand for gigabytes.
+//! Spreads YAML by reading it as a stream of events instead of building a tree. This keeps the
+//! spelling of values, and allows a limit on aliases, a few lines of which can expand to gigabytes.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -9,8 +9,10 @@ use super::yaml_syntax::ValidYaml;
 use super::{FormatError, Leaves};
 
 const DEPTH_MAX: usize = 64;
-/// The most bytes of all values that have an anchor.
+/// Limits the total memory for the values that have an anchor.
 const ANCHORS_BYTES_MAX: usize = 32 << 20;
+/// The estimated memory that one value needs in addition to its text.
+const LEAF_OVERHEAD_BYTES: usize = 64;
 
 pub(super) fn check(text: &str) -> Result<(), FormatError> {
     validate(text).map(drop)
@@ -55,6 +57,7 @@ struct Reader<I> {
 }
 
 impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
+    /// Reads the next child of the list or map at `depth`. Returns `None` after its last child.
     fn next(&mut self, depth: usize) -> Result<Option<Leaves>, FormatError> {
         let Some(event) = self.events.next() else {
             return Ok(None);
@@ -62,18 +65,19 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
         self.node(event, depth + 1)
     }
 
-    /// The values of the node that begins with an event; none if it begins no node.
+    /// Reads the node that starts with `event`. Returns `None` if the event does not start a node.
     fn node(&mut self, event: Event<'a>, depth: usize) -> Result<Option<Leaves>, FormatError> {
+        if depth > DEPTH_MAX {
+            return Err(FormatError::TooDeep(DEPTH_MAX));
+        }
         let mut leaves = Leaves::default();
         let anchor = match event {
-            _ if depth > DEPTH_MAX => return Err(FormatError::TooDeep(DEPTH_MAX)),
             Event::Alias { anchor_id, .. } => {
-                return Ok(Some(
-                    self.anchors
-                        .get(&anchor_id)
-                        .ok_or(FormatError::RecursiveAlias)?
-                        .clone(),
-                ));
+                let anchored = self
+                    .anchors
+                    .get(&anchor_id)
+                    .ok_or(FormatError::RecursiveAlias)?;
+                return Ok(Some(anchored.clone()));
             }
             Event::Scalar {
                 value,
@@ -89,9 +93,10 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
                 anchor_id
             }
             Event::SequenceStart { anchor_id, .. } => {
-                let mut numbers = 0_usize..;
-                while let Some((item, at)) = self.next(depth)?.zip(numbers.next()) {
-                    nest(&mut leaves, &at.to_string(), item)?;
+                let mut position = 0_usize;
+                while let Some(item) = self.next(depth)? {
+                    nest(&mut leaves, &position.to_string(), item)?;
+                    position += 1;
                 }
                 anchor_id
             }
@@ -101,8 +106,9 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
             }
             _ => return Ok(None),
         };
+        // The parser gives the id 0 to a node without an anchor.
         if anchor > 0 {
-            self.anchors_bytes += leaves.bytes + 64 * leaves.all.len();
+            self.anchors_bytes += leaves.bytes + LEAF_OVERHEAD_BYTES * leaves.all.len();
             self.anchors.insert(anchor, leaves.clone());
         }
         if self.anchors_bytes > ANCHORS_BYTES_MAX {
@@ -112,7 +118,8 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
         }
     }
 
-    /// Source of `<<`: "Merge Key Language-Independent Type for YAML Version 1.1".
+    /// Reads the members of a map, including those that it merges with `<<`. Source: "Merge Key
+    /// Language-Independent Type for YAML Version 1.1".
     fn mapping(&mut self, depth: usize) -> Result<Leaves, FormatError> {
         let mut leaves = Leaves::default();
         let mut names = BTreeSet::new();
@@ -130,6 +137,7 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
             };
             match first {
                 Event::SequenceStart { .. } if name == "<<" => {
+                    // This copy only enforces the size limit on the merged maps together.
                     let mut all = Leaves::default();
                     while let Some(other) = self.next(depth)? {
                         nest(&mut all, "", other.clone())?;
@@ -144,7 +152,8 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
                 )?,
             }
         }
-        // Its own names win, then the first map's names.
+        // A map's own members override merged ones, and an earlier merged map overrides a later
+        // one.
         for other in merged {
             let is_new = |path: &[String]| path.first().is_some_and(|name| !names.contains(name));
             let new: Vec<_> = other
@@ -153,14 +162,19 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
                 .filter(|(path, _)| is_new(path))
                 .collect();
             names.extend(new.iter().filter_map(|(path, _)| path.first().cloned()));
-            new.into_iter()
-                .try_for_each(|(path, value)| leaves.add(path, value))?;
+            for (path, value) in new {
+                leaves.add(path, value)?;
+            }
         }
         Ok(leaves)
     }
 }
 
+/// Adds the values of `inner` to `leaves`, below `name`.
 fn nest(leaves: &mut Leaves, name: &str, inner: Leaves) -> Result<(), FormatError> {
-    let nested = |(path, value)| leaves.add([vec![name.to_owned()], path].concat(), value);
-    inner.all.into_iter().try_for_each(nested)
+    for (mut path, value) in inner.all {
+        path.insert(0, name.to_owned());
+        leaves.add(path, value)?;
+    }
+    Ok(())
 }

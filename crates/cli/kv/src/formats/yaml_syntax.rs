@@ -2,7 +2,7 @@
 //! that YAML 1.2 forbids. The parser allows the loose indentation in those. For other harmless
 //! deviations, this module rewrites the text into a form with the same values.
 //!
-//! Invariant: a repair keeps the number of each line.
+//! Invariant: a repair never changes line numbers, so errors point to the right line.
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashSet};
@@ -10,9 +10,10 @@ use std::collections::{BTreeSet, HashSet};
 use granit_parser::{ErrorKind, Event, ScanError, StructureStyle, options};
 use tribune_yaml::Parser;
 
-/// The text is parsed again after each repair. It may have this many, or one for each line as long
-/// as the parser reads no more than so many bytes in all.
+/// Every file may have this many repairs. A longer file may have one for each line, within
+/// [`PARSED_BYTES_MAX`].
 const REPAIRS_MIN: usize = 256;
+/// Limits the total input of the parser, which reads the whole text again after each repair.
 const PARSED_BYTES_MAX: usize = 128 << 20;
 /// Bounds the parser's memory.
 const NESTING_MAX: usize = 10_000;
@@ -24,7 +25,7 @@ const MASK_START: u32 = 0x10_ff00;
 #[derive(Debug)]
 pub(super) struct ValidYaml<'a> {
     text: Cow<'a, str>,
-    /// The stand-ins that repairs have put into it.
+    /// The private-use characters that repairs have put into `text` in place of refused characters.
     masks: HashSet<char>,
 }
 
@@ -79,7 +80,8 @@ fn parser(text: &str) -> Parser<'_> {
     Parser::new(text, options)
 }
 
-/// None if the error is a real mistake.
+/// Rewrites the text to avoid an error that libyaml would not report. Returns `None` if the error
+/// is a real mistake.
 fn repair(text: &str, error: &ScanError) -> Option<String> {
     let (before, after) = text.split_at_checked(error.marker().byte_offset()?)?;
     match error.kind() {
@@ -95,7 +97,7 @@ fn repair(text: &str, error: &ScanError) -> Option<String> {
             let masked = mask(rest.next()?);
             Some(format!("{before}{masked}{}", rest.as_str()))
         }
-        // Such as the escape character of a terminal's colours.
+        // A control character, such as the escape that starts a terminal's colour code.
         ErrorKind::UnexpectedCharacter { character, .. }
             if character.is_control() && !"\t\n\r\u{85}".contains(*character) =>
         {

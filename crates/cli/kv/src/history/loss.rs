@@ -27,7 +27,7 @@ pub(crate) enum Loss {
     Possible,
 }
 
-/// None for a limit that stays as it is.
+/// The limits that the flags set. A field is `None` if that limit stays as it is.
 struct NewLimits {
     changes: Option<u64>,
     age: Option<Duration>,
@@ -55,7 +55,8 @@ impl NewLimits {
     }
 }
 
-/// `old` has the present limits for all keys, and `rules` the limits of every prefix.
+/// Returns whether the limits in `flags` would delete existing versions, or `None` if they would
+/// not. `old` has the current limits for all keys, and `rules` the limits of every prefix.
 pub(crate) fn of_new_limits(
     requests: &Requests,
     flags: &Parsed,
@@ -72,13 +73,15 @@ pub(crate) fn of_new_limits(
             .parse()
             .is_ok_and(|old: GoDuration| *age < old.to_std())
     });
-    // The other two limits do not apply to a prefix that has its own.
+    // The limits on changes and age do not apply below a prefix that has its own limits.
     let others: Vec<_> = rules
         .iter()
         .filter(|rule| !rule.prefix.is_empty())
         .collect();
     let others_bytes: u64 = others.iter().map(|rule| rule.used_bytes).sum();
-    if changes_max.is_none() && age.is_none() || old.used_bytes <= others_bytes {
+    let is_stricter = changes_max.is_some() || age.is_some();
+    let has_affected_versions = old.used_bytes > others_bytes;
+    if !is_stricter || !has_affected_versions {
         return None;
     }
     let soon = (SystemTime::now() + EXPIRY_MARGIN).duration_since(SystemTime::UNIX_EPOCH);
@@ -101,13 +104,15 @@ pub(crate) fn of_new_limits(
     });
     match found {
         Some(true) => Some(Loss::Certain),
-        // The servers do not tell a client without a token that they hide keys.
+        // Finding no version at all proves nothing, because the servers do not tell a client
+        // without a token that they hide keys.
         Some(false) if !counts.is_empty() => None,
         _ => Some(Loss::Possible),
     }
 }
 
-/// Tests the versions of all keys, each once. None if none matches, but some could not be read.
+/// Returns whether any version of any key `matches`, which is called once for each version. Returns
+/// `None` if nothing matched, but some versions could not be read.
 fn has_version(requests: &Requests, mut matches: impl FnMut(KeyVersion) -> bool) -> Option<bool> {
     let limit = PAGE_VERSIONS.to_string();
     let mut before = u64::MAX;
@@ -122,23 +127,25 @@ fn has_version(requests: &Requests, mut matches: impl FnMut(KeyVersion) -> bool)
         let answer = requests
             .wait(raw::read(&requests.client, (KV, ""), &query).answer())
             .ok()?;
-        let page: Vec<KeyVersion> = decode(answer.value).ok()?;
-        // A full page may end within a change, so the next one begins with that change. Of a change
-        // that fills a page, the first keys stand for the others.
-        let cut = page
-            .last()
-            .filter(|_| page.len() >= PAGE_VERSIONS)
-            .map(|last| last.index);
-        let is_one_change = page.first().map(|first| first.index) == cut;
-        let mut whole = page
-            .into_iter()
-            .filter(|version| is_one_change || Some(version.index) != cut);
-        if whole.any(&mut matches) {
-            return Some(true);
+        let mut page: Vec<KeyVersion> = decode(answer.value).ok()?;
+        if page.len() < PAGE_VERSIONS {
+            if page.into_iter().any(&mut matches) {
+                return Some(true);
+            }
+            return (!answer.meta.filtered_by_acl).then_some(false);
         }
-        match cut {
-            Some(index) => before = if is_one_change { index } else { index + 1 },
-            None => return (!answer.meta.filtered_by_acl).then_some(false),
+        let first_index = page.first()?.index;
+        let last_index = page.last()?.index;
+        if first_index == last_index {
+            // One change fills the whole page. Its first keys stand in for the remaining ones.
+            before = last_index;
+        } else {
+            // The page may end in the middle of a change, so that change is left to the next page.
+            page.retain(|version| version.index != last_index);
+            before = last_index + 1;
+        }
+        if page.into_iter().any(&mut matches) {
+            return Some(true);
         }
     }
 }

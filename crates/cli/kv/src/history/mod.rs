@@ -1,4 +1,4 @@
-//! `kv history` and `kv diff`: the past of keys.
+//! `kv history` lists the earlier versions of keys, and `kv diff` compares them.
 
 pub(crate) mod loss;
 pub(crate) mod notes;
@@ -7,7 +7,7 @@ use tribune_api::history::KeyVersion;
 use tribune_cli_base::output::{FORMAT_FLAG, table, wants_json};
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, output};
 
-use self::notes::{Past, burst_notes, burst_start};
+use self::notes::{KeyHistory, burst_notes, burst_start};
 use super::difference::{self, Difference};
 use super::requests::{KV, RECURSE, Requests, failure, params, target};
 
@@ -57,17 +57,14 @@ Shows the last change of a key or a prefix, or all changes since an index.
     ..Command::FOR_SERVERS
 };
 
-/// Of a longer value, a table shows only the size.
+/// The table shows a value up to this length. For a longer value, it shows only the size.
 const VALUE_CHARS_MAX: usize = 40;
 
 fn history(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let (key, mut query) = target(flags)?;
     let as_json = wants_json(flags)?;
-    query.extend(
-        params(flags, &["before", "limit"])
-            .into_iter()
-            .chain([("history", "".into())]),
-    );
+    query.extend(params(flags, &["before", "limit"]));
+    query.push(("history", String::new()));
     let requests = Requests::new(console, flags)?;
     requests.require_history()?;
     let versions: Vec<KeyVersion> = requests.get((KV, key), &query)?;
@@ -86,7 +83,10 @@ fn history(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let mut rows = vec![head.map(str::to_owned).to_vec()];
         rows.extend(versions.iter().map(|version| row(versions, version)));
         if versions.iter().all(|version| version.flags == 0) {
-            rows.iter_mut().for_each(|row| drop(row.pop()));
+            // The last column, with the flags, would only show zeros.
+            for row in &mut rows {
+                row.pop();
+            }
         }
         table(&rows)
     });
@@ -102,7 +102,7 @@ fn row(all: &[KeyVersion], version: &KeyVersion) -> Vec<String> {
         Ok(text) if text.chars().count() <= VALUE_CHARS_MAX => text.to_owned(),
         _ => format!("({} bytes)", version.value.0.len()),
     };
-    let known = |text: &str| {
+    let or_dash = |text: &str| {
         if text.is_empty() {
             "-".to_owned()
         } else {
@@ -121,10 +121,10 @@ fn row(all: &[KeyVersion], version: &KeyVersion) -> Vec<String> {
     };
     vec![
         version.index.to_string(),
-        known(time.as_deref().unwrap_or_default()),
+        or_dash(time.as_deref().unwrap_or_default()),
         version.key.clone(),
         author(version).to_owned(),
-        known(reason),
+        or_dash(reason),
         value,
         flags,
     ]
@@ -139,31 +139,31 @@ pub(crate) fn author(version: &KeyVersion) -> &str {
 }
 
 fn diff(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (key, of_target) = target(flags)?;
+    let (key, target_params) = target(flags)?;
     let as_json = wants_json(flags)?;
     let requests = Requests::new(console, flags)?;
     requests.require_history()?;
-    let past = Past {
+    let past = KeyHistory {
         requests: &requests,
         key,
-        of_target: &of_target,
+        target_params: &target_params,
     };
     let index = flags.text("index");
     if !as_json {
+        // The notes are only hints, so a failure to read the versions is ignored.
         let (versions, _) = past.recent().unwrap_or_default();
-        burst_notes(&versions, index)
-            .iter()
-            .for_each(|note| console.error(note));
+        for note in burst_notes(&versions, index) {
+            console.error(&note);
+        }
     }
     let keys = past.diff(index, params(flags, &["to"]))?;
-    match keys.is_empty() {
-        _ if as_json => output::json(console, &keys),
-        true => console.line("No differences"),
-        false => difference::show(
-            console,
-            &keys.iter().map(Difference::of_key).collect::<Vec<_>>(),
-            usize::MAX,
-        ),
+    if as_json {
+        output::json(console, &keys);
+    } else if keys.is_empty() {
+        console.line("No differences");
+    } else {
+        let differences: Vec<_> = keys.iter().map(Difference::of_key).collect();
+        difference::show(console, &differences, usize::MAX);
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
-//! What a difference alone does not show: that a burst of changes was shortened, and that the last
-//! change was an undo.
+//! Reads the history of keys, and writes notes about what a diff does not show: that the history
+//! has dropped the middle of a burst of changes, or that the last change was an undo.
 //!
-//! Invariant: a read that is only for a note never fails a command.
+//! Invariant: a request that is made only for a note never makes a command fail.
 
 use std::collections::HashMap;
 
@@ -17,16 +17,21 @@ const RECENT_MAX: usize = 100;
 /// The search for older values passes at most this many changes.
 const STEPS_BACK_MAX: usize = 16;
 
+/// The reason that an agent records for an undo if the user gives none.
+const UNDO_REASON: &str = "undo";
+/// The start of the reason that an agent records for an undo with `-index`. The index follows.
+const UNDO_TO_INDEX_REASON: &str = "undo to index ";
+
 /// The history of a key or a prefix.
-pub(crate) struct Past<'a> {
+pub(crate) struct KeyHistory<'a> {
     pub requests: &'a Requests,
     pub key: &'a str,
     /// The parameter that makes the key a prefix, if any.
-    pub of_target: &'a Params,
+    pub target_params: &'a Params,
 }
 
-impl Past<'_> {
-    /// The newest versions without their values, and the index of the answer.
+impl KeyHistory<'_> {
+    /// Returns the newest versions without their values, and the index of the response.
     pub fn recent(&self) -> Result<(Vec<KeyVersion>, u64), Failure> {
         self.versions(vec![
             ("limit", RECENT_MAX.to_string()),
@@ -34,12 +39,13 @@ impl Past<'_> {
         ])
     }
 
-    /// The differences since an index, or made by the last change. `more` has other parameters.
+    /// Returns the differences since `index`, or those of the last change if `index` is `None`.
+    /// `more` has additional query parameters.
     pub fn diff(&self, index: Option<&str>, more: Params) -> Result<Vec<KeyDiff>, Failure> {
         let from = vec![("diff", index.unwrap_or_default().to_owned())];
         self.requests.get(
             (KV, self.key),
-            &[self.of_target.clone(), from, more].concat(),
+            &[self.target_params.clone(), from, more].concat(),
         )
     }
 
@@ -48,15 +54,17 @@ impl Past<'_> {
         let last = versions.first()?;
         let given = last
             .reason
-            .strip_prefix("undo to index ")
+            .strip_prefix(UNDO_TO_INDEX_REASON)
             .and_then(|index| index.parse().ok());
         let (what, index) = match (given, last.reason.as_str()) {
             (Some(index), _) => ("was an undo", Some(index)),
-            (None, "undo") => ("was an undo", self.index_before_change(last.index - 1)),
-            // An undo always has a reason, but the user may have given it.
+            (None, UNDO_REASON) => ("was an undo", self.index_before_change(last.index - 1)),
+            // A change without a reason is not an undo. A change with any other reason may be one,
+            // because the user can give an undo a reason.
             (None, "") => return None,
             (None, _) => {
-                // A deletion proves nothing: every key was absent once.
+                // Look at a key that the change has set. A deletion always restores an earlier
+                // state, because every key was absent once.
                 let mut changed = versions
                     .iter()
                     .take_while(|version| version.index == last.index);
@@ -75,8 +83,8 @@ impl Past<'_> {
         ))
     }
 
-    /// An index before `index` with values that are neither those before nor those after the `last`
-    /// change. Repeated undos only alternate between these two.
+    /// Finds an index before `index` at which the keys differed from their state both before and
+    /// after the change `last`. Repeated undos would only alternate between those two states.
     fn further_back(&self, index: u64, last: u64) -> Option<u64> {
         let differs = |from: u64, to: u64| {
             let changes = self.diff(Some(&from.to_string()), vec![("to", to.to_string())]);
@@ -89,7 +97,7 @@ impl Past<'_> {
             .find(|from| differs(*from, last - 1) && differs(*from, last))
     }
 
-    /// The index just before the last change up to this one.
+    /// Returns the index just before the last change at or before `index`.
     fn index_before_change(&self, index: u64) -> Option<u64> {
         let before = index.saturating_add(1).to_string();
         let (found, _) = self
@@ -101,31 +109,33 @@ impl Past<'_> {
             .map(|change| change.index - 1)
     }
 
-    /// An earlier index at which this key, and all others, were as they are now. None also if no
-    /// path can name the key.
+    /// Finds an earlier index at which `key` and all other keys were as they are now. Returns
+    /// `None` if there is none, or if the key cannot be written in a URL.
     fn restored_index(&self, key: &str) -> Option<u64> {
         let of_key = vec![("recurse", "false".to_owned())];
-        let past = Past {
+        let past = KeyHistory {
             requests: self.requests,
             key,
-            of_target: &of_key,
+            target_params: &of_key,
         };
         let (versions, _) = past.versions(Vec::new()).ok()?;
         let now = versions.first()?;
         let is_same = |old: &KeyVersion| {
-            (old.deleted, old.missing, old.flags, &old.value)
-                == (now.deleted, false, now.flags, &now.value)
+            !old.missing
+                && old.deleted == now.deleted
+                && old.flags == now.flags
+                && old.value == now.value
         };
-        let index = versions.windows(2).find(|pair| is_same(&pair[1]))?[0].index - 1;
-        self.diff(Some(&index.to_string()), Vec::new())
-            .ok()?
-            .is_empty()
-            .then_some(index)
+        // The versions are sorted newest first, so `pair[0]` is the one that replaced `pair[1]`.
+        let pair = versions.windows(2).find(|pair| is_same(&pair[1]))?;
+        let index = pair[0].index - 1;
+        let differences = self.diff(Some(&index.to_string()), Vec::new()).ok()?;
+        differences.is_empty().then_some(index)
     }
 
     fn versions(&self, more: Params) -> Result<(Vec<KeyVersion>, u64), Failure> {
         let query = [
-            self.of_target.clone(),
+            self.target_params.clone(),
             vec![("history", String::new())],
             more,
         ]
@@ -134,21 +144,23 @@ impl Past<'_> {
     }
 }
 
-/// The version of the same key before this one, if the history has dropped the changes between
-/// them. Only the middle of a burst is dropped before older changes are.
+/// Returns the previous version of the same key, if the history has dropped the changes between it
+/// and `version`. Such a gap must be a shortened burst, because otherwise the oldest changes are
+/// dropped first.
 pub(super) fn burst_start<'a>(
     versions: &'a [KeyVersion],
     version: &KeyVersion,
 ) -> Option<&'a KeyVersion> {
-    let is_earlier = |other: &&KeyVersion| other.index < version.index && other.key == version.key;
-    version
-        .time
-        .is_none()
-        .then(|| versions.iter().find(is_earlier))
-        .flatten()
+    if version.time.is_some() {
+        return None;
+    }
+    versions
+        .iter()
+        .find(|other| other.index < version.index && other.key == version.key)
 }
 
-/// A line for each shortened burst after an index, or else for each that the last change ends.
+/// Returns a note for each shortened burst after the index `from`. Without `from`, it covers the
+/// bursts that end with the last change.
 pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<String> {
     let from = from.and_then(|index| index.parse::<u64>().ok());
     let mut newer = HashMap::<&str, Vec<u64>>::new();
@@ -160,7 +172,7 @@ pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<St
             Some(from) => version.index > from,
             None => newer.len() <= BURST_KEPT && newer.first().copied() == last_index,
         };
-        if let Some(start) = burst_start(versions, version).filter(|_| is_concerned) {
+        if is_concerned && let Some(start) = burst_start(versions, version) {
             notes.push(format!(
                 "A burst of changes to {} was shortened: the values from index {} to {} were \
                  dropped. For the state before the burst, pass -index={}",

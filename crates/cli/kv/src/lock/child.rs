@@ -1,4 +1,5 @@
-//! The program that runs under a lock. Signals reach all that it has started.
+//! Runs the program that a lock protects. Signals are sent to the program and to every process that
+//! it has started.
 
 use std::cell::Cell;
 use std::future::pending;
@@ -18,7 +19,7 @@ use tribune_os::clock::since_boot;
 use tribune_os::posix::Signal;
 use tribune_os::process::{Adoption, Interrupt, POLL_INTERVAL, Processes};
 
-use super::watchdog::{LOOK_INTERVAL, STOP_TIME_AFTER_LOSS, Watchdog};
+use super::watchdog::{DEADLINE_CHECK_INTERVAL, STOP_TIME_AFTER_LOSS, Watchdog};
 
 /// The time for the program to end after SIGINT or SIGTERM.
 ///
@@ -26,7 +27,7 @@ use super::watchdog::{LOOK_INTERVAL, STOP_TIME_AFTER_LOSS, Watchdog};
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum ProgramEnd {
     Succeeded,
     Failed(String),
     LockLost,
@@ -38,11 +39,13 @@ pub(super) struct Job {
     id: i32,
     processes: Processes,
     adoption: Adoption,
-    /// A program that reads the terminal has no watchdog, which would kill it after Ctrl-Z.
+    /// A program that reads from the terminal has no watchdog, because a watchdog would kill it
+    /// after Ctrl-Z.
     watchdog: Option<Watchdog>,
 }
 
-/// `deadline` is the time since boot at which the program is killed, unless the lock is renewed.
+/// Starts the program and its watchdog. `deadline` is the time since boot at which the program is
+/// killed, unless the lock is renewed.
 pub(super) fn start(
     console: &mut Console,
     flags: &Parsed,
@@ -62,13 +65,13 @@ pub(super) fn start(
         command
     };
     command.env("CONSUL_LOCK_HELD", "true");
-    let reads = flags.bool("pass-stdin");
-    command.stdin(if reads {
+    let passes_stdin = flags.bool("pass-stdin");
+    command.stdin(if passes_stdin {
         Stdio::inherit()
     } else {
         Stdio::null()
     });
-    let reads_terminal = reads && io::stdin().is_terminal();
+    let reads_terminal = passes_stdin && io::stdin().is_terminal();
     if !reads_terminal {
         // Ctrl-Z is caught and ignored: it would pause only this process, which renews the lock.
         drop(signal(SignalKind::from_raw(Signal::TSTP.as_raw()))?);
@@ -101,7 +104,9 @@ pub(super) fn start(
     Ok(job)
 }
 
-/// Also returns the Ctrl-C that the caller must pass on, after it has released the lock.
+/// Supervises the program until it ends, and stops it if the lock is `lost`. If Ctrl-C has ended
+/// the program, that interrupt is returned too. The caller must pass it on after releasing the
+/// lock.
 pub(super) async fn run(
     Job {
         mut child,
@@ -113,7 +118,7 @@ pub(super) async fn run(
     signals: &mut Signals,
     lost: impl Future<Output = ()>,
     deadline: impl Fn() -> Duration,
-) -> (End, Option<Interrupt>) {
+) -> (ProgramEnd, Option<Interrupt>) {
     let was_signalled = Cell::new(false);
     let send = |signal| {
         was_signalled.set(true);
@@ -124,7 +129,7 @@ pub(super) async fn run(
     let mut lost = pin!(lost);
     let mut is_lost = false;
     let mut kill_at = None;
-    let mut next_look = Instant::now();
+    let mut next_deadline_check = Instant::now();
     let (status, interrupt) = loop {
         let is_overdue = async move {
             if let Some(at) = kill_at {
@@ -155,11 +160,11 @@ pub(super) async fn run(
                 send(Signal::KILL);
                 kill_at = Some(Instant::now() + POLL_INTERVAL);
             }
-            () = sleep_until(next_look), if !is_lost => {
+            () = sleep_until(next_deadline_check), if !is_lost => {
                 if let Some(watchdog) = &mut watchdog {
                     watchdog.postpone(deadline());
                 }
-                next_look = Instant::now() + LOOK_INTERVAL;
+                next_deadline_check = Instant::now() + DEADLINE_CHECK_INTERVAL;
             }
             never = &mut reaping => match never {},
         }
@@ -168,17 +173,18 @@ pub(super) async fn run(
         watchdog.dismiss();
     }
     let end = match status {
-        _ if is_lost => End::LockLost,
-        Ok(status) if status.success() => End::Succeeded,
+        _ if is_lost => ProgramEnd::LockLost,
+        Ok(status) if status.success() => ProgramEnd::Succeeded,
         // The watchdog has killed the program while this process was paused.
-        _ if since_boot() >= deadline() => End::LockLost,
-        Ok(status) => End::Failed(format!("Error running handler: {}", status_text(status))),
-        Err(error) => End::Failed(format!("Error running handler: {}", io_text(&error))),
+        _ if since_boot() >= deadline() => ProgramEnd::LockLost,
+        Ok(status) => ProgramEnd::Failed(format!("Error running handler: {}", status_text(status))),
+        Err(error) => ProgramEnd::Failed(format!("Error running handler: {}", io_text(&error))),
     };
     (end, interrupt)
 }
 
-/// Waits for the program, and after a signal also for all that it has started.
+/// Waits for the program to exit. After a signal, it also waits for the processes that the program
+/// has started.
 async fn wait_for_end(
     child: &mut Child,
     processes: &Processes,

@@ -14,17 +14,18 @@ use tribune_api::kv::KvPair;
 use tribune_client::Error;
 use tribune_sorted::SortedMap;
 
-use super::Wanted;
+use super::LockRequest;
 use super::semaphore::{self, CHANGE_WAIT, REQUEST_TIME_MAX, RETRY_PAUSE};
 
-/// The default lock-delay. Even a holder that is cut off has stopped by then, and an application
-/// may keep its session for other work.
+/// The longest wait for an evicted holder, which equals the default lock-delay. Even a holder that
+/// cannot reach the servers has stopped by then. A limit is needed because an application may keep
+/// its session for other work.
 const EVICTION_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// How often the sessions of evicted holders are read. An ordinary handover may take this long too.
 const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The key `.lock` at one moment.
+/// The state of the key `.lock`, as one read has returned it.
 struct Sighting {
     create_index: u64,
     /// The sessions that hold the lock, or a slot of the semaphore.
@@ -54,24 +55,25 @@ pub(super) struct EvictedHolders {
 
 impl EvictedHolders {
     /// Follows the key until this future is dropped. The contender's own requests report errors.
-    pub async fn follow(&mut self, wanted: &Wanted) -> Infallible {
+    pub async fn follow(&mut self, request: &LockRequest) -> Infallible {
         let mut index = 0;
         loop {
-            index = self.read(wanted, index).await.unwrap_or(0);
+            index = self.read(request, index).await.unwrap_or(0);
             let is_waiting = index > 0 && self.last_sighting.is_some();
             if !is_waiting {
-                // The index of a missing key may rise with every write of another key.
+                // Poll instead of blocking, because the index of a missing key may rise with every
+                // write to another key.
                 sleep(RETRY_PAUSE).await;
             }
         }
     }
 
     /// Returns once no evicted holder can still run its program. Call it while holding the lock.
-    pub async fn stopped(mut self, wanted: &Wanted) {
+    pub async fn stopped(mut self, request: &LockRequest) {
         if self.last_sighting.is_some() {
             // The lock may have been granted before `follow` saw the deletion.
             while self
-                .read(wanted, 0)
+                .read(request, 0)
                 .await
                 .is_err_and(|error| error.is_transient())
             {
@@ -79,18 +81,19 @@ impl EvictedHolders {
             }
         }
         for (session, deadline) in self.deadlines {
-            while Instant::now() < deadline && semaphore::is_session_alive(wanted, &session).await {
+            while Instant::now() < deadline && semaphore::is_session_alive(request, &session).await
+            {
                 sleep(SESSION_POLL_INTERVAL).await;
             }
         }
     }
 
     /// Waits for an index above `after`, notes the key, and returns the index of the response.
-    async fn read(&mut self, wanted: &Wanted, after: u64) -> Result<u64, Error> {
-        let read = wanted
+    async fn read(&mut self, request: &LockRequest, after: u64) -> Result<u64, Error> {
+        let read = request
             .client
             .kv()
-            .get(&wanted.key)
+            .get(&request.key)
             .consistent()
             .timeout(REQUEST_TIME_MAX);
         let answer = read.after(after).wait(CHANGE_WAIT).answer().await?;

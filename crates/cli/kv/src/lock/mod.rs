@@ -18,7 +18,7 @@ use tribune_client::lock::LOCK_FLAGS;
 use tribune_client::{Client, Error, LockGuard, io_text};
 use tribune_os::clock::since_boot;
 
-use self::child::End;
+use self::child::ProgramEnd;
 use self::evicted::EvictedHolders;
 use self::semaphore::Slot;
 use self::watchdog::STOP_TIME_AFTER_LOSS;
@@ -59,13 +59,14 @@ program gets SIGTERM, and a second later SIGKILL.
 
 const EXIT_CHILD_FAILED: u8 = 2;
 const LOST_BEFORE_START: &str = "the lock was lost before the program could start";
-/// A wait that was interrupted ends its session in the background, within this time.
+/// After an interrupted wait, the session is destroyed in the background. The command waits this
+/// long for that before it exits.
 const CLEANUP_TIME: Duration = Duration::from_millis(300);
 
-/// What to lock.
-struct Wanted {
+/// The lock or semaphore that the command asks for.
+struct LockRequest {
     client: Client,
-    /// With a slash at its end.
+    /// The prefix of the lock's key. Unless it is empty, it ends with a slash.
     prefix: String,
     key: String,
     holders_max: usize,
@@ -73,16 +74,17 @@ struct Wanted {
     wait_max: Duration,
 }
 
+/// What the command holds: an exclusive lock, or one slot of a semaphore.
 enum Holding {
     Lock(Box<LockGuard>),
     Slot(Slot),
 }
 
 impl Holding {
-    async fn lost(&self, wanted: &Wanted) {
+    async fn lost(&self, request: &LockRequest) {
         match self {
             Holding::Lock(guard) => guard.lost().await,
-            Holding::Slot(slot) => slot.lost(wanted).await,
+            Holding::Slot(slot) => slot.lost(request).await,
         }
     }
 
@@ -119,7 +121,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .split('/')
         .filter(|segment| !matches!(*segment, "" | "."));
     let prefix: String = segments.flat_map(|segment| [segment, "/"]).collect();
-    let wanted = Wanted {
+    let request = LockRequest {
         client: console.client(flags)?,
         key: format!("{prefix}.lock"),
         prefix,
@@ -129,7 +131,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             .filter(|time| !time.is_zero())
             .unwrap_or(Duration::MAX),
     };
-    runtime()?.block_on(hold_and_run(console, flags, &wanted, words))
+    runtime()?.block_on(hold_and_run(console, flags, &request, words))
 }
 
 fn parse_holders_max(text: &str) -> Result<usize, Failure> {
@@ -147,22 +149,17 @@ fn parse_holders_max(text: &str) -> Result<usize, Failure> {
 async fn hold_and_run(
     console: &mut Console,
     flags: &Parsed,
-    wanted: &Wanted,
+    request: &LockRequest,
     words: &[String],
 ) -> Result<(), Failure> {
-    let say = |console: &mut Console, text: &str| {
-        if flags.bool("verbose") {
-            console.line(text);
-        }
-    };
-    let setup = match wanted.holders_max {
-        1 => format!("lock at path: {}", wanted.key),
+    let setup = match request.holders_max {
+        1 => format!("lock at path: {}", request.key),
         limit => format!("semaphore (limit {limit}) at prefix: {}", flags.words[0]),
     };
-    say(console, &format!("Setting up {setup}"));
-    say(console, "Attempting lock acquisition");
+    log_step(console, flags, &format!("Setting up {setup}"));
+    log_step(console, flags, "Attempting lock acquisition");
     let mut signals = Signals::listen()?;
-    let holding = wanted.acquire(&mut signals).await;
+    let holding = request.acquire(&mut signals).await;
     if !matches!(holding, Ok(Some(_))) {
         tokio::time::sleep(CLEANUP_TIME).await;
     }
@@ -171,38 +168,38 @@ async fn hold_and_run(
         .ok_or(Failure::text(
             "Shutdown triggered or timeout during lock acquisition",
         ))?;
-    say(console, "Starting handler");
+    log_step(console, flags, "Starting handler");
     let deadline = || holding.lease_end() + STOP_TIME_AFTER_LOSS;
     // This process may have been paused since it got the lock.
     let (end, interrupt) = if since_boot() >= holding.lease_end() {
-        (End::LockLost, None)
+        (ProgramEnd::LockLost, None)
     } else {
         match child::start(console, flags, words, deadline()) {
-            Ok(job) => child::run(job, &mut signals, holding.lost(wanted), deadline).await,
+            Ok(job) => child::run(job, &mut signals, holding.lost(request), deadline).await,
             Err(error) => (
-                End::Failed(format!("Error starting handler: {}", io_text(&error))),
+                ProgramEnd::Failed(format!("Error starting handler: {}", io_text(&error))),
                 None,
             ),
         }
     };
-    if let End::Failed(why) = &end {
+    if let ProgramEnd::Failed(why) = &end {
         console.error(why);
     }
-    say(console, "Child terminated, releasing lock");
-    let released = match wanted.release(holding).await {
-        _ if end == End::LockLost => Err("Lock lost: the program was terminated".to_owned()),
+    log_step(console, flags, "Child terminated, releasing lock");
+    let released = match request.release(holding).await {
+        _ if end == ProgramEnd::LockLost => Err("Lock lost: the program was terminated".to_owned()),
         Ok(cleanup) => Ok(cleanup.message()),
         Err(why) => Err(format!("Lock release failed: {why}")),
     };
     match released {
-        Ok(text) => say(console, &text),
+        Ok(text) => log_step(console, flags, &text),
         Err(why) if interrupt.is_some() => console.error(&why),
         Err(why) => return Err(Failure::text(why)),
     }
     if let Some(interrupt) = interrupt {
         interrupt.pass_on();
     }
-    let has_failed = end != End::Succeeded && flags.bool("child-exit-code");
+    let has_failed = end != ProgramEnd::Succeeded && flags.bool("child-exit-code");
     if has_failed {
         Err(Failure::code(EXIT_CHILD_FAILED))
     } else {
@@ -210,8 +207,16 @@ async fn hold_and_run(
     }
 }
 
-impl Wanted {
-    /// Returns when the program may start. None after a signal, or if the time is over.
+/// Prints a step of the command if `-verbose` is given.
+fn log_step(console: &mut Console, flags: &Parsed, text: &str) {
+    if flags.bool("verbose") {
+        console.line(text);
+    }
+}
+
+impl LockRequest {
+    /// Waits until this process holds the lock and no evicted holder can still be running. Returns
+    /// `None` after a signal or the timeout.
     async fn acquire(&self, signals: &mut Signals) -> Result<Option<Holding>, Error> {
         let mut evicted = EvictedHolders::default();
         let holding = tokio::select! {
@@ -231,12 +236,12 @@ impl Wanted {
         if matches!(may_start, Ok(true)) {
             return Ok(Some(holding));
         }
-        // If this fails, the session's TTL frees the lock.
+        // If the release fails, the lock is freed when the session expires.
         let _ = self.release(holding).await;
         may_start.map(|_| None)
     }
 
-    /// Returns when this process holds the lock. None after a signal, or if the time is over.
+    /// Waits until this process holds the lock. Returns `None` after a signal or the timeout.
     async fn compete(&self, signals: &mut Signals) -> Result<Option<Holding>, Error> {
         let session = SessionCreate {
             name: self.session_name.clone(),
@@ -248,7 +253,8 @@ impl Wanted {
                 .map(Holding::Slot));
         }
         let acquire = async {
-            // A wrong address is an error at once.
+            // Acquiring the lock retries after errors, so this request makes a wrong address fail
+            // at once.
             self.client.status().leader().await?;
             self.client
                 .lock(&self.key)

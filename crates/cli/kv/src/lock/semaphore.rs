@@ -21,7 +21,7 @@ use tribune_client::kv::Value;
 use tribune_client::lock::LOCK_SESSION_TTL;
 use tribune_client::{Error, KeepAlive};
 
-use super::{Cleanup, Wanted};
+use super::{Cleanup, LockRequest};
 
 pub(super) const CHANGE_WAIT: Duration = Duration::from_secs(5);
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -61,25 +61,25 @@ impl Semaphore {
     }
 
     /// Waits up to `wait` for an index above `after`, and then reads the semaphore.
-    async fn read(wanted: &Wanted, after: u64, wait: Duration) -> Result<Semaphore, Error> {
-        let list = wanted
+    async fn read(request: &LockRequest, after: u64, wait: Duration) -> Result<Semaphore, Error> {
+        let list = request
             .client
             .kv()
-            .list(&wanted.prefix)
+            .list(&request.prefix)
             .consistent()
             .timeout(REQUEST_TIME_MAX);
         let answer = list.after(after).wait(wait).answer().await?;
         let mut found = Semaphore {
-            limit: wanted.holders_max,
+            limit: request.holders_max,
             ..Semaphore::default()
         };
-        if let Some(pair) = answer.value.iter().find(|pair| pair.key == wanted.key) {
+        if let Some(pair) = answer.value.iter().find(|pair| pair.key == request.key) {
             let stored = Semaphore::decode(pair);
-            found = stored.ok_or_else(|| Error::LockConflict(wanted.key.clone()))?;
+            found = stored.ok_or_else(|| Error::LockConflict(request.key.clone()))?;
             found.modify_index = pair.modify_index;
         }
-        if found.limit != wanted.holders_max {
-            let limits = format!("lock: {}, local: {}", found.limit, wanted.holders_max);
+        if found.limit != request.holders_max {
+            let limits = format!("lock: {}, local: {}", found.limit, request.holders_max);
             return Err(Error::Invalid(format!(
                 "semaphore limit conflict ({limits})"
             )));
@@ -109,14 +109,14 @@ impl Semaphore {
     }
 
     /// Removes the vanished holders whose programs must have stopped by now.
-    async fn remove_stopped(&mut self, wanted: &Wanted, session: &str) -> Result<(), Error> {
+    async fn remove_stopped(&mut self, request: &LockRequest, session: &str) -> Result<(), Error> {
         for holder in self.vanished.clone() {
             // A key that was deleted by hand has no lock-delay, but its session lives until the
             // program has stopped.
-            if is_session_alive(wanted, &holder).await {
+            if is_session_alive(request, &holder).await {
                 continue;
             }
-            if probe_lock_delay(wanted, &contender_key(wanted, &holder), session).await? {
+            if probe_lock_delay(request, &contender_key(request, &holder), session).await? {
                 self.remove(&holder);
             }
         }
@@ -124,25 +124,26 @@ impl Semaphore {
     }
 
     /// Writes the list, or deletes an empty one. Returns false if it has changed since it was read.
-    async fn store(&self, wanted: &Wanted) -> Result<bool, Error> {
-        let kv = wanted.client.kv();
+    async fn store(&self, request: &LockRequest) -> Result<bool, Error> {
+        let kv = request.client.kv();
         let write = if self.holders.is_empty() {
-            kv.delete_cas(&wanted.key, self.modify_index)
+            kv.delete_cas(&request.key, self.modify_index)
         } else {
             let value = Value::from(to_json(self, Layout::Compact)).flags(SEMAPHORE_FLAGS);
-            kv.cas(&wanted.key, value, self.modify_index)
+            kv.cas(&request.key, value, self.modify_index)
         };
         // Unlike a read, a write has no short timeout: on slow disks, no attempt would ever finish.
         write.await
     }
 }
 
+/// One slot of a semaphore, held by the session that this value keeps alive.
 pub(super) struct Slot(KeepAlive);
 
 impl Slot {
-    /// None after a signal, or if the time is over.
+    /// Creates a session and waits for a slot. Returns `None` after a signal or the timeout.
     pub async fn acquire(
-        wanted: &Wanted,
+        request: &LockRequest,
         session: SessionCreate,
         signals: &mut Signals,
     ) -> Result<Option<Slot>, Error> {
@@ -152,29 +153,29 @@ impl Slot {
             behavior: "delete".to_owned(),
             ..session
         };
-        let sessions = wanted.client.session();
+        let sessions = request.client.session();
         let id = sessions.create(&session).await?;
         let slot = Slot(sessions.keep_alive(&id, LOCK_SESSION_TTL));
         let is_held = tokio::select! {
             biased;
             _ = signals.next() => Ok(false),
             () = slot.0.lost() => Err(Error::SessionLost(id.clone())),
-            is_held = compete(wanted, &id) => is_held,
+            is_held = compete(request, &id) => is_held,
         };
         if matches!(is_held, Ok(true)) {
             return Ok(Some(slot));
         }
         // An interrupted write may have taken a slot. If this fails, the session's TTL frees it.
-        let _ = slot.release(wanted).await;
+        let _ = slot.release(request).await;
         is_held.map(|_| None)
     }
 
-    /// Returns when another contender may soon get the slot.
-    pub async fn lost(&self, wanted: &Wanted) {
+    /// Waits until the slot is lost, which means that another contender may soon get it.
+    pub async fn lost(&self, request: &LockRequest) {
         let is_removed = async {
             let mut index = 0;
             loop {
-                match Semaphore::read(wanted, index, CHANGE_WAIT).await {
+                match Semaphore::read(request, index, CHANGE_WAIT).await {
                     Ok(found) if found.is_held_by(self.0.id()) => index = found.index,
                     Err(error) if error.is_transient() => sleep(RETRY_PAUSE).await,
                     _ => return,
@@ -192,9 +193,10 @@ impl Slot {
     }
 
     /// Frees the slot, and deletes the semaphore unless somebody else holds it.
-    pub async fn release(self, wanted: &Wanted) -> Result<Cleanup, Error> {
-        // If the session ended first, the next holder would wait for its lock-delay.
-        let left = leave(wanted, self.0.id()).await;
+    pub async fn release(self, request: &LockRequest) -> Result<Cleanup, Error> {
+        // Leave the list before destroying the session. Otherwise the next holder would have to
+        // wait for the session's lock-delay.
+        let left = leave(request, self.0.id()).await;
         let destroyed = self.0.destroy().await;
         // Either step frees the slot, so the command has succeeded if one of them has.
         match (left, destroyed) {
@@ -205,21 +207,22 @@ impl Slot {
     }
 }
 
-/// True once the session has a slot; false if the time is over. Fails if the session has ended.
-async fn compete(wanted: &Wanted, session: &str) -> Result<bool, Error> {
+/// Competes for a slot. Returns true once the session has one, and false after the timeout. Fails
+/// if the session has ended.
+async fn compete(request: &LockRequest, session: &str) -> Result<bool, Error> {
     let value = Value::default().flags(SEMAPHORE_FLAGS);
-    wanted
+    request
         .client
         .kv()
-        .acquire(contender_key(wanted, session), value, session)
+        .acquire(contender_key(request, session), value, session)
         .await?;
     let began = Instant::now();
     let mut index = 0;
     let mut wait = CHANGE_WAIT;
     loop {
-        let left = wanted.wait_max.saturating_sub(began.elapsed());
+        let left = request.wait_max.saturating_sub(began.elapsed());
         let attempt = async {
-            let mut found = Semaphore::read(wanted, index, left.min(wait)).await?;
+            let mut found = Semaphore::read(request, index, left.min(wait)).await?;
             index = found.index;
             if !found.contenders.contains(session) {
                 return Err(Error::SessionLost(session.to_owned()));
@@ -234,14 +237,15 @@ async fn compete(wanted: &Wanted, session: &str) -> Result<bool, Error> {
             } else {
                 RETRY_PAUSE
             };
-            found.remove_stopped(wanted, session).await?;
+            found.remove_stopped(request, session).await?;
             found.holders.insert(session.to_owned(), true);
-            if found.holders.len() > found.limit || !found.store(wanted).await? {
+            if found.holders.len() > found.limit || !found.store(request).await? {
                 return Ok(false);
             }
-            // The write succeeds even if the session has just ended. A transaction could check the
-            // session, but the command would then need a second endpoint to be allowed.
-            let confirmed = Semaphore::read(wanted, 0, CHANGE_WAIT).await?;
+            // Read the list again, because the write succeeds even if the session has just ended. A
+            // transaction could check the session, but operators would then have to allow a second
+            // endpoint for this command.
+            let confirmed = Semaphore::read(request, 0, CHANGE_WAIT).await?;
             Ok::<_, Error>(confirmed.is_held_by(session))
         };
         match attempt.await {
@@ -254,9 +258,9 @@ async fn compete(wanted: &Wanted, session: &str) -> Result<bool, Error> {
 }
 
 /// Takes the session off the list, and deletes the list if that leaves it empty.
-async fn leave(wanted: &Wanted, session: &str) -> Result<Cleanup, Error> {
+async fn leave(request: &LockRequest, session: &str) -> Result<Cleanup, Error> {
     for _ in 0..LEAVE_ATTEMPTS_MAX {
-        let mut found = Semaphore::read(wanted, 0, CHANGE_WAIT).await?;
+        let mut found = Semaphore::read(request, 0, CHANGE_WAIT).await?;
         if !found.remove(session) {
             let is_absent = found.modify_index == 0;
             return Ok(if is_absent {
@@ -266,8 +270,8 @@ async fn leave(wanted: &Wanted, session: &str) -> Result<Cleanup, Error> {
             });
         }
         // This fails if our session has ended. The next contender then cleans up.
-        let _ = found.remove_stopped(wanted, session).await;
-        if found.store(wanted).await? {
+        let _ = found.remove_stopped(request, session).await;
+        if found.store(request).await? {
             let is_empty = found.holders.is_empty();
             return Ok(if is_empty {
                 Cleanup::KeyDeleted
@@ -281,8 +285,8 @@ async fn leave(wanted: &Wanted, session: &str) -> Result<Cleanup, Error> {
 
 /// Tests whether the lock-delay of a vanished holder's key has passed, by locking that key and
 /// deleting it again. We do not use a timer, which would start again with each run of the command.
-async fn probe_lock_delay(wanted: &Wanted, key: &str, session: &str) -> Result<bool, Error> {
-    let kv = wanted.client.kv();
+async fn probe_lock_delay(request: &LockRequest, key: &str, session: &str) -> Result<bool, Error> {
+    let kv = request.client.kv();
     let value = Value::default().flags(SEMAPHORE_FLAGS);
     let is_acquired = kv.acquire(key, value, session).await?;
     if is_acquired {
@@ -300,9 +304,10 @@ pub(super) fn holders_in(pair: &KvPair) -> Vec<String> {
         .collect()
 }
 
-/// Also returns false after an error, or if the token may not read the session.
-pub(super) async fn is_session_alive(wanted: &Wanted, session: &str) -> bool {
-    let read = wanted
+/// Returns true if the session exists. Returns false after an error, or if the token may not read
+/// the session.
+pub(super) async fn is_session_alive(request: &LockRequest, session: &str) -> bool {
+    let read = request
         .client
         .session()
         .info(session)
@@ -311,6 +316,6 @@ pub(super) async fn is_session_alive(wanted: &Wanted, session: &str) -> bool {
     matches!(read.await, Ok(Some(_)))
 }
 
-fn contender_key(wanted: &Wanted, session: &str) -> String {
-    format!("{}{session}", wanted.prefix)
+fn contender_key(request: &LockRequest, session: &str) -> String {
+    format!("{}{session}", request.prefix)
 }

@@ -23,13 +23,13 @@ use tribune_os::process::{Adoption, POLL_INTERVAL, Processes, program};
 /// `lock` and the ids of its other children follow.
 pub const ARGUMENT: &str = "--lock-watchdog";
 
-/// The time that a program gets to stop after the loss of its lock. A holder that is cut off
-/// notices the loss 1.5 s before another may begin.
+/// The time that a program gets to stop after its lock is lost. A holder that cannot reach the
+/// servers notices the loss 1.5 s before another holder may start.
 pub(super) const STOP_TIME_AFTER_LOSS: Duration = Duration::from_secs(1);
 
-/// How often both sides look at the deadline. One timer would not do, because timers stand still
-/// while the machine sleeps.
-pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// How often `lock` and its watchdog check the deadline. A single timer would not be enough,
+/// because timers stand still while the machine sleeps.
+pub(super) const DEADLINE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// SIGKILL is repeated because a process may fork meanwhile. The repetitions are limited because
 /// another user's process cannot be killed.
@@ -100,10 +100,12 @@ impl Watchdog {
     }
 }
 
-/// The whole life of the watchdog's process.
+/// The entry point of the watchdog process. See [`ARGUMENT`] for its arguments.
 pub fn main() -> ExitCode {
-    let (Some(group), Some(deadline_ms)) = (argument(2).and_then(Pid::from_raw), argument(3))
-    else {
+    let Some(group) = argument(2).and_then(Pid::from_raw) else {
+        return ExitCode::FAILURE;
+    };
+    let Some(deadline_ms) = argument(3) else {
         return ExitCode::FAILURE;
     };
     let bystanders = (5..usize::MAX).map_while(argument).collect();
@@ -139,7 +141,7 @@ async fn watch(group: Pid, mut deadline: Duration, adoption: Option<Adoption>) -
     loop {
         let left = deadline.saturating_sub(since_boot());
         // A deadline arrives in one piece, so the time limit never cuts one in half.
-        match timeout(left.min(LOOK_INTERVAL), connection.read_u64()).await {
+        match timeout(left.min(DEADLINE_CHECK_INTERVAL), connection.read_u64()).await {
             Ok(Ok(deadline_ms)) => deadline = Duration::from_millis(deadline_ms),
             Ok(Err(_closed)) => {
                 processes.send(Signal::TERM);

@@ -1,4 +1,5 @@
-//! `sync`: does what a `sync` block does, without one in an agent's files.
+//! `sync`: keeps a directory or a file up to date from keys. It does the same as a `sync` block in
+//! an agent's configuration, but as a process of its own.
 
 mod report;
 pub mod run;
@@ -41,7 +42,7 @@ directory or file; do not quote it.
         ),
         Flag::text(
             "mode",
-            "The mode of the files. Without it, files keep theirs; new ones get 0644.",
+            "The file mode. By default, existing files keep their mode and new ones get 0644.",
         ),
         Flag::bool("once", "Update once, and exit."),
         Flag::text(
@@ -75,24 +76,20 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let updates = async {
             loop {
                 reporter.set(has_report.then(|| block.status().clone()));
-                let is_news = block.update().await;
-                let SyncStatus {
-                    name,
-                    prefix,
-                    hash,
-                    error,
-                    ..
-                } = block.status();
-                match error.as_str() {
-                    _ if !is_news => {}
-                    "" if *hash == tribune_file_sync::hash(&Files::new()) => {
-                        console.line(&format!("{name} is up to date: no key is below {prefix:?}"));
+                let has_changed = block.update().await;
+                if has_changed {
+                    let status = block.status();
+                    if status.error.is_empty() {
+                        console.line(&up_to_date_message(status));
+                    } else if is_once {
+                        return Err(Failure::text(format!("Error! {}", status.error)));
+                    } else if stderr().is_terminal() {
+                        console.error(&format!("Error! {}", status.error));
+                    } else {
+                        // Standard error probably goes to a log, which must not contain the values
+                        // of keys.
+                        console.error(&format!("Error! {}", block.error_without_values()));
                     }
-                    "" => console.line(&format!("{name} is up to date")),
-                    _ if is_once => return Err(Failure::text(format!("Error! {error}"))),
-                    _ if stderr().is_terminal() => console.error(&format!("Error! {error}")),
-                    // This goes into a log.
-                    _ => console.error(&format!("Error! {}", block.error_without_values())),
                 }
                 if is_once {
                     return Ok(());
@@ -108,6 +105,17 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     })
 }
 
+fn up_to_date_message(status: &SyncStatus) -> String {
+    let SyncStatus { name, prefix, .. } = status;
+    let has_no_files = status.hash == tribune_file_sync::hash(&Files::new());
+    if has_no_files {
+        format!("{name} is up to date: no key is below {prefix:?}")
+    } else {
+        format!("{name} is up to date")
+    }
+}
+
+/// Converts the flags to a `sync` block, and parses that as an agent would.
 fn settings(flags: &Parsed) -> Result<SyncSettings, Failure> {
     let mut block = Map::new();
     for Flag { name, .. } in COMMAND.flags.iter().filter(|flag| flag.name != "once") {
@@ -115,7 +123,8 @@ fn settings(flags: &Parsed) -> Result<SyncSettings, Failure> {
             continue;
         };
         let value = match *name {
-            // A path may have any character, so the shell gets it as a variable.
+            // A path may contain characters that are special to the shell, so it is passed in a
+            // variable.
             "check" | "command" => {
                 json!(["/bin/sh", "-c", text.replace("{}", "\"$TRIBUNE_PATH\"")])
             }

@@ -15,7 +15,7 @@ use tribune_base::task::boxed;
 use tribune_client::{Client, Error, raw};
 use tribune_file_sync::inputs::Fetch;
 
-/// So an agent that has started again soon knows the status.
+/// Statuses are sent again at this interval, so that a restarted agent soon learns them.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) fn fetch(client: &Client) -> Fetch {
@@ -26,6 +26,7 @@ pub(super) fn fetch(client: &Client) -> Fetch {
     })
 }
 
+/// Sends the current statuses to the agent from a background task.
 pub(super) struct Reporter {
     client: Client,
     statuses: watch::Sender<Vec<SyncStatus>>,
@@ -40,9 +41,9 @@ impl Reporter {
             let mut has_warned = false;
             loop {
                 let statuses = changes.borrow_and_update().clone();
-                if let Some(error) = send(&sender, &statuses, "15s").await
-                    && !std::mem::replace(&mut has_warned, true)
-                {
+                let refusal = send(&sender, &statuses, "15s").await;
+                if !has_warned && let Some(error) = refusal {
+                    has_warned = true;
                     let text = visible::line(&error.to_string()).into_owned();
                     let _ = writeln!(stderr(), "Pushes will not wait for this node: {text}");
                 }
@@ -60,7 +61,8 @@ impl Reporter {
         self.statuses.send_replace(statuses.into_iter().collect());
     }
 
-    /// Removes the statuses. After a failure they stay until the leader has seen them.
+    /// Stops reporting, and makes the agent drop the statuses. After a failure, the agent keeps
+    /// them for a few seconds, so that the leader sees the error.
     pub async fn end(self, has_failed: bool) {
         self.task.abort();
         let statuses = self.statuses.borrow().clone();
@@ -69,15 +71,18 @@ impl Reporter {
     }
 }
 
-/// Returns why the agent refuses them. Without an agent there are no keys, which has its own error.
+/// Sends the statuses, and returns the first error with which the agent refuses one. Other errors
+/// are ignored: if the agent is unreachable, reading the keys reports that.
 async fn send(client: &Client, statuses: &[SyncStatus], ttl: &str) -> Option<Error> {
     let mut refusal = None;
     for status in statuses {
         let path = ("/v1/agent/sync", "");
         let sent = raw::send_with(client, "PUT", path, &[("ttl", ttl)], &json!(status)).await;
-        refusal = refusal.or(sent
-            .err()
-            .filter(|error| matches!(error.status(), Some(403 | 429))));
+        if let Err(error) = sent
+            && matches!(error.status(), Some(403 | 429))
+        {
+            refusal.get_or_insert(error);
+        }
     }
     refusal
 }

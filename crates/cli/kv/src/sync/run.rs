@@ -1,5 +1,5 @@
-//! `run`: starts a program with keys as environment variables, and again when they change.
-//! Invariant: keys that cannot be variables leave the running program alone.
+//! `run`: starts a program with keys as environment variables, and restarts it when they change.
+//! Invariant: if the keys cannot be converted to variables, the running program is left alone.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::OsStr;
@@ -68,7 +68,7 @@ exit code.
 ///
 /// Source: the manual page execve(2).
 const VARIABLE_BYTES_MAX: usize = 128 << 10;
-const ENDING: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::QUIT];
+const ENDING_SIGNALS: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::QUIT];
 /// The wait after SIGKILL has a limit, because the signal does not reach another user's process.
 const KILL_TIME_MAX: Duration = Duration::from_secs(1);
 
@@ -97,16 +97,18 @@ enum RunError {
 struct Runner<'a> {
     flags: &'a Parsed,
     inputs: Inputs,
-    /// One for each prefix.
+    /// The status to report for each prefix.
     statuses: Vec<SyncStatus>,
     signal: Option<Signal>,
     stop_time: Duration,
     program: Option<(Child, Processes)>,
-    /// Those that the program was last told of.
+    /// The variables that the program was last started with, or last signalled about.
     variables: Files,
-    /// The keys behind them, by prefix.
+    /// The keys that `variables` came from, by prefix. They reveal whether the cluster has lost
+    /// keys.
     held: HashMap<String, HeldKeys>,
-    /// True until a new process has run for one interval: bad keys may end it at once.
+    /// True until a new process has run for one interval. Its keys are not reported as applied
+    /// before then, because bad values may make it exit at once.
     is_on_trial: bool,
     /// The Ctrl-C to pass on after the last report.
     interrupt: Option<Interrupt>,
@@ -123,10 +125,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let prefixes: Vec<_> = flags
         .list("prefix")
         .iter()
-        .map(|it| folder_prefix(it))
+        .map(|prefix| folder_prefix(prefix))
         .collect();
-    let (Some(program), false) = (flags.words.first(), prefixes.is_empty()) else {
-        return Err(Failure::with_usage("Specify -prefix and a program"));
+    let program = match flags.words.first() {
+        Some(program) if !prefixes.is_empty() => program,
+        _ => return Err(Failure::with_usage("Specify -prefix and a program")),
     };
     let signal = flags.text("signal").map(signal_named).transpose();
     let signal = signal.map_err(|why| Failure::with_usage(why.to_string()))?;
@@ -138,23 +141,22 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .unwrap_or(Duration::from_secs(30));
     let client = console.client(flags)?;
     let name = format!("{program} ({})", std::process::id());
-    let status = |it: &String| SyncStatus {
+    let status = |prefix: &String| SyncStatus {
         name: name.clone(),
-        prefix: it.clone(),
+        prefix: prefix.clone(),
         ..Default::default()
     };
     let statuses = prefixes.iter().map(status).collect();
     let inputs = Inputs::new(fetch(&client), prefixes);
-    let program = None;
-    let variables = Files::new();
+
     let mut runner = Runner {
         flags,
         inputs,
         statuses,
         signal,
         stop_time,
-        program,
-        variables,
+        program: None,
+        variables: Files::new(),
         held: HashMap::new(),
         is_on_trial: false,
         interrupt: None,
@@ -180,7 +182,8 @@ impl Runner<'_> {
         }
     }
 
-    /// Returns the end of the command, and whether the program has failed by itself.
+    /// Runs and restarts the program until the command ends. Returns the command's result, and
+    /// whether the program has failed on its own instead of being told to stop.
     async fn supervise(
         &mut self,
         console: &mut Console,
@@ -191,7 +194,7 @@ impl Runner<'_> {
             Ok(signals) => signals,
             Err(failure) => return (Err(failure), false),
         };
-        let mut next_at = Instant::now();
+        let mut next_update_at = Instant::now();
         let mut is_ending = false;
         loop {
             reporter.set(self.reported());
@@ -202,10 +205,11 @@ impl Runner<'_> {
                 is_on_trial,
                 ..
             } = &mut *self;
-            let follows = !is_ending && (program.is_none() || !flags.bool("once"));
             let has_program = program.is_some();
+            let keeps_first_values = has_program && flags.bool("once");
+            let follows_keys = !is_ending && !keeps_first_values;
             let changed = async {
-                sleep_until(next_at).await;
+                sleep_until(next_update_at).await;
                 inputs.changed().await;
             };
             tokio::select! {
@@ -215,11 +219,11 @@ impl Runner<'_> {
                         return (Err(Failure::code(1)), false);
                     };
                     // A terminal sends these to the program too.
-                    let is_of_terminal = [Signal::INT, Signal::QUIT].contains(&signal);
-                    if !(is_of_terminal && processes.shares_interrupts()) {
+                    let is_from_keyboard = [Signal::INT, Signal::QUIT].contains(&signal);
+                    if !(is_from_keyboard && processes.shares_interrupts()) {
                         processes.send(signal);
                     }
-                    is_ending |= ENDING.contains(&signal);
+                    is_ending |= ENDING_SIGNALS.contains(&signal);
                 }
                 Some(status) = async { program.as_mut()?.0.wait().await.ok() } => {
                     let processes = self.program.as_ref().map(|(_, processes)| processes);
@@ -229,8 +233,8 @@ impl Runner<'_> {
                     self.fail(&format!("the program has exited ({status})"), true);
                     return (exit(status), !is_ending && !status.success());
                 }
-                () = sleep_until(next_at), if *is_on_trial => self.confirm(),
-                () = changed, if follows => {
+                () = sleep_until(next_update_at), if *is_on_trial => self.confirm(),
+                () = changed, if follows_keys => {
                     match self.update(console, &mut signals).await {
                         Ok(true) => {}
                         Ok(false) => return (Ok(()), false),
@@ -240,14 +244,15 @@ impl Runner<'_> {
                         }
                     }
                     if self.program.is_some() {
-                        next_at = Instant::now() + interval;
+                        next_update_at = Instant::now() + interval;
                     }
                 }
             }
         }
     }
 
-    /// Gives the program the newest keys. False if a signal has ended it meanwhile.
+    /// Gives the program the newest keys, by a restart or a signal. Returns false if a signal has
+    /// asked the command to end during the restart.
     async fn update(
         &mut self,
         console: &mut Console,
@@ -267,10 +272,10 @@ impl Runner<'_> {
         if !self.inputs.is_complete() {
             return Ok(true);
         }
-        let Some(held) = self.unless_lost(console) else {
+        let Some(held) = self.keys_to_hold(console) else {
             return Ok(true);
         };
-        let variables = match self.wanted(console) {
+        let variables = match self.variables_from_keys(console) {
             Ok(variables) => variables,
             Err(why) if self.program.is_none() => return Err(why),
             Err(why) => {
@@ -285,7 +290,7 @@ impl Runner<'_> {
             _ => {
                 self.stop().await;
                 while let Ok(signal) = timeout(Duration::ZERO, signals.next()).await {
-                    if ENDING.contains(&signal) {
+                    if ENDING_SIGNALS.contains(&signal) {
                         return Ok(false);
                     }
                 }
@@ -306,8 +311,8 @@ impl Runner<'_> {
         Ok(true)
     }
 
-    /// What to remember of the newest keys; none if the cluster may have lost some.
-    fn unless_lost(&mut self, console: &mut Console) -> Option<HashMap<String, HeldKeys>> {
+    /// Returns the next value of `held`, or `None` if the cluster may have lost some keys.
+    fn keys_to_hold(&mut self, console: &mut Console) -> Option<HashMap<String, HeldKeys>> {
         let all = self.inputs.keys.iter().map(|(prefix, keys)| {
             let before = self.held.get(prefix).cloned().unwrap_or_default();
             Ok((prefix.clone(), before.replaced_by(keys.held())?))
@@ -338,6 +343,8 @@ impl Runner<'_> {
         }
     }
 
+    /// Reports the newest keys as failed. If the program has ended, no keys count as applied any
+    /// more.
     fn fail(&mut self, why: &str, has_ended: bool) {
         for status in &mut self.statuses {
             status.failed = self
@@ -346,33 +353,36 @@ impl Runner<'_> {
                 .get(&status.prefix)
                 .map(|keys| keys.version.clone());
             status.error = shortened(why);
-            status.applied.take_if(|_| has_ended);
+            if has_ended {
+                status.applied = None;
+            }
         }
     }
 
-    fn wanted(&self, console: &mut Console) -> Result<Files, RunError> {
+    fn variables_from_keys(&self, console: &mut Console) -> Result<Files, RunError> {
         let mut variables = Files::new();
         for SyncStatus { prefix, .. } in &self.statuses {
             let mut keys = BTreeMap::new();
-            for (rest, value) in self
-                .inputs
-                .keys
-                .get(prefix)
-                .iter()
-                .flat_map(|keys| &keys.values)
-            {
+            let Some(input) = self.inputs.keys.get(prefix) else {
+                continue;
+            };
+            for (rest, value) in &input.values {
                 let name = variable_name(rest);
                 let key = format!("{prefix}{rest}");
                 let loads_code = name == "PATH" || is_linker_variable(&name);
                 if loads_code && !self.flags.list("allow").contains(&name) {
                     console.error(&format!("The key {key:?} is ignored without -allow={name}"));
-                } else if value.contains(&0) || name.len() + value.len() + 2 > VARIABLE_BYTES_MAX {
-                    return Err(RunError::InvalidValue(key));
-                } else if let Some(other) = keys.insert(name.clone(), key.clone()) {
-                    return Err(RunError::SameVariable { other, key, name });
-                } else {
-                    variables.insert(name, value.slice_ref(without_file_marks(value)));
+                    continue;
                 }
+                // The kernel stores `NAME=value` and a terminating NUL byte.
+                let variable_bytes = name.len() + value.len() + 2;
+                if value.contains(&0) || variable_bytes > VARIABLE_BYTES_MAX {
+                    return Err(RunError::InvalidValue(key));
+                }
+                if let Some(other) = keys.insert(name.clone(), key.clone()) {
+                    return Err(RunError::SameVariable { other, key, name });
+                }
+                variables.insert(name, value.slice_ref(without_file_marks(value)));
             }
         }
         if variables.is_empty() && self.program.is_none() {
@@ -389,7 +399,7 @@ impl Runner<'_> {
         }
     }
 
-    /// Ends the program, and all that it has started.
+    /// Stops the program and every process that it has started.
     async fn stop(&mut self) {
         let Some((mut child, processes)) = self.program.take() else {
             return;
@@ -416,7 +426,8 @@ async fn next_signal(signals: &mut Signals, has_program: bool) -> Signal {
     }
 }
 
-/// Files may begin with a byte-order mark and end with a line end. A variable should not.
+/// Removes a byte-order mark and a final line break. A value that was pushed from a file may have
+/// them, but a variable should not.
 fn without_file_marks(value: &[u8]) -> &[u8] {
     let text = value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(value);
     text.strip_suffix(b"\r\n")
@@ -425,14 +436,8 @@ fn without_file_marks(value: &[u8]) -> &[u8] {
 }
 
 fn variable_name(key: &str) -> String {
-    let sign = |sign: char| {
-        if sign.is_ascii_alphanumeric() {
-            sign.to_ascii_uppercase()
-        } else {
-            '_'
-        }
-    };
-    key.chars().map(sign).collect()
+    key.replace(|character: char| !character.is_ascii_alphanumeric(), "_")
+        .to_ascii_uppercase()
 }
 
 fn start(words: &[String], variables: &Files) -> io::Result<(Child, Processes)> {
@@ -440,7 +445,7 @@ fn start(words: &[String], variables: &Files) -> io::Result<(Child, Processes)> 
     command.args(&words[1..]).envs(
         variables
             .iter()
-            .map(|(name, it)| (name, OsStr::from_bytes(it))),
+            .map(|(name, value)| (name, OsStr::from_bytes(value))),
     );
     Processes::spawn(&mut command, io::stdin().is_terminal())
 }
