@@ -1,6 +1,10 @@
 //! Escapes errors and warnings for printing, because they often quote untrusted text.
 //!
-//! An agent reports a list of errors as plain text, so lists are recognised by their wording.
+//! An agent, which may be Consul or an older Tribune, sends a list of errors as plain text, so
+//! [`error_lines`] has to recognise lists by their wording. A caller that has the items of a list
+//! as values does not depend on that: it uses [`field_list`].
+
+use std::fmt::Display;
 
 use tribune_api::visible;
 
@@ -24,6 +28,15 @@ const LIST_CONCLUSIONS: [&str; 2] = ["Nothing was changed.", "The change was mad
 /// Unlike [`visible::line`], which is meant for values, this drops trailing line breaks.
 pub fn escape_message(text: &str) -> String {
     visible::line(text.trim_end_matches('\n')).into_owned()
+}
+
+/// Formats the fields that could not be decoded as a heading and one escaped line for each field.
+pub fn field_list(fields: impl IntoIterator<Item = impl Display>) -> String {
+    let lines: Vec<String> = fields
+        .into_iter()
+        .map(|field| escape_message(&field.to_string()))
+        .collect();
+    format!("{FIELD_LIST_HEADING}{}", lines.join("\n"))
 }
 
 /// Escapes the text of an error. If the error is itself a counted list of errors or a list of

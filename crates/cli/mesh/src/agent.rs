@@ -1,4 +1,4 @@
-//! Requests to the agent that block until they have their response.
+//! A client for the agent whose requests block until their response arrives.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -32,7 +32,7 @@ impl RequestError {
     }
 }
 
-/// The path of each request is its route, and then its name.
+/// The URL path of a request is `route` followed by `name`. Only `name` is percent-encoded.
 impl Agent {
     pub fn new(console: &mut Console, flags: &Parsed) -> Result<Agent, Failure> {
         Ok(Agent {
@@ -56,7 +56,7 @@ impl Agent {
             .block_on(raw::get(&self.client, route, name, params))?)
     }
 
-    /// None if it does not exist.
+    /// Like [`Agent::get`], but returns `None` for the status 404.
     pub fn find<T: DeserializeOwned>(
         &self,
         route: &str,
@@ -69,7 +69,8 @@ impl Agent {
         }
     }
 
-    /// False if the agent answers with that: the condition of the write does not hold.
+    /// Sends a write. Returns false if the agent responds with `false`, which means that a
+    /// condition such as check-and-set does not hold.
     pub fn write(
         &self,
         method: &'static str,

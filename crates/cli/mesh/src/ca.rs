@@ -57,7 +57,7 @@ fn set(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .given("config-file")
         .ok_or_else(|| Failure::text("The -config-file flag is required"))?;
     let text = read_text(console, path)
-        .map_err(|why| why.replace("Failed to read file: ", ""))
+        .map_err(|error| error.cause())
         .map_err(failed("Error reading config file"))?;
     let config: serde_json::Value = text.parse().map_err(failed("Error parsing config file"))?;
     Agent::new(console, flags)?

@@ -1,7 +1,7 @@
 //! `config`: writes, reads, lists and deletes configuration entries. Source: recording cli/config.
 
 use serde::Deserialize;
-use tribune_api::visible;
+use tribune_cli_base::message;
 use tribune_cli_base::output::indented;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule, failed};
 use tribune_config::{hcl, json};
@@ -12,9 +12,15 @@ use tribune_mesh_rules::warnings;
 use super::{Agent, read_text};
 
 const ROUTE: &str = "/v1/config/";
+const UNDECODABLE: &str = "Failed to decode config entry input";
+/// An error lists at most this many undecodable fields, as the agent's error does.
+const LISTED_FIELDS_MAX: usize = 20;
 const KIND: Flag = Flag::text("kind", "The kind of entry, such as service-defaults.");
 const NAME: Flag = Flag::text("name", "The name of the entry.");
-const CAS: Flag = Flag::bool("cas", "Only if the entry still has -modify-index.");
+const CAS: Flag = Flag::bool(
+    "cas",
+    "Act only if the entry's index is still -modify-index.",
+);
 const INDEX: Flag = Flag::uint(
     "modify-index",
     "The ModifyIndex for -cas; 0 for a new entry.",
@@ -56,7 +62,7 @@ pub const LIST: Command = Command {
     flags: &[
         Flag::text(
             "filter",
-            "Only the service-defaults for which this is true.",
+            "List only the service-defaults that match this filter expression.",
         ),
         KIND,
     ],
@@ -99,22 +105,27 @@ fn write(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         return Err(Failure::text(format!("Config entry not updated: {name}")));
     }
     console.line(&format!("Config entry written: {name}"));
-    let list = |kind| agent.get::<Vec<Opaque>>(ROUTE, kind, &[]).ok();
-    let listed = warnings::related_kind(&entry)
-        .and_then(list)
-        .unwrap_or_default();
-    let related = listed
-        .iter()
-        .filter_map(|Opaque(json)| Entry::decode(json).ok());
-    let hidden = warnings::of_hidden_protocols(&entry, related);
-    for why in warnings::for_writer(&entry).into_iter().chain(hidden) {
-        console.error(&format!("Warning: {why}"));
-    }
+    print_warnings(console, &agent, &entry);
     Ok(())
 }
 
+/// Warns about settings of a written entry that have no effect.
+fn print_warnings(console: &mut Console, agent: &Agent, entry: &Entry) {
+    // The write has succeeded, so a failure to read the related entries only costs some warnings.
+    let listed: Vec<Opaque> = match warnings::related_kind(entry) {
+        Some(kind) => agent.get(ROUTE, kind, &[]).unwrap_or_default(),
+        None => Vec::new(),
+    };
+    let related = listed
+        .iter()
+        .filter_map(|Opaque(json)| Entry::decode(json).ok());
+    let hidden = warnings::of_hidden_protocols(entry, related);
+    for why in warnings::for_writer(entry).into_iter().chain(hidden) {
+        console.error(&format!("Warning: {why}"));
+    }
+}
+
 fn load(console: &mut Console, path: &str) -> Result<Entry, Failure> {
-    const UNDECODABLE: &str = "Failed to decode config entry input";
     let text = read_text(console, path).map_err(failed("Failed to load data"))?;
     let parsed = if text.trim_start().starts_with('{') {
         json::parse(&text)
@@ -127,21 +138,23 @@ fn load(console: &mut Console, path: &str) -> Result<Entry, Failure> {
             why.position.line, why.position.column, why.message
         )
     });
-    Entry::decode(&parsed.map_err(failed(UNDECODABLE))?.to_json_with_blocks())
-        .map_err(with_escaped_fields)
-        .map_err(failed(UNDECODABLE))
+    let json = parsed.map_err(failed(UNDECODABLE))?.to_json_with_blocks();
+    Entry::decode(&json).map_err(decode_failure)
 }
 
-/// Each undecodable field is printed on a line of its own, so its name must not add another.
-fn with_escaped_fields(mut error: DecodeError) -> DecodeError {
-    if let DecodeError::Mistakes(mistakes) = &mut error {
-        for mistake in mistakes {
-            mistake.path = visible::line(&mistake.path).into_owned();
-        }
-    }
-    error
+/// Reports why an entry cannot be decoded. A list of errors has one line for each item, and a name
+/// from the file cannot add another line.
+fn decode_failure(error: DecodeError) -> Failure {
+    let text = match &error {
+        DecodeError::Mistakes(fields) => message::field_list(fields.iter().take(LISTED_FIELDS_MAX)),
+        // This list quotes and escapes each key itself.
+        DecodeError::UnknownKeys(_) => error.to_string(),
+        other => message::escape_message(&other.to_string()),
+    };
+    Failure::multiline(format!("{UNDECODABLE}: {}", text.trim_end()))
 }
 
+/// Returns the value of the `cas` parameter, if `-cas` is given.
 fn cas(flags: &Parsed) -> Result<Option<String>, Failure> {
     match (flags.bool("cas"), flags.uint("modify-index").unwrap_or(0)) {
         (true, index) => Ok(Some(index.to_string())),
@@ -161,7 +174,8 @@ fn read(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let name = format!("{kind}/{}", required(flags, "name")?);
     let what = format!("Error reading config entry {name}");
     Entry::empty(kind).map_err(failed(&what))?;
-    // It is shown as it is stored, also with the fields of a later version.
+    // The entry is kept as JSON instead of being decoded, so that fields from a later version are
+    // shown too.
     let mut found: serde_json::Map<String, serde_json::Value> = Agent::new(console, flags)?
         .get(ROUTE, &name, &[])
         .map_err(failed(&what))?;
@@ -173,7 +187,7 @@ fn read(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Listed {
-    /// The entry `mesh` has none.
+    /// The `mesh` entry has no name.
     name: Option<String>,
 }
 
@@ -212,4 +226,28 @@ fn delete(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     console.line(&format!("Config entry deleted: {name}"));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_line_break_in_a_key_does_not_add_a_line_to_the_error() {
+        for (entry, line_count) in [
+            (
+                json!({ "Kind": "service-defaults", "Meta": { "a\n'b": [] } }),
+                3,
+            ),
+            (json!({ "Kind": "service-defaults", "a\n\t* b": 1 }), 2),
+            (json!({ "Kind": "a\nb" }), 1),
+        ] {
+            let text = decode_failure(Entry::decode(&entry).unwrap_err())
+                .text
+                .unwrap();
+            assert_eq!(text.lines().count(), line_count, "{text}");
+        }
+    }
 }

@@ -14,7 +14,7 @@ use tribune_os::process::pass_on;
 use tribune_xds::bootstrap::{self, ProxyOptions};
 
 use super::agent::RequestError;
-use super::registration::{self, Wanted, find_proxy, gateway_kind};
+use super::registration::{self, ProxySelector, find_proxy, gateway_kind};
 use super::{Agent, link};
 
 const IGNORED: &str = "Accepted for compatibility; it has no effect.";
@@ -50,10 +50,10 @@ Runs Envoy, which gets its configuration from the agent's gRPC port. With
         Flag::bool("bootstrap", "Print the bootstrap instead of running Envoy."),
         Flag::text(
             "deregister-after-critical",
-            "With -register: remove a dead gateway after this.",
+            "With -register: deregister the gateway after it has been critical this long.",
         ),
         Flag::bool("enable-config-gen-logging", IGNORED),
-        Flag::text("envoy-binary", "The program to run; envoy by default."),
+        Flag::text("envoy-binary", "The Envoy executable; envoy by default."),
         Flag::text(
             "envoy-ready-bind-address",
             "The address at which to serve /ready.",
@@ -106,7 +106,7 @@ Runs Envoy, which gets its configuration from the agent's gRPC port. With
     ..Command::FOR_AGENT
 };
 
-/// A service as its agent shows it.
+/// A service in the response of `/v1/agent/service/ID`.
 struct LocalService {
     service: NodeService,
     datacenter: String,
@@ -120,6 +120,7 @@ struct DatacenterField {
 }
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    // Positional arguments are passed on to Envoy, so they must start with one of its options.
     if flags
         .words
         .first()
@@ -143,13 +144,15 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if flags.bool("no-central-config") {
         proxy.proxy.config = None;
     }
-    let ready = flags.uint("envoy-ready-bind-port").filter(|port| *port > 0);
-    let ready = ready.map(|port| link::joined(flags.text_or("envoy-ready-bind-address", ""), port));
+    let ready_address = match flags.uint("envoy-ready-bind-port") {
+        None | Some(0) => String::new(),
+        Some(port) => link::joined(flags.text_or("envoy-ready-bind-address", ""), port),
+    };
     let options = ProxyOptions {
         datacenter: &datacenter,
         admin: flags.text_or("admin-bind", "localhost:19000"),
         admin_log: flags.text_or("admin-access-log-path", ""),
-        ready_address: &ready.unwrap_or_default(),
+        ready_address: &ready_address,
         metrics_backend_port: flags.text_or("prometheus-backend-port", ""),
         metrics_path: flags.text_or("prometheus-scrape-path", "/metrics"),
         has_deprecated_tags: !flags.bool("omit-deprecated-tags"),
@@ -190,37 +193,39 @@ fn read_service(agent: &Agent, id: &str) -> Result<LocalService, RequestError> {
     })
 }
 
-/// The id of the proxy's registration.
+/// Returns the id of the proxy's registration. With `-register`, it registers the gateway first.
 fn identify(console: &Console, agent: &Agent, flags: &Parsed) -> Result<String, Failure> {
-    let mut ids = ["proxy-id", "sidecar-for"].map(|name| flags.given(name).map(str::to_owned));
-    if ids == [None, None] {
-        ids = ["CONNECT_PROXY_ID", "CONNECT_SIDECAR_FOR"]
-            .map(|name| console.variable(name).filter(|value| !value.is_empty()));
+    let mut proxy_id = flags.given("proxy-id").map(str::to_owned);
+    let mut sidecar_for = flags.given("sidecar-for").map(str::to_owned);
+    if proxy_id.is_none() && sidecar_for.is_none() {
+        let variable = |name| console.variable(name).filter(|value| !value.is_empty());
+        proxy_id = variable("CONNECT_PROXY_ID");
+        sidecar_for = variable("CONNECT_SIDECAR_FOR");
     }
-    match (ids, flags.given("gateway").map(gateway_kind).transpose()?) {
-        (_, None) if flags.bool("register") => Err(Failure::text("-register needs -gateway")),
-        ([id, None], Some(kind)) if flags.bool("register") => {
-            let service = registration::of_envoy_gateway(kind, id.as_deref(), flags)?;
+    let gateway = flags.given("gateway").map(gateway_kind).transpose()?;
+    match (proxy_id, sidecar_for, gateway) {
+        (_, _, None) if flags.bool("register") => Err(Failure::text("-register needs -gateway")),
+        (proxy_id, None, Some(kind)) if flags.bool("register") => {
+            let service = registration::of_envoy_gateway(kind, proxy_id.as_deref(), flags)?;
             agent
                 .register(&service)
                 .map_err(failed("Error registering the gateway"))?;
             Ok(service.id)
         }
-        ([Some(id), None], _) => Ok(id),
-        ([None, Some(id)], None) => find_proxy(agent, Wanted::SidecarOf(&id)),
-        ([None, None], Some(kind)) => {
-            let wanted = flags
-                .given("service")
-                .map_or(Wanted::GatewayOfKind(kind), Wanted::GatewayNamed);
-            find_proxy(agent, wanted)
-        }
+        (Some(proxy_id), None, _) => Ok(proxy_id),
+        (None, Some(service_id), None) => find_proxy(agent, ProxySelector::SidecarOf(&service_id)),
+        (None, None, Some(kind)) => match flags.given("service") {
+            Some(name) => find_proxy(agent, ProxySelector::GatewayNamed(name)),
+            None => find_proxy(agent, ProxySelector::GatewayOfKind(kind)),
+        },
         _ => Err(Failure::with_usage(
             "Give one of -sidecar-for, -proxy-id and -gateway",
         )),
     }
 }
 
-/// The bootstrap contains the token, so Envoy inherits it as a file without a name.
+/// Replaces this process with Envoy. The bootstrap contains the token, so Envoy inherits it as an
+/// open file that has no name on disk.
 fn become_envoy(
     program: &str,
     bootstrap: &str,
@@ -232,18 +237,23 @@ fn become_envoy(
     file.rewind()?;
     let mut envoy = std::process::Command::new(program);
     envoy.arg("--config-path").arg(pass_on(&file)?);
-    // With hot restart, a second Envoy on the machine would not start.
-    let names = [
+    // Hot restart would keep a second Envoy on the machine from starting, so it is turned off
+    // unless the user configures it.
+    if !arguments
+        .iter()
+        .any(|argument| is_hot_restart_option(argument))
+    {
+        envoy.arg("--disable-hot-restart");
+    }
+    Err(envoy.args(arguments).exec())
+}
+
+fn is_hot_restart_option(argument: &str) -> bool {
+    let options = [
         "--disable-hot-restart",
         "--restart-epoch",
         "--hot-restart-version",
         "--parent-shutdown-time-s",
     ];
-    if !arguments
-        .iter()
-        .any(|word| names.iter().any(|name| word.starts_with(name)))
-    {
-        envoy.arg(names[0]);
-    }
-    Err(envoy.args(arguments).exec())
+    options.iter().any(|option| argument.starts_with(option))
 }

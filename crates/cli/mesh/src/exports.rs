@@ -1,5 +1,5 @@
-//! Commands that add a service to an entry: `connect expose` and `services export`.
-//! Source: recording cli/services.
+//! `connect expose` and `services export`, which add a service to a configuration entry, and
+//! `services exported-services`. Source: recording cli/services.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -63,13 +63,13 @@ fn expose(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     required(flags, "port")?;
     let port = flags.uint("port").unwrap_or_default().cast_signed();
     let agent = Agent::new(console, flags)?;
-    change(&agent, gateway, |entry: &mut IngressGateway| {
+    update_entry(&agent, gateway, |entry: &mut IngressGateway| {
         entry.name = gateway.to_owned();
         let new = IngressListener {
             port,
             ..IngressListener::default()
         };
-        let listener = item(entry.listeners.to_mut(), new, |listener| {
+        let listener = find_or_push(entry.listeners.to_mut(), new, |listener| {
             listener.port == port
         });
         listener.protocol = Keyword::parse(flags.text_or("protocol", "tcp"));
@@ -77,21 +77,20 @@ fn expose(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             name: service.to_owned(),
             ..IngressService::default()
         };
-        item(listener.services.to_mut(), new, |listed| {
+        let exposed = find_or_push(listener.services.to_mut(), new, |listed| {
             listed.name == service
-        })
-        .hosts = flags.list("host").to_vec().into();
+        });
+        exposed.hosts = flags.list("host").to_vec().into();
     })?;
     console.line(&format!(
         "Added {service:?} to the ingress gateway {gateway:?}"
     ));
     let pair = [("source", gateway), ("destination", service)];
     let what = "Error creating the intention";
-    if agent
+    let existing = agent
         .find::<Lenient<ApiIntention>>(EXACT, "", &pair)
-        .map_err(failed(what))?
-        .is_some()
-    {
+        .map_err(failed(what))?;
+    if existing.is_some() {
         console.line(&format!(
             "Kept the existing intention {gateway} => {service}"
         ));
@@ -113,7 +112,7 @@ fn export(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let peers = flags.given("consumer-peers").ok_or_else(|| {
         Failure::text("Missing the required -consumer-peers or -consumer-partitions flag")
     })?;
-    change(
+    update_entry(
         &Agent::new(console, flags)?,
         "default",
         |entry: &mut ExportedServices| {
@@ -122,13 +121,13 @@ fn export(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 name: name.to_owned(),
                 ..ExportedService::default()
             };
-            let service = item(&mut entry.services, new, |service| service.name == name);
+            let service = find_or_push(&mut entry.services, new, |service| service.name == name);
             for peer in peers.split(',') {
                 let new = Consumer {
                     peer: peer.to_owned(),
                     ..Consumer::default()
                 };
-                item(&mut service.consumers, new, |consumer| {
+                find_or_push(&mut service.consumers, new, |consumer| {
                     consumer.peer == peer
                 });
             }
@@ -164,39 +163,41 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct Stored {
+struct StoredEntry {
     modify_index: u64,
     #[serde(flatten)]
     fields: Opaque,
 }
 
-/// Reads an entry or begins a new one, and writes it back unless somebody else has changed it. An
-/// entry with a field of a later version is refused, so that the field is not lost.
-fn change<T>(agent: &Agent, name: &str, edit: impl FnOnce(&mut T)) -> Result<(), Failure>
+/// Reads an entry, or starts from an empty one, applies `edit`, and writes it back with
+/// check-and-set. An entry with a field from a later version is refused, so that the field is not
+/// lost.
+fn update_entry<T>(agent: &Agent, name: &str, edit: impl FnOnce(&mut T)) -> Result<(), Failure>
 where
     T: EntryKind + Serialize + DeserializeOwned,
 {
     let path = format!("{}/{name}", T::KIND);
     let what = &format!("Error changing config entry {path}");
-    let stored: Stored = agent
+    let stored: StoredEntry = agent
         .find("/v1/config/", &path, &[])
         .map_err(failed(what))?
         .unwrap_or_default();
     let mut entry = T::deserialize(stored.fields.0).map_err(failed(what))?;
     edit(&mut entry);
     let params = [("cas", &*stored.modify_index.to_string())];
-    if agent
+    let is_written = agent
         .write("PUT", ("/v1/config", ""), &params, &entry)
-        .map_err(failed(what))?
-    {
+        .map_err(failed(what))?;
+    if is_written {
         Ok(())
     } else {
         Err(failed(what)("it was changed at the same time: try again"))
     }
 }
 
-/// The item of a list that is wanted. If there is none, `new` is added.
-fn item<T>(list: &mut Vec<T>, new: T, is_wanted: impl Fn(&T) -> bool) -> &mut T {
+/// Returns the first item of `list` that `is_wanted`. If there is none, it appends `new` and
+/// returns that.
+fn find_or_push<T>(list: &mut Vec<T>, new: T, is_wanted: impl Fn(&T) -> bool) -> &mut T {
     match list.iter().position(is_wanted) {
         Some(position) => &mut list[position],
         None => list.push_mut(new),

@@ -17,7 +17,7 @@ pub(crate) struct GatewayCertificates {
 }
 
 impl GatewayCertificates {
-    /// None if the flags name no files.
+    /// Loads the certificates that the flags name. Returns `None` if they name no files.
     pub fn open(flags: &Parsed) -> Result<Option<GatewayCertificates>, Failure> {
         let certificates = flags.list("cert-file");
         let keys = flags.list("key-file");
@@ -45,8 +45,8 @@ impl GatewayCertificates {
         Ok(Some(GatewayCertificates { store, tls }))
     }
 
-    /// Warns before a certificate expires: in the log as long as the runtime lasts, and in
-    /// `tribune status` as long as the reporter does.
+    /// Starts to warn about certificates that are about to expire. The warnings appear in the log
+    /// while the async runtime runs, and in `tribune status` until the returned reporter stops.
     pub fn start(self, client: &Client, id: &str) -> (PublicTls, FileReporter) {
         let GatewayCertificates { store, tls } = self;
         tokio::spawn(boxed(warn_of_store(store.clone(), INGRESS_GATEWAY)));

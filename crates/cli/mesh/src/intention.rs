@@ -1,4 +1,5 @@
-//! `intention`: which service may call which. Source: recording cli/config.
+//! `intention`: manages the rules that say which service may call which. Source: recording
+//! cli/config.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +16,10 @@ use super::{Agent, read_text};
 const ALL: &str = "/v1/connect/intentions";
 const BY_ID: &str = "/v1/connect/intentions/";
 pub(super) const EXACT: &str = "/v1/connect/intentions/exact";
+/// The exit code of `intention check` after an error. The usual 1 means that the connection is
+/// denied.
+const EXIT_CHECK_ERROR: u8 = 2;
+/// The defaults of a command whose arguments are a source and a destination.
 const OF_PAIR: Command = Command {
     arguments: "[options] SOURCE DESTINATION",
     ..Command::FOR_SERVERS
@@ -54,17 +59,8 @@ service. A deny also closes open connections.
 pub const CHECK: Command = Command {
     name: "intention check",
     synopsis: "Shows whether one service may connect to another",
-    // The exit code 1 means that the connection is denied.
-    bad_flags_code: 2,
-    run: Run::Flags(|console, flags| {
-        check(console, flags).map_err(|why| {
-            if why.text.is_some() {
-                Failure { code: 2, ..why }
-            } else {
-                why
-            }
-        })
-    }),
+    bad_flags_code: EXIT_CHECK_ERROR,
+    run: Run::Flags(check),
     ..OF_PAIR
 };
 
@@ -108,7 +104,7 @@ pub const MATCH: Command = Command {
 /// The response of `intentions/check`.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct Checked {
+pub(crate) struct CheckResponse {
     pub allowed: bool,
 }
 
@@ -118,7 +114,7 @@ fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             "Only one of -allow or -deny may be specified.",
         ));
     }
-    let all = described(console, flags)?;
+    let all = intentions_from_arguments(console, flags)?;
     let agent = Agent::new(console, flags)?;
     for new in &all {
         let pair = [
@@ -126,10 +122,13 @@ fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             ("destination", &new.destination_name),
         ];
         let what = format!("Error creating intention {:?}", new.label());
-        let old = flags
-            .bool("replace")
-            .then(|| agent.find::<Lenient<ApiIntention>>(EXACT, "", &pair));
-        let old = old.transpose().map_err(failed(&what))?.flatten();
+        let old = if flags.bool("replace") {
+            agent
+                .find::<Lenient<ApiIntention>>(EXACT, "", &pair)
+                .map_err(failed(&what))?
+        } else {
+            None
+        };
         let done = match &old {
             None => agent.write("POST", (ALL, ""), &[], new),
             Some(Lenient(old)) if old.id.is_empty() => agent.write("PUT", (EXACT, ""), &pair, new),
@@ -143,8 +142,12 @@ fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The intentions in the files of the arguments, or the one that they name.
-fn described(console: &mut Console, flags: &Parsed) -> Result<Vec<ApiIntention>, Failure> {
+/// Returns the intentions to create: one for each file with `-file`, and otherwise the one between
+/// the two named services.
+fn intentions_from_arguments(
+    console: &mut Console,
+    flags: &Parsed,
+) -> Result<Vec<ApiIntention>, Failure> {
     let name = |given: &String| given.strip_prefix("default/").unwrap_or(given).to_owned();
     match &*flags.words {
         paths @ [_, ..] if flags.bool("file") => {
@@ -171,28 +174,36 @@ fn described(console: &mut Console, flags: &Parsed) -> Result<Vec<ApiIntention>,
 }
 
 fn check(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let is_allowed = is_connection_allowed(console, flags).map_err(|failure| Failure {
+        code: EXIT_CHECK_ERROR,
+        ..failure
+    })?;
+    if is_allowed {
+        console.line("Allowed");
+        Ok(())
+    } else {
+        console.line("Denied");
+        Err(Failure::code(1))
+    }
+}
+
+fn is_connection_allowed(console: &mut Console, flags: &Parsed) -> Result<bool, Failure> {
     let [source, destination] = &*flags.words else {
         return Err(Failure::text(
             "Error: command requires exactly two arguments: src and dst",
         ));
     };
-    let found = Agent::new(console, flags)?.get::<Checked>(
+    let found = Agent::new(console, flags)?.get::<CheckResponse>(
         BY_ID,
         "check",
         &[("source", source), ("destination", destination)],
     );
-    let is_allowed = found
+    Ok(found
         .map_err(failed("Error checking the connection"))?
-        .allowed;
-    console.line(if is_allowed { "Allowed" } else { "Denied" });
-    if is_allowed {
-        Ok(())
-    } else {
-        Err(Failure::code(1))
-    }
+        .allowed)
 }
 
-/// The end of the path, and the parameters, for the intention that the arguments name.
+/// The last segment of the URL path, and the query parameters, that select one intention.
 type Address<'a> = (&'a str, Vec<(&'static str, &'a str)>);
 
 fn address(flags: &Parsed) -> Result<Address<'_>, Failure> {
@@ -273,14 +284,14 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             .map(str::to_owned)
             .to_vec(),
     ];
-    for Lenient(own) in found {
-        let action = own.action.to_string();
+    for Lenient(intention) in found {
+        let action = intention.action.to_string();
         rows.push(vec![
-            own.id,
-            own.source_name,
+            intention.id,
+            intention.source_name,
             action,
-            own.destination_name,
-            own.precedence.to_string(),
+            intention.destination_name,
+            intention.precedence.to_string(),
         ]);
     }
     console.print(&table(&rows));

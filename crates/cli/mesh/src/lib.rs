@@ -16,7 +16,9 @@ pub mod suggest;
 pub mod why;
 pub mod xds;
 
+use tribune_cli_base::input::{InputError, load};
 use tribune_cli_base::{Command, Console};
+use tribune_client::io_text;
 
 use self::agent::Agent;
 
@@ -26,18 +28,36 @@ pub const CONNECT: Command = Command {
     ..Command::PARENT
 };
 
-/// The text of a file, or of the standard input for `-`.
-fn read_text(console: &mut Console, path: &str) -> Result<String, String> {
-    let bytes = tribune_cli_base::input::load(
-        console,
-        &if path == "-" {
-            path.to_owned()
-        } else {
-            format!("@{path}")
-        },
-    )
-    .map_err(|why| why.to_string())?;
-    tribune_api::text::read(&bytes)
-        .map(|text| text.to_string())
-        .map_err(|why| why.to_string())
+/// Why [`read_text`] has failed.
+#[derive(Debug, thiserror::Error)]
+enum ReadError {
+    #[error(transparent)]
+    Input(#[from] InputError),
+    #[error("{0}")]
+    Encoding(String),
+}
+
+impl ReadError {
+    /// Describes the error for a message that already says that a file could not be read.
+    fn cause(&self) -> String {
+        match self {
+            ReadError::Input(InputError::File { verb, path, error }) => {
+                format!("{verb} {}: {}", path.display(), io_text(error))
+            }
+            other => other.to_string(),
+        }
+    }
+}
+
+/// Reads the text of a file, or of standard input if `path` is `-`.
+fn read_text(console: &mut Console, path: &str) -> Result<String, ReadError> {
+    let argument = if path == "-" {
+        path.to_owned()
+    } else {
+        format!("@{path}")
+    };
+    let bytes = load(console, &argument)?;
+    let text =
+        tribune_api::text::read(&bytes).map_err(|error| ReadError::Encoding(error.to_string()))?;
+    Ok(text.into_owned())
 }

@@ -17,16 +17,21 @@ pub(super) const ADDRESS: Flag = Flag::text(
 );
 pub(super) const CA_FILE: Flag = Flag::text(
     "grpc-ca-file",
-    "The CA of that port, which turns TLS on. Also CONSUL_GRPC_CACERT.",
+    "The CA file for the gRPC port, which turns TLS on. Also CONSUL_GRPC_CACERT.",
 );
 pub(super) const CA_PATH: Flag = Flag::text(
     "grpc-ca-path",
-    "A directory of such CAs. Also CONSUL_GRPC_CAPATH.",
+    "A directory of CA files for the gRPC port. Also CONSUL_GRPC_CAPATH.",
 );
-pub(super) const CLIENT_CERT: Flag =
-    Flag::text("grpc-client-cert", "A certificate to present at that port.");
-pub(super) const CLIENT_KEY: Flag = Flag::text("grpc-client-key", "The key of that certificate.");
+pub(super) const CLIENT_CERT: Flag = Flag::text(
+    "grpc-client-cert",
+    "A client certificate for the gRPC port.",
+);
+pub(super) const CLIENT_KEY: Flag =
+    Flag::text("grpc-client-key", "The private key for -grpc-client-cert.");
 
+/// Returns the address, the token and the TLS settings with which a proxy reaches the agent's gRPC
+/// port.
 pub(super) fn find(
     console: &mut Console,
     agent: &Agent,
@@ -55,23 +60,7 @@ pub(super) fn find(
         Some(address) => address,
         None => ask_agent(console, agent, has_own_ca)?,
     };
-    let (address, has_tls) = match given.split_once("://").unwrap_or(("", &given)) {
-        ("unix", "") => return Err(Failure::text("-grpc-addr: a path must follow unix://")),
-        ("unix", _) => (given.clone(), has_own_ca),
-        (scheme @ ("" | "http" | "https"), rest) => {
-            let (host, port) =
-                super::registration::address(ADDRESS.name, rest.trim_end_matches('/'))?;
-            (
-                joined(host, port.into()),
-                scheme == "https" || scheme.is_empty() && has_own_ca,
-            )
-        }
-        (scheme, _) => {
-            return Err(Failure::text(format!(
-                "-grpc-addr: unknown scheme {scheme:?}"
-            )));
-        }
-    };
+    let (address, has_tls) = parse_address(&given, has_own_ca)?;
     if !has_tls && flags.given(CLIENT_CERT.name).is_some() {
         return Err(Failure::text(
             "-grpc-client-cert needs TLS: set -grpc-ca-file",
@@ -91,7 +80,29 @@ pub(super) fn find(
     })
 }
 
-/// What `agent/self` says of the gRPC ports.
+/// Returns the address in the form that a bootstrap needs, and whether it uses TLS. Unless the
+/// scheme is `http` or `https`, a CA that is given for the gRPC port turns TLS on.
+fn parse_address(given: &str, has_own_ca: bool) -> Result<(String, bool), Failure> {
+    let (scheme, rest) = given.split_once("://").unwrap_or(("", given));
+    let has_tls = match scheme {
+        "unix" if rest.is_empty() => {
+            return Err(Failure::text("-grpc-addr: a path must follow unix://"));
+        }
+        "unix" => return Ok((given.to_owned(), has_own_ca)),
+        "https" => true,
+        "http" => false,
+        "" => has_own_ca,
+        _ => {
+            return Err(Failure::text(format!(
+                "-grpc-addr: unknown scheme {scheme:?}"
+            )));
+        }
+    };
+    let (host, port) = super::registration::address(ADDRESS.name, rest.trim_end_matches('/'))?;
+    Ok((joined(host, port.into()), has_tls))
+}
+
+/// The part of the response of `/v1/agent/self` that describes the gRPC ports.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct AgentSelf {
@@ -107,7 +118,7 @@ struct XdsInfo {
     ports: GrpcPorts,
 }
 
-/// A closed port is -1.
+/// The agent's gRPC ports. The agent reports -1 for a port that is disabled.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct GrpcPorts {
@@ -124,7 +135,7 @@ struct GrpcAddresses {
     addresses: Option<Vec<String>>,
 }
 
-/// The gRPC port is on the host of the API.
+/// Asks the agent for its gRPC port, and returns that port's address on the host of the HTTP API.
 fn ask_agent(console: &mut Console, agent: &Agent, prefers_tls: bool) -> Result<String, Failure> {
     let host = tribune_client::raw::host(&agent.client);
     let about = match agent.get::<AgentSelf>("/v1/agent/self", "", &[]) {
@@ -174,7 +185,7 @@ fn read_tls(
     server_name: String,
 ) -> Result<LinkTls, Failure> {
     const WHAT: &str = "Error reading the CA of the gRPC port";
-    let mut files = Vec::from_iter(ca_file.clone());
+    let mut files: Vec<PathBuf> = ca_file.iter().cloned().collect();
     let mut ca_pem = String::new();
     if let Some(folder) = ca_path {
         let entries = folder
@@ -188,27 +199,22 @@ fn read_tls(
         );
     }
     for path in &files {
-        // A file may also contain a key, which must not reach the bootstrap.
-        let text = tls::read(path).map_err(failed(WHAT))?;
-        const END: &str = "-----END CERTIFICATE-----\n";
-        let text = String::from_utf8_lossy(&text);
-        let blocks = text
-            .split_inclusive(END)
-            .filter(|block| block.ends_with(END));
-        ca_pem.extend(blocks.filter_map(|block| block.get(block.rfind("-----BEGIN")?..)));
+        let bytes = tls::read(path).map_err(failed(WHAT))?;
+        ca_pem += &certificates_only(&String::from_utf8_lossy(&bytes));
     }
     if files.is_empty() {
         return Err(Failure::text(
             "The gRPC port uses TLS: name its CA with -grpc-ca-file, or set ports.grpc on the \
              agent",
         ));
-    } else if ca_pem.is_empty() || Credentials::trusting(&ca_pem).is_none() {
+    }
+    if ca_pem.is_empty() || Credentials::trusting(&ca_pem).is_none() {
         return Err(Failure::text(format!(
             "{WHAT}: there is no valid PEM certificate in {files:?}"
         )));
     }
-    let [cert_file, key_file] =
-        [CLIENT_CERT, CLIENT_KEY].map(|flag| absolute(flags.given(flag.name).map(Path::new)));
+    let cert_file = absolute(flags.given(CLIENT_CERT.name).map(Path::new))?;
+    let key_file = absolute(flags.given(CLIENT_KEY.name).map(Path::new))?;
     if cert_file.is_empty() != key_file.is_empty() {
         return Err(Failure::text(
             "Give both -grpc-client-cert and -grpc-client-key",
@@ -216,24 +222,54 @@ fn read_tls(
     }
     Ok(LinkTls {
         ca_pem,
-        ca_file: absolute(ca_file.as_deref()),
+        ca_file: absolute(ca_file.as_deref())?,
         cert_file,
         key_file,
         server_name,
     })
 }
 
-/// The program that reads the bootstrap may run in another directory.
-fn absolute(path: Option<&Path>) -> String {
-    path.and_then(|path| std::path::absolute(path).ok())
-        .unwrap_or_default()
-        .display()
-        .to_string()
+/// Returns the certificates in a PEM file. The file may also contain a private key, which must not
+/// end up in the bootstrap.
+fn certificates_only(pem: &str) -> String {
+    const END: &str = "-----END CERTIFICATE-----\n";
+    let mut certificates = String::new();
+    for block in pem.split_inclusive(END) {
+        if block.ends_with(END)
+            && let Some(start) = block.rfind("-----BEGIN")
+        {
+            certificates += &block[start..];
+        }
+    }
+    certificates
 }
 
+/// Makes a path absolute, because the program that reads the bootstrap may run in another
+/// directory. Without a path, the result is empty, which the bootstrap takes to mean "no file".
+fn absolute(path: Option<&Path>) -> Result<String, Failure> {
+    let Some(path) = path else {
+        return Ok(String::new());
+    };
+    let absolute =
+        std::path::absolute(path).map_err(failed(format!("Error resolving the path {path:?}")))?;
+    Ok(absolute.display().to_string())
+}
+
+/// Formats `host:port`. An empty host and `localhost` become `127.0.0.1`.
 pub(super) fn joined(host: &str, port: u64) -> String {
     match host {
         "" | "localhost" => format!("127.0.0.1:{port}"),
         _ => host_and_port(host, port),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_that_cannot_be_resolved_is_an_error_instead_of_no_file() {
+        assert!(absolute(Some(Path::new(""))).is_err());
+        assert_eq!(absolute(None).unwrap(), "");
     }
 }

@@ -15,7 +15,7 @@ use tribune_sidecar::{Options, stream, traces};
 use tribune_xds::bootstrap::{BootstrappedProxy, ForeignBootstrap};
 
 use super::gateway_certificates::GatewayCertificates;
-use super::registration::{self, Wanted, find_proxy};
+use super::registration::{self, ProxySelector, find_proxy};
 use super::{Agent, read_text};
 
 pub const COMMAND: Command = Command {
@@ -40,7 +40,7 @@ agent and the servers are down, until its certificate expires.
         ),
         Flag::text(
             "certificate-dir",
-            "A directory with such certificates and their keys.",
+            "A directory with an ingress gateway's certificates and their keys.",
         ),
         Flag::uint(
             "concurrency",
@@ -48,7 +48,7 @@ agent and the servers are down, until its certificate expires.
         ),
         Flag::bool(
             "disable-hot-restart",
-            "Accepted as Envoy accepts it; it has no effect.",
+            "Accepted for compatibility with Envoy; it has no effect.",
         ),
         Flag::text(
             "gateway",
@@ -71,7 +71,10 @@ agent and the servers are down, until its certificate expires.
             "register",
             "With -service: register the proxy while it runs.",
         ),
-        Flag::text("register-id", "A suffix for the ID of that registration."),
+        Flag::text(
+            "register-id",
+            "With -register: a suffix for the ID of the registration.",
+        ),
         Flag::text(
             "service",
             "The name of the service, for a proxy without a registration.",
@@ -97,11 +100,15 @@ agent and the servers are down, until its certificate expires.
 const THREADS_MAX: usize = 256;
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let threads = usize::try_from(flags.uint("concurrency").unwrap_or(1))
-        .ok()
-        .filter(|count| (1..=THREADS_MAX).contains(count));
-    let threads = threads
-        .ok_or_else(|| Failure::text(format!("-concurrency must be from 1 to {THREADS_MAX}")))?;
+    let threads = match usize::try_from(flags.uint("concurrency").unwrap_or(1)) {
+        Ok(count @ 1..=THREADS_MAX) => count,
+        _ => {
+            return Err(Failure::text(format!(
+                "-concurrency must be from 1 to {THREADS_MAX}"
+            )));
+        }
+    };
+    // `-l` takes Envoy's names for the log levels.
     let level = match flags.text_or("l", "info") {
         "warning" => "warn",
         "critical" | "off" => "error",
@@ -111,22 +118,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     rlimit::raise();
     let certificates = GatewayCertificates::open(flags)?;
     let traces = trace_settings(console, flags)?;
-    let (agent, (id, described)) = if let Some(path) = flags.given("c") {
-        if ["proxy-id", "sidecar-for", "service"]
-            .iter()
-            .any(|name| flags.given(name).is_some())
-        {
-            return Err(Failure::text(
-                "The file of -c names the proxy, so no other flag may",
-            ));
-        }
-        from_bootstrap(console, path).map(|(agent, id)| (agent, (id, None)))?
-    } else {
-        let agent = Agent::new(console, flags)?;
-        let proxy = identify(console, &agent, flags)?;
-        (agent, proxy)
+    let (agent, ProxyIdentity { id, service_json }) = connect(console, flags)?;
+    let name = match service_json {
+        Some(json) => ProxyName::Described(json),
+        None => ProxyName::Registered(id.clone()),
     };
-    let name = described.map_or_else(|| ProxyName::Registered(id.clone()), ProxyName::Described);
     let ended = agent.runtime.block_on(async {
         let mut ends = Ends::listen().map_err(failed("Error"))?;
         let (sender, updates) = mpsc::channel(1);
@@ -149,26 +145,16 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             () = ends.next() => Ok(()),
         };
         let leave = async {
-            let route = "/v1/agent/service/deregister/";
-            if flags.bool("register")
-                && let Err(error) = tribune_client::raw::send(
-                    &agent.client,
-                    "PUT",
-                    route,
-                    &id,
-                    &serde_json::Value::Null,
-                )
-                .await
-            {
-                console.error(&format!("Error deregistering the proxy: {error}"));
+            if flags.bool("register") {
+                deregister(console, &agent, &id).await;
             }
             proxy.await;
             if let Some(reporter) = reporter {
                 reporter.stop().await;
             }
         };
-        tokio::select! {
-            () = leave => ended,
+        // A second signal cuts the shutdown short.
+        tokio::select! { () = leave => ended,
             () = ends.next() => std::process::exit(1),
         }
     });
@@ -176,7 +162,16 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     ended
 }
 
-/// The flags win over OpenTelemetry's environment variables.
+async fn deregister(console: &mut Console, agent: &Agent, id: &str) {
+    let route = "/v1/agent/service/deregister/";
+    let request =
+        tribune_client::raw::send(&agent.client, "PUT", route, id, &serde_json::Value::Null);
+    if let Err(error) = request.await {
+        console.error(&format!("Error deregistering the proxy: {error}"));
+    }
+}
+
+/// Returns the settings for traces. Flags override OpenTelemetry's environment variables.
 fn trace_settings(console: &Console, flags: &Parsed) -> Result<Option<TraceSettings>, Failure> {
     let lookup = |name: &str| console.variable(name);
     let mut settings = match flags.given("otlp-endpoint") {
@@ -196,62 +191,103 @@ fn trace_settings(console: &Console, flags: &Parsed) -> Result<Option<TraceSetti
     Ok(settings)
 }
 
-/// The id of the proxy, and its service as JSON if it has no registration.
-fn identify(
-    console: &Console,
-    agent: &Agent,
-    flags: &Parsed,
-) -> Result<(String, Option<String>), Failure> {
-    let mut ways =
-        ["proxy-id", "sidecar-for", "service"].map(|name| flags.given(name).map(str::to_owned));
-    if ways.iter().all(Option::is_none) {
-        ways = [
-            console.variable("CONNECT_PROXY_ID"),
-            console.variable("CONNECT_SIDECAR_FOR"),
-            None,
-        ];
+/// Which proxy the command runs.
+struct ProxyIdentity {
+    id: String,
+    /// The proxy's service definition as JSON, if the proxy runs without a registration.
+    service_json: Option<String>,
+}
+
+impl ProxyIdentity {
+    fn registered(id: String) -> ProxyIdentity {
+        ProxyIdentity {
+            id,
+            service_json: None,
+        }
     }
-    let describes = flags.bool("register")
-        || ["listen", "service-addr", "upstream"]
-            .iter()
-            .any(|name| flags.given(name).is_some());
-    let find = |wanted: Wanted<'_>| Ok((find_proxy(agent, wanted)?, None));
-    match ways {
-        [_, _, None] if describes => Err(Failure::text(
+}
+
+/// Finds the agent and the proxy, either in the bootstrap file of `-c` or from the other flags.
+fn connect(console: &mut Console, flags: &Parsed) -> Result<(Agent, ProxyIdentity), Failure> {
+    let Some(path) = flags.given("c") else {
+        let agent = Agent::new(console, flags)?;
+        let identity = identify(console, &agent, flags)?;
+        return Ok((agent, identity));
+    };
+    if is_any_given(flags, &["proxy-id", "sidecar-for", "service"]) {
+        return Err(Failure::text(
+            "-c already names the proxy: leave out -proxy-id, -sidecar-for and -service",
+        ));
+    }
+    let (agent, id) = from_bootstrap(console, path)?;
+    Ok((agent, ProxyIdentity::registered(id)))
+}
+
+fn is_any_given(flags: &Parsed, names: &[&str]) -> bool {
+    names.iter().any(|name| flags.given(name).is_some())
+}
+
+/// Identifies the proxy from the flags or the environment.
+fn identify(console: &Console, agent: &Agent, flags: &Parsed) -> Result<ProxyIdentity, Failure> {
+    let mut proxy_id = flags.given("proxy-id").map(str::to_owned);
+    let mut sidecar_for = flags.given("sidecar-for").map(str::to_owned);
+    let service = flags.given("service");
+    if !is_any_given(flags, &["proxy-id", "sidecar-for", "service"]) {
+        proxy_id = console.variable("CONNECT_PROXY_ID");
+        sidecar_for = console.variable("CONNECT_SIDECAR_FOR");
+    }
+    let describes_service =
+        flags.bool("register") || is_any_given(flags, &["listen", "service-addr", "upstream"]);
+    if describes_service && service.is_none() {
+        return Err(Failure::text(
             "-listen, -register, -service-addr and -upstream need -service",
-        )),
-        [Some(id), None, None] => Ok((id, None)),
-        [None, Some(id), None] => find(Wanted::SidecarOf(&id)),
-        [None, None, Some(name)] if flags.bool("register") => {
-            let service = registration::of_built_in(&name, flags)?;
-            agent
-                .register(&service)
-                .map_err(failed("Error registering the proxy"))?;
-            Ok((service.id, None))
+        ));
+    }
+    match (proxy_id, sidecar_for, service) {
+        (Some(proxy_id), None, None) => Ok(ProxyIdentity::registered(proxy_id)),
+        (None, Some(service_id), None) => {
+            find_proxy(agent, ProxySelector::SidecarOf(&service_id)).map(ProxyIdentity::registered)
         }
-        [None, None, Some(name)] if flags.given("gateway").is_some() => {
-            find(Wanted::GatewayNamed(&name))
-        }
-        [None, None, Some(name)] => {
-            let given = registration::of_built_in(&name, flags)?;
-            let service = NodeService {
-                kind: given.kind,
-                id: given.id,
-                address: given.address,
-                port: given.port,
-                proxy: given.proxy.unwrap_or_default(),
-                ..NodeService::default()
-            };
-            let json = serde_json::to_string(&service).map_err(failed("Error"))?;
-            Ok((name, Some(json)))
-        }
+        (None, None, Some(name)) => identify_by_service(agent, name, flags),
         _ => Err(Failure::with_usage(
             "Give one of -sidecar-for, -proxy-id and -service",
         )),
     }
 }
 
-/// The agent and the proxy that Envoy's bootstrap names.
+/// Identifies the proxy for `-service=NAME`. With `-register`, it registers the proxy first.
+fn identify_by_service(
+    agent: &Agent,
+    name: &str,
+    flags: &Parsed,
+) -> Result<ProxyIdentity, Failure> {
+    if flags.bool("register") {
+        let service = registration::of_built_in(name, flags)?;
+        agent
+            .register(&service)
+            .map_err(failed("Error registering the proxy"))?;
+        return Ok(ProxyIdentity::registered(service.id));
+    }
+    if flags.given("gateway").is_some() {
+        return find_proxy(agent, ProxySelector::GatewayNamed(name)).map(ProxyIdentity::registered);
+    }
+    let given = registration::of_built_in(name, flags)?;
+    let service = NodeService {
+        kind: given.kind,
+        id: given.id,
+        address: given.address,
+        port: given.port,
+        proxy: given.proxy.unwrap_or_default(),
+        ..NodeService::default()
+    };
+    let json = serde_json::to_string(&service).map_err(failed("Error"))?;
+    Ok(ProxyIdentity {
+        id: name.to_owned(),
+        service_json: Some(json),
+    })
+}
+
+/// Reads an Envoy bootstrap file, and returns a client for its agent and the id of its proxy.
 fn from_bootstrap(console: &mut Console, path: &str) -> Result<(Agent, String), Failure> {
     let what = &format!("Error reading {path}");
     let text = read_text(console, path).map_err(failed(what))?;
@@ -267,13 +303,8 @@ fn from_bootstrap(console: &mut Console, path: &str) -> Result<(Agent, String), 
         files.key_file = non_empty(given.key_file).map(Into::into);
         files.server_name = non_empty(given.server_name);
         let roots = Credentials::trusting(&given.ca_pem).ok_or_else(foreign)?;
-        tls = Some(
-            roots
-                .with_identity(files)
-                .map_err(failed(what))?
-                .client_config(true)
-                .0,
-        );
+        let credentials = roots.with_identity(files).map_err(failed(what))?;
+        tls = Some(credentials.client_config(true).0);
     }
     let client = tribune_client::raw::with_tls(config, tls).map_err(failed(what))?;
     Ok((

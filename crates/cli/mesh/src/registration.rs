@@ -14,40 +14,41 @@ use tribune_ordering::CollectOrdered as _;
 
 use crate::{Agent, link};
 
-/// Makes the agent ask a server for the token's permissions, which may just have been repaired.
+/// A query parameter that makes the agent ask a server for the token's permissions instead of using
+/// its cache. The user may have just fixed those permissions.
 pub(crate) const CURRENT_PERMISSIONS: (&str, &str) = ("consistent", "true");
 
 const CHECK_INTERVAL: GoDuration = GoDuration::from_secs(10);
 
 /// How a command names one of its agent's proxies.
 #[derive(Clone, Copy)]
-pub(crate) enum Wanted<'a> {
-    /// By the id of its service.
+pub(crate) enum ProxySelector<'a> {
+    /// The sidecar of the service with this id.
     SidecarOf(&'a str),
     GatewayNamed(&'a str),
     GatewayOfKind(ProxyKind),
 }
 
-/// The id of the only such proxy.
-pub(crate) fn find_proxy(agent: &Agent, wanted: Wanted<'_>) -> Result<String, Failure> {
+/// Returns the id of the one proxy on the agent that `selector` matches.
+pub(crate) fn find_proxy(agent: &Agent, selector: ProxySelector<'_>) -> Result<String, Failure> {
     let all: BTreeMap<String, AgentService> = agent
         .get("/v1/agent/services", "", &[CURRENT_PERMISSIONS])
         .map_err(failed("Error reading the agent's services"))?;
-    let (what, name) = match wanted {
-        Wanted::SidecarOf(id) => ("sidecar proxy", id),
-        Wanted::GatewayNamed(name) => ("gateway", name),
-        Wanted::GatewayOfKind(kind) => ("gateway", kind.into()),
+    let (what, name) = match selector {
+        ProxySelector::SidecarOf(id) => ("sidecar proxy", id),
+        ProxySelector::GatewayNamed(name) => ("gateway", name),
+        ProxySelector::GatewayOfKind(kind) => ("gateway", kind.into()),
     };
     let mut matching = all.into_iter().filter(|(_, service)| {
-        let own = match wanted {
-            Wanted::SidecarOf(_) => service
+        let compared = match selector {
+            ProxySelector::SidecarOf(_) => service
                 .proxy
                 .as_ref()
                 .map_or("", |proxy| &proxy.destination_service_id),
-            Wanted::GatewayNamed(_) => &service.service,
-            Wanted::GatewayOfKind(_) => &service.kind,
+            ProxySelector::GatewayNamed(_) => &service.service,
+            ProxySelector::GatewayOfKind(_) => &service.kind,
         };
-        !service.kind.is_empty() && own.eq_ignore_ascii_case(name)
+        !service.kind.is_empty() && compared.eq_ignore_ascii_case(name)
     });
     match (matching.next(), matching.next()) {
         (Some((id, _)), None) => Ok(id),
@@ -74,13 +75,13 @@ pub(crate) fn unknown_gateway(flag: &str) -> Failure {
     ))
 }
 
-/// The flags of `connect proxy` as a service.
+/// Builds the service definition of a built-in proxy from the flags of `connect proxy`.
 pub(crate) fn of_built_in(name: &str, flags: &Parsed) -> Result<ServiceDefinition, Failure> {
     let listen = flags
         .given("listen")
         .map(|text| address("listen", text))
         .transpose()?;
-    let (kind, own_name, proxy) = match flags.given("gateway") {
+    let (kind, proxy_name, proxy) = match flags.given("gateway") {
         None => (
             ProxyKind::Sidecar,
             format!("{name}-proxy"),
@@ -103,8 +104,8 @@ pub(crate) fn of_built_in(name: &str, flags: &Parsed) -> Result<ServiceDefinitio
         .unwrap_or_default();
     let mut service = ServiceDefinition {
         kind: kind.to_string(),
-        id: own_name.clone() + &suffix,
-        name: own_name,
+        id: proxy_name.clone() + &suffix,
+        name: proxy_name,
         proxy: Some(proxy),
         ..ServiceDefinition::default()
     };
@@ -139,10 +140,13 @@ fn sidecar(name: &str, flags: &Parsed) -> Result<ConnectProxy, Failure> {
 
 fn upstream(text: &str) -> Result<Upstream, Failure> {
     let (name, local) = text.split_once(':').unwrap_or(("", text));
-    let Some((host, port)) = address("upstream", local).ok().filter(|_| !name.is_empty()) else {
-        return Err(Failure::text(format!(
-            "-upstream={text}: give a service and a port, such as db:9191"
-        )));
+    let (host, port) = match address("upstream", local) {
+        Ok(address) if !name.is_empty() => address,
+        _ => {
+            return Err(Failure::text(format!(
+                "-upstream={text}: give a service and a port, such as db:9191"
+            )));
+        }
     };
     let (name, kind) = match name.strip_suffix(".query") {
         Some(query) => (query, "prepared_query"),
@@ -157,20 +161,20 @@ fn upstream(text: &str) -> Result<Upstream, Failure> {
     })
 }
 
-/// The flags of `connect envoy` as a service.
+/// Builds the service definition of a gateway from the flags of `connect envoy`.
 pub(crate) fn of_envoy_gateway(
     kind: ProxyKind,
     id: Option<&str>,
     flags: &Parsed,
 ) -> Result<ServiceDefinition, Failure> {
     let name = flags.given("service").unwrap_or(kind.into());
-    let own = binding("address", flags.given("address").unwrap_or(":8443"))?;
+    let advertised = binding("address", flags.given("address").unwrap_or(":8443"))?;
     let mut bindings = Vec::new();
     for text in flags.list("bind-address") {
         let (name, text) = text.split_once('=').unwrap_or(("default", text));
         bindings.push((name.to_owned(), binding("bind-address", text)?));
     }
-    let checked = bindings.first().map_or(&own, |(_, binding)| binding);
+    let checked = bindings.first().map_or(&advertised, |(_, binding)| binding);
     let mut check = listening_check(kind.into(), &checked.address, checked.port);
     if let Some(time) = flags.given("deregister-after-critical") {
         check.deregister_critical_service_after =
@@ -180,8 +184,8 @@ pub(crate) fn of_envoy_gateway(
         kind: kind.to_string(),
         id: id.unwrap_or(name).to_owned(),
         name: name.to_owned(),
-        address: own.address,
-        port: own.port.into(),
+        address: advertised.address,
+        port: advertised.port.into(),
         check: Some(check),
         ..ServiceDefinition::default()
     };
@@ -229,7 +233,7 @@ fn listening_check(subject: &str, host: &str, port: u16) -> CheckDefinition {
     }
 }
 
-/// The host, which may be empty, and the port in the value of a flag.
+/// Parses the value of a flag as `HOST:PORT` or `PORT`. The host is empty if only a port is given.
 pub(crate) fn address<'a>(flag: &str, text: &'a str) -> Result<(&'a str, u16), Failure> {
     let (host, port) = text.rsplit_once(':').unwrap_or(("", text));
     let host = if host == "localhost" {

@@ -1,6 +1,6 @@
 //! `intention suggest`: the intentions that keep today's traffic working under default deny.
 //!
-//! Invariant: it allows only what is allowed now. Consul has no such command.
+//! Invariant: it suggests only calls that are already allowed. Consul has no such command.
 
 use std::collections::BTreeSet;
 
@@ -40,11 +40,13 @@ also names the upstreams that nobody has called yet.
 /// The traffic of all datacenters.
 struct Observed {
     pairs: Vec<TrafficPair>,
-    /// The services with callers that are missing from the pairs.
+    /// The services that have more callers than the servers count, so that some are missing from
+    /// `pairs`.
     incomplete: BTreeSet<String>,
 }
 
-/// Intentions hold in all datacenters, and each sees only the calls that arrive there.
+/// Reads the traffic of every datacenter, because intentions apply in all of them, but each one
+/// sees only the calls that arrive there.
 fn observed(agent: &Agent, flags: &Parsed) -> Result<Observed, Failure> {
     let datacenters: Vec<String> = match flags.text_or("datacenter", "") {
         "" => agent
@@ -98,7 +100,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         console.error(&format!(
             "Warning: there are more callers than are counted, so these services may need further \
              intentions before you deny the rest: {}",
-            Vec::from_iter(incomplete).join(", ")
+            incomplete.into_iter().collect::<Vec<_>>().join(", ")
         ));
     } else if pairs.is_empty() {
         console.error("No traffic was observed between the services that your token may read.");
@@ -108,14 +110,16 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// True if only the default policy or the intention for all pairs allows its calls.
+/// Returns true if the pair's calls are allowed only by the default policy or by the intention `*
+/// => *`.
 fn needs_intention(pair: &TrafficPair) -> bool {
     pair.action == Verdict::Allow
         && ["", "* => *"].contains(&&*pair.intention)
         && (pair.is_observed || pair.is_declared)
 }
 
-/// False if a command would read one of them as something else.
+/// Returns false if `intention create` would misread one of the two names, for example as a
+/// wildcard or a flag.
 fn has_plain_names(pair: &TrafficPair) -> bool {
     [&pair.source, &pair.destination].iter().all(|name| {
         !name.contains(['*', '/']) && !name.starts_with('-') && !name.contains(char::is_control)

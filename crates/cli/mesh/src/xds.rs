@@ -68,17 +68,14 @@ configuration, or still waits for it.
 
 fn write_bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let is_grpc = match flags.text_or("format", "grpc") {
-        "grpc"
-            if flags
-                .given("service")
-                .or(flags.given("admin-bind"))
-                .is_some() =>
-        {
-            return Err(Failure::text("-service and -admin-bind need -format=envoy"));
-        }
-        format @ ("grpc" | "envoy") => format == "grpc",
+        "grpc" => true,
+        "envoy" => false,
         other => return Err(Failure::text(format!("-format={other}: use grpc or envoy"))),
     };
+    let has_envoy_flags = flags.given("service").is_some() || flags.given("admin-bind").is_some();
+    if is_grpc && has_envoy_flags {
+        return Err(Failure::text("-service and -admin-bind need -format=envoy"));
+    }
     let agent = Agent::new(console, flags)?;
     let link = link::find(console, &agent, flags)?;
     let id = flags
@@ -106,16 +103,16 @@ fn write_bootstrap(console: &mut Console, flags: &Parsed) -> Result<(), Failure>
         console.data(text.as_bytes());
         return Ok(());
     };
-    // Only its owner can read it.
-    let written = tempfile::NamedTempFile::new_in(Path::new(path).with_file_name(".")).and_then(
-        |mut file| {
-            file.write_all(text.as_bytes())?;
-            Ok(file.persist(path)?)
-        },
-    );
-    written
-        .map(drop)
-        .map_err(failed(&format!("Error writing {path}")))
+    write_private(Path::new(path), &text).map_err(failed(format!("Error writing {path}")))
+}
+
+/// Replaces a file atomically with one that only its owner can read, because a bootstrap contains
+/// the token.
+fn write_private(path: &Path, text: &str) -> std::io::Result<()> {
+    let mut file = tempfile::NamedTempFile::new_in(path.with_file_name("."))?;
+    file.write_all(text.as_bytes())?;
+    file.persist(path)?;
+    Ok(())
 }
 
 fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -129,11 +126,8 @@ fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             .to_vec(),
     ];
     for client in &clients {
-        let status = [
-            vec![client.fault().unwrap_or("ok".to_owned())],
-            client.warnings.clone(),
-        ]
-        .concat();
+        let mut status = vec![client.fault().unwrap_or("ok".to_owned())];
+        status.extend_from_slice(&client.warnings);
         let XdsClient {
             id,
             program,

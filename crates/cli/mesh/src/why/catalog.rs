@@ -1,22 +1,23 @@
-//! What `why connection` reads of the cluster: entries, instances, and the state of their proxies.
+//! Reads what `why connection` needs from the cluster: configuration entries, instances, and the
+//! state of their proxies.
 
 use std::fmt::Display;
 
 use serde::de::DeserializeOwned;
 use tribune_api::health::{CheckServiceNode, HealthCheck};
 use tribune_api::service::panic_threshold::is_maintenance;
-use tribune_cli_base::failed;
+use tribune_cli_base::{Failure, failed};
 use tribune_mesh_model::codec::Opaque;
 use tribune_mesh_model::entry::Entry;
 use tribune_mesh_model::stream::{NOTE_START, XdsClient};
 use tribune_mesh_model::{EntryTables, kind};
 use tribune_mesh_rules::plan::PlanInputs;
 
-use super::{PROBES_MAX, Stop};
+use super::{PROBES_MAX, StepError};
 use crate::Agent;
 use crate::agent::Params;
 
-/// What a plan depends on, apart from intentions.
+/// The kinds of configuration entries that a proxy's plan depends on, apart from intentions.
 const KINDS: [&str; 8] = [
     kind::PROXY_DEFAULTS,
     kind::MESH,
@@ -35,7 +36,7 @@ pub(super) struct Catalog {
 }
 
 impl Catalog {
-    pub fn read(agent: Agent, datacenter: Option<&str>) -> Result<Catalog, Stop> {
+    pub fn read(agent: Agent, datacenter: Option<&str>) -> Result<Catalog, StepError> {
         let mut catalog = Catalog {
             agent,
             entries: EntryTables::default(),
@@ -43,34 +44,29 @@ impl Catalog {
         };
         catalog.datacenter = match datacenter {
             Some(name) => name.to_lowercase(),
-            // The agent's own comes first.
-            None => catalog
-                .get::<Vec<String>>("/v1/catalog/datacenters", "", &[])?
-                .into_iter()
-                .next()
-                .unwrap_or_default(),
+            None => own_datacenter(catalog.get("/v1/catalog/datacenters", "", &[])?)?,
         };
         for kind in KINDS {
             for Opaque(json) in catalog.get::<Vec<Opaque>>("/v1/config/", kind, &[])? {
                 let (entry, _) =
-                    Entry::decode_as(kind, &json).map_err(unknown("/v1/config/", kind))?;
+                    Entry::decode_as(kind, &json).map_err(read_failure("/v1/config/", kind))?;
                 catalog.entries.put(entry.to_row());
             }
         }
         Ok(catalog)
     }
 
-    /// The default stands in for what does not exist.
+    /// Reads a route. A response of 404 or `null` gives the type's default, such as an empty list.
     pub fn get<T: DeserializeOwned + Default>(
         &self,
         route: &str,
         name: &str,
         params: Params<'_>,
-    ) -> Result<T, Stop> {
+    ) -> Result<T, StepError> {
         let found = self
             .agent
             .find::<Option<T>>(route, name, params)
-            .map_err(unknown(route, name))?;
+            .map_err(read_failure(route, name))?;
         Ok(found.flatten().unwrap_or_default())
     }
 
@@ -86,40 +82,45 @@ impl Catalog {
         }
     }
 
-    /// Asks the agents of these proxies whether each has its current configuration. Returns what
-    /// else they say.
+    /// Asks the agents of these proxies whether each proxy has its current configuration. Returns
+    /// the agents' other remarks about the proxies.
     ///
     /// # Errors
-    /// With the first proxy that has not.
+    /// Fails at the first proxy whose configuration is rejected, is outdated, or lacks `service`
+    /// because the proxy's token may not read it.
     pub fn check_configuration(
         &self,
         proxies: &[CheckServiceNode],
         service: &str,
-    ) -> Result<Vec<String>, Stop> {
+    ) -> Result<Vec<String>, StepError> {
         let mut notes = Vec::new();
         for (name, row) in self.states(proxies) {
-            match (row.fault(), row.state) {
-                (Some(why), _) => return Err(Stop::Broken(format!("the Envoy {name} {why}"))),
-                (None, Some(state))
-                    if state.outdated.is_some()
-                        || state.forbidden.iter().any(|name| name == service) =>
-                {
-                    return Err(Stop::Broken(format!("{name} {state}")));
-                }
-                (None, state) => notes.extend(state.map(|state| format!("{name} {state}"))),
+            if let Some(why) = row.fault() {
+                return Err(StepError::Broken(format!("the Envoy {name} {why}")));
             }
+            let Some(state) = row.state else {
+                continue;
+            };
+            let note = format!("{name} {state}");
+            let is_forbidden = state.forbidden.iter().any(|forbidden| forbidden == service);
+            if state.outdated.is_some() || is_forbidden {
+                return Err(StepError::Broken(note));
+            }
+            notes.push(note);
         }
         Ok(notes)
     }
 
-    /// An Envoy that has rejected its configuration explains why its check fails.
+    /// Returns the fault of the first Envoy that has rejected its configuration, which would
+    /// explain why its health check fails.
     pub fn rejection(&self, proxies: &[CheckServiceNode]) -> Option<String> {
         self.states(proxies)
             .find_map(|(name, row)| Some(format!("the Envoy {name} {}", row.fault()?)))
     }
 
-    /// The ones whose checks show a fault come first. An agent that cannot be asked,
-    /// for example without `agent:read`, is skipped.
+    /// Asks the agents of a few proxies for those proxies' state. Proxies whose checks report a
+    /// fault are asked first. An agent that cannot be asked, for example without `agent:read`, is
+    /// skipped.
     fn states(&self, proxies: &[CheckServiceNode]) -> impl Iterator<Item = (String, XdsClient)> {
         let has_note = |proxy: &&CheckServiceNode| {
             let mut lines = proxy.checks.iter().flat_map(|check| check.output.lines());
@@ -146,8 +147,19 @@ impl Catalog {
     }
 }
 
-pub(super) fn unknown<E: Display>(route: &str, name: &str) -> impl Fn(E) -> Stop {
-    move |error| Stop::Unknown(failed(&format!("Error reading {route}{name}"))(error))
+/// Picks the agent's own datacenter, which comes first in the catalog's list.
+fn own_datacenter(datacenters: Vec<String>) -> Result<String, StepError> {
+    let first = datacenters.into_iter().next();
+    first.ok_or_else(|| {
+        StepError::Unknown(Failure::text(
+            "The agent lists no datacenter: pass -datacenter",
+        ))
+    })
+}
+
+/// Returns a function for `map_err` that reports a failed read of a route.
+pub(super) fn read_failure<E: Display>(route: &str, name: &str) -> impl Fn(E) -> StepError {
+    move |error| StepError::Unknown(failed(&format!("Error reading {route}{name}"))(error))
 }
 
 pub(super) fn no_sidecar(shown: impl Display, service: &str) -> String {
@@ -157,17 +169,20 @@ pub(super) fn no_sidecar(shown: impl Display, service: &str) -> String {
     )
 }
 
+/// Returns the first critical check of an instance. With `only_passing`, a warning counts too.
 pub(super) fn failing_check(
     instance: &CheckServiceNode,
     only_passing: bool,
 ) -> Option<&HealthCheck> {
-    let fails = |check: &&HealthCheck| {
-        check.status == "critical" || only_passing && check.status != "passing"
-    };
-    instance.checks.iter().find(fails)
+    let mut checks = instance.checks.iter();
+    if only_passing {
+        checks.find(|check| check.status != "passing")
+    } else {
+        checks.find(|check| check.status == "critical")
+    }
 }
 
-/// The worst check of an instance, in words.
+/// Describes the worst check of an instance.
 pub(super) fn fault(instance: &CheckServiceNode) -> String {
     // A sidecar's alias check fails too during maintenance, but lacks the reason.
     if let Some(check) = instance
@@ -213,6 +228,11 @@ fn first_line(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_empty_list_of_datacenters_is_an_error() {
+        assert!(own_datacenter(Vec::new()).is_err());
+    }
 
     #[test]
     fn maintenance_is_named_with_its_reason_instead_of_the_alias_check() {

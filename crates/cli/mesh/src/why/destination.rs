@@ -1,4 +1,4 @@
-//! The other end: the healthy proxies that get the call, and their certificates.
+//! The destination's side of a call: the healthy proxies that receive it, and their certificates.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tribune_mesh_rules::warnings;
 use tribune_sidecar::tls::{APPLICATION_PROBE, Identity, Probe};
 
 use super::catalog::{Catalog, fault, no_sidecar};
-use super::{PROBES_MAX, Passed, Stop};
+use super::{PROBES_MAX, PassedStep, StepError};
 use crate::agent::RequestError;
 
 /// A target that gets traffic.
@@ -64,11 +64,12 @@ enum TargetState {
     Failing(String),
 }
 
+/// Finds the proxies that receive the call, for each branch of its route.
 pub(super) fn find<'a>(
     catalog: &Catalog,
     destination: &str,
     way: &'a CallPath,
-) -> Result<Passed<Vec<Callee<'a>>>, Stop> {
+) -> Result<PassedStep<Vec<Callee<'a>>>, StepError> {
     let mut callees = Vec::new();
     let mut counts = Vec::new();
     let mut notes = Vec::new();
@@ -81,18 +82,19 @@ pub(super) fn find<'a>(
         notes.extend(missing_sni(&catalog.entries, &callee));
         callees.push(callee);
     }
-    Ok(Passed {
+    Ok(PassedStep {
         result: callees,
         detail: [vec![counts.join(", ")], notes].concat().join("; "),
     })
 }
 
-/// Follows the order of [`FailoverRank`], as the agents of the callers do.
+/// Picks the target of a failover list that gets the traffic. It follows the order of
+/// [`FailoverRank`], as the callers' agents do.
 fn choose<'a>(
     catalog: &Catalog,
     destination: &str,
     failover: &'a [Target],
-) -> Result<Choice<'a>, Stop> {
+) -> Result<Choice<'a>, StepError> {
     let mut drained = None;
     let mut unconfirmed = None;
     let mut faults = Vec::new();
@@ -123,7 +125,7 @@ fn choose<'a>(
     if let Some(target) = unconfirmed
         && !has_failing_calls(catalog, target)
     {
-        return Err(Stop::Unknown(Failure::text(format!(
+        return Err(StepError::Unknown(Failure::text(format!(
             "Cannot tell whether the calls work: running proxies keep calling the last known \
              instances of {}, whose servers do not answer. {}",
             target_name(target),
@@ -139,7 +141,7 @@ fn choose<'a>(
              calls there"
         ));
     }
-    Err(Stop::Broken(faults.join("; ")))
+    Err(StepError::Broken(faults.join("; ")))
 }
 
 fn state_of(catalog: &Catalog, target: &Target) -> TargetState {
@@ -249,14 +251,14 @@ fn has_failing_calls(catalog: &Catalog, target: &Target) -> bool {
     })
 }
 
-/// Checks the certificates of the source's sidecars, and of the ones that get its call. Returns
-/// what it has verified them with.
+/// Checks the certificates of the source's sidecars, and of the proxies that receive its call.
+/// Returns the verifier, for further probes.
 pub(super) fn verify(
     catalog: &Catalog,
     source: &str,
     callers: &[CheckServiceNode],
     callees: &[Callee<'_>],
-) -> Result<Passed<Arc<Identity>>, Stop> {
+) -> Result<PassedStep<Arc<Identity>>, StepError> {
     let CaRoots {
         trust_domain,
         roots,
@@ -294,14 +296,15 @@ pub(super) fn verify(
                     unreachable += 1;
                     continue;
                 }
-                // Envoy does that if its application does not listen, which a caller need not.
+                // Envoy closes the connection if its application does not listen. That is fine for
+                // a caller, which need not accept connections.
                 Probe::Closed if target.is_none() => continue,
                 Probe::Closed => {
                     "it closes the connection, as Envoy does if its application is down".to_owned()
                 }
                 Probe::Invalid(why) => why.to_string(),
             };
-        return Err(Stop::Broken(format!(
+        return Err(StepError::Broken(format!(
             "{} at {address}: {why}",
             proxy.service.id
         )));
@@ -310,14 +313,15 @@ pub(super) fn verify(
         0 => format!("{valid} verified"),
         _ => format!("{valid} verified; {unreachable} not checked: this machine cannot reach them"),
     };
-    Ok(Passed {
+    Ok(PassedStep {
         result: verifier,
         detail,
     })
 }
 
-/// Asks the sidecars whether they can reach their applications, which may have no check. Returns
-/// why one cannot. Envoy, and the built-in proxy of earlier versions, do not tell.
+/// Asks the sidecars whether they can reach their applications, because an application may have no
+/// health check. Returns a message about the first that cannot. Envoy, and earlier versions of the
+/// built-in proxy, do not answer this probe.
 pub(super) fn dead_application(
     catalog: &Catalog,
     verifier: &Arc<Identity>,

@@ -1,4 +1,4 @@
-//! What the proxies at the other end decide on the call.
+//! Checks whether the intentions, as the destination's proxies apply them, allow the call.
 
 use std::collections::BTreeMap;
 
@@ -10,44 +10,46 @@ use tribune_mesh_model::{EntryTables, Registration, WILDCARD, kind};
 use tribune_mesh_rules::intention::{Call, Intention, Policy};
 use tribune_mesh_rules::plan::{self, PlanInputs};
 
-use super::catalog::{Catalog, unknown};
+use super::catalog::{Catalog, read_failure};
 use super::destination::Callee;
-use super::{Passed, Stop};
-use crate::intention::Checked;
+use super::{PassedStep, StepError};
+use crate::intention::CheckResponse;
 
 pub(super) fn decide(
     catalog: &Catalog,
     source: &str,
     callees: &[Callee<'_>],
-) -> Result<Passed<()>, Stop> {
+) -> Result<PassedStep<()>, StepError> {
     let notes = callees
         .iter()
         .map(|callee| decide_one(catalog, source, callee));
     let mut notes = notes.collect::<Result<Vec<_>, _>>()?;
     notes.dedup();
-    Ok(Passed {
+    Ok(PassedStep {
         result: (),
         detail: notes.join(", "),
     })
 }
 
-fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<String, Stop> {
+fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<String, StepError> {
     let service = &*callee.target.source.name;
-    let place = ("datacenter", &*callee.target.source.datacenter);
-    let entries = with_intentions(catalog, service, place)?;
-    // Without an intention, this is the default policy.
-    let Checked { allowed } = catalog.get(
+    let datacenter_param = ("datacenter", &*callee.target.source.datacenter);
+    let entries = with_intentions(catalog, service, datacenter_param)?;
+    // If no intention matches, this check returns the default policy.
+    let CheckResponse { allowed } = catalog.get(
         "/v1/connect/intentions/check",
         "",
-        &[place, ("source", source), ("destination", service)],
+        &[
+            datacenter_param,
+            ("source", source),
+            ("destination", service),
+        ],
     )?;
-    let found = Intention::find(
-        &entries,
-        Call {
-            source,
-            destination: service,
-        },
-    );
+    let call = Call {
+        source,
+        destination: service,
+    };
+    let found = Intention::find(&entries, call);
     let note = match &found {
         Some(intention) => intention.shown().label(),
         None => {
@@ -56,13 +58,13 @@ fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<St
         }
     };
     if found.as_ref().is_some_and(|intention| intention.needs_jwt) {
-        return Err(Stop::Broken(format!(
+        return Err(StepError::Broken(format!(
             "{note} needs a JWT, which Tribune cannot verify"
         )));
     }
     let verdict = found.map_or(Verdict::of(allowed), |intention| intention.verdict());
     if verdict == Verdict::Deny {
-        return Err(Stop::Broken(format!(
+        return Err(StepError::Broken(format!(
             "{note}; to allow it: tribune intention create -replace {source} {service}"
         )));
     }
@@ -73,19 +75,12 @@ fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<St
         ..catalog.inputs(&wildcard)
     };
     for instance in &callee.healthy {
-        // A native service decides by itself.
+        // An instance that is not a proxy is a native service, which enforces intentions itself.
         let Ok(proxy) = Registration::try_from(instance.service.clone()) else {
             continue;
         };
-        if let Some(why) = refusal(
-            &proxy,
-            inputs,
-            Call {
-                source,
-                destination: service,
-            },
-        ) {
-            return Err(Stop::Broken(format!(
+        if let Some(why) = refusal(&proxy, inputs, call) {
+            return Err(StepError::Broken(format!(
                 "{note}, but {} on {} {why}",
                 proxy.id, instance.node.node
             )));
@@ -100,7 +95,8 @@ fn decide_one(catalog: &Catalog, source: &str, callee: &Callee<'_>) -> Result<St
     })
 }
 
-/// Why the plan of a proxy lets nothing of a caller through, whom the intentions allow.
+/// Returns why a proxy rejects every call from the source although the intentions allow it, or
+/// `None` if some calls get through.
 fn refusal(proxy: &Registration, inputs: PlanInputs<'_>, call: Call<'_>) -> Option<String> {
     let plan = plan::build(proxy, inputs);
     let inbound = plan
@@ -114,7 +110,8 @@ fn refusal(proxy: &Registration, inputs: PlanInputs<'_>, call: Call<'_>) -> Opti
         ..
     }) = sites.find(|site| site.service.eq_ignore_ascii_case(call.destination))
     else {
-        // Your token may be unable to read the entry of a gateway.
+        // A gateway's plan may lack the service only because this command's token cannot read the
+        // gateway's entry, so only a sidecar is blamed.
         return (proxy.service == call.destination)
             .then(|| format!("takes no calls: {}", plan.warnings.join("; ")));
     };
@@ -130,35 +127,41 @@ fn refusal(proxy: &Registration, inputs: PlanInputs<'_>, call: Call<'_>) -> Opti
     }
 }
 
-/// The entries of the catalog, and the intentions of a service in its datacenter.
+/// Returns the catalog's entries, together with the intentions for `service` in its datacenter.
 fn with_intentions(
     catalog: &Catalog,
     service: &str,
-    place: (&'static str, &str),
-) -> Result<EntryTables, Stop> {
+    datacenter_param: (&'static str, &str),
+) -> Result<EntryTables, StepError> {
     const ROUTE: &str = "/v1/config/service-intentions/";
-    let params = [place, ("by", "destination"), ("name", service)];
+    let params = [datacenter_param, ("by", "destination"), ("name", service)];
     let matches: BTreeMap<String, Vec<Lenient<ApiIntention>>> =
         catalog.get("/v1/connect/intentions/match", "", &params)?;
     let mut entries = catalog.entries.clone();
     for name in [service, WILDCARD] {
-        let entry = match catalog.agent.find::<Opaque>(ROUTE, name, &[place]) {
+        let entry = match catalog
+            .agent
+            .find::<Opaque>(ROUTE, name, &[datacenter_param])
+        {
             Ok(Some(Opaque(json))) => {
                 Entry::decode_as(kind::INTENTIONS, &json)
-                    .map_err(unknown(ROUTE, name))?
+                    .map_err(read_failure(ROUTE, name))?
                     .0
             }
             Ok(None) => continue,
-            // A token for one service sees the intentions for all only as matches.
+            // A token for a single service cannot read the wildcard entry, but the `match` route
+            // still shows it those intentions.
             Err(error) if error.status() == Some(403) => {
                 let all = matches
                     .values()
                     .flatten()
-                    .filter(|Lenient(own)| own.destination_name == name);
-                let sources = all.map(|Lenient(own)| own.clone().into_source()).collect();
+                    .filter(|Lenient(intention)| intention.destination_name == name);
+                let sources = all
+                    .map(|Lenient(intention)| intention.clone().into_source())
+                    .collect();
                 Entry::from(ServiceIntentions::new(name, sources)).with_defaults()
             }
-            Err(error) => return Err(unknown(ROUTE, name)(error)),
+            Err(error) => return Err(read_failure(ROUTE, name)(error)),
         };
         entries.put(entry.to_row());
     }

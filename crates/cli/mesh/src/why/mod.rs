@@ -1,7 +1,8 @@
 //! `why connection`: follows a call from one service to another, up to the first thing that fails.
 //! Consul has no such command.
 //!
-//! Invariant: it computes the plans of both ends with the code that their agents use.
+//! Invariant: it computes the plans of both proxies, meaning their listeners, routes and targets,
+//! with the same code as their agents.
 
 mod catalog;
 mod destination;
@@ -38,15 +39,16 @@ on as for a load balancer whose mesh_service is the source.
 /// The number of proxies of each service that are asked for their certificate and their state.
 const PROBES_MAX: usize = 3;
 
-enum Stop {
+/// Why the command stops at a step.
+enum StepError {
     /// The call fails here.
     Broken(String),
-    /// The command cannot tell.
+    /// The command cannot tell whether the call works, for example because a request has failed.
     Unknown(Failure),
 }
 
-/// The result of a step, and what the report says of it.
-struct Passed<T> {
+/// A step that has passed: its result for the following steps, and its text in the report.
+struct PassedStep<T> {
     result: T,
     detail: String,
 }
@@ -75,37 +77,23 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let agent = Agent::new(console, flags)?;
     let mut report = Report::default();
-    let walked = Catalog::read(agent, flags.given("datacenter")).and_then(|catalog| {
-        walk(
-            &catalog,
-            Call {
-                source,
-                destination,
-            },
-            &mut report,
-        )
-    });
+    let call = Call {
+        source,
+        destination,
+    };
+    let walked = Catalog::read(agent, flags.given("datacenter"))
+        .and_then(|catalog| walk(&catalog, call, &mut report));
     let verdict = match walked {
         Ok(()) if !report.broken.is_empty() => {
             format!("Only a load balancer with mesh_service = {source:?} can call {destination}")
         }
         Ok(()) => format!("{source} can call {destination}"),
-        Err(Stop::Broken(_)) => format!("Broken: {}", report.broken),
-        Err(Stop::Unknown(failure)) => return Err(failure),
+        Err(StepError::Broken(_)) => format!("Broken: {}", report.broken),
+        Err(StepError::Unknown(failure)) => return Err(failure),
     };
-    let row = |step: &Step| {
-        let status = if step.is_ok { "ok" } else { "FAILED" };
-        vec![
-            format!("{}:", step.name),
-            status.to_owned(),
-            step.detail.clone(),
-        ]
-    };
+    let rows: Vec<_> = report.steps.iter().map(Step::row).collect();
     let verdict = tribune_api::visible::line(&verdict);
-    let text = format!(
-        "{}\n{verdict}\n",
-        table(&Vec::from_iter(report.steps.iter().map(row)))
-    );
+    let text = format!("{}\n{verdict}\n", table(&rows));
     show(console, as_json, &serde_json::json!(report), |_| text);
     if report.broken.is_empty() {
         Ok(())
@@ -114,7 +102,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
 }
 
-fn walk(catalog: &Catalog, call: Call<'_>, report: &mut Report) -> Result<(), Stop> {
+/// Checks each step of the call in order, and records it in `report`.
+fn walk(catalog: &Catalog, call: Call<'_>, report: &mut Report) -> Result<(), StepError> {
     let Some(caller) = source::find(catalog, call).transpose() else {
         return walk_without_sidecar(catalog, call, report);
     };
@@ -123,13 +112,14 @@ fn walk(catalog: &Catalog, call: Call<'_>, report: &mut Report) -> Result<(), St
     walk_destination(catalog, call, &caller.proxies, way, report)
 }
 
-/// The catalog does not show whether the source is a load balancer or lacks its sidecar by mistake.
-/// So the first step counts as failed, and the others are checked too.
+/// Checks a call from a source without a sidecar. The catalog does not show whether that source is
+/// a load balancer or lacks its sidecar by mistake. The first step therefore counts as failed, but
+/// the other steps are still checked.
 fn walk_without_sidecar(
     catalog: &Catalog,
     call: Call<'_>,
     report: &mut Report,
-) -> Result<(), Stop> {
+) -> Result<(), StepError> {
     let why = format!(
         "{}. A load balancer with this mesh_service needs none",
         no_sidecar(call.source, call.source)
@@ -137,7 +127,7 @@ fn walk_without_sidecar(
     report.fail("upstream", &why);
     let way = source::direct_way(catalog, call);
     match way.and_then(|way| walk_destination(catalog, call, &[], &way, report)) {
-        Err(Stop::Unknown(_)) => Err(Stop::Broken(why)),
+        Err(StepError::Unknown(_)) => Err(StepError::Broken(why)),
         outcome => outcome,
     }
 }
@@ -148,7 +138,7 @@ fn walk_destination(
     callers: &[CheckServiceNode],
     way: &CallPath,
     report: &mut Report,
-) -> Result<(), Stop> {
+) -> Result<(), StepError> {
     let callees = report.add(
         "sidecars",
         destination::find(catalog, call.destination, way),
@@ -161,19 +151,36 @@ fn walk_destination(
         "intention",
         intentions::decide(catalog, call.source, &callees),
     )?;
-    // Not every proxy can tell, so this step is shown only if it fails.
+    // Not every proxy reports whether it can reach its application, so this step is shown only if
+    // it fails.
     match destination::dead_application(catalog, &verifier, &callees) {
-        Some(why) => report.add("application", Err(Stop::Broken(why))),
+        Some(why) => report.add("application", Err(StepError::Broken(why))),
         None => Ok(()),
     }
 }
 
+impl Step {
+    fn row(&self) -> Vec<String> {
+        let status = if self.is_ok { "ok" } else { "FAILED" };
+        vec![
+            format!("{}:", self.name),
+            status.to_owned(),
+            self.detail.clone(),
+        ]
+    }
+}
+
 impl Report {
-    fn add<T>(&mut self, name: &'static str, outcome: Result<Passed<T>, Stop>) -> Result<T, Stop> {
-        if let Err(Stop::Broken(why)) = &outcome {
+    /// Records the outcome of a step, and returns its result.
+    fn add<T>(
+        &mut self,
+        name: &'static str,
+        outcome: Result<PassedStep<T>, StepError>,
+    ) -> Result<T, StepError> {
+        if let Err(StepError::Broken(why)) = &outcome {
             self.fail(name, why);
         }
-        let Passed { result, detail } = outcome?;
+        let PassedStep { result, detail } = outcome?;
         self.steps.push(Step {
             name,
             is_ok: true,

@@ -1,4 +1,5 @@
-//! The caller's end: whether its proxies lead to the destination, and to which instances.
+//! The source's side of a call: whether its proxies have a route to the destination, and to which
+//! instances it leads.
 
 use std::collections::BTreeSet;
 
@@ -10,21 +11,25 @@ use tribune_mesh_model::plan::SourceKind;
 use tribune_mesh_model::{EntryTables, ProxyKind, Registration, kind};
 use tribune_mesh_rules::gateway::GatewayService;
 use tribune_mesh_rules::intention::Call;
-use tribune_mesh_rules::plan::{self, CallPath, PlanInputs, check_upstream};
+use tribune_mesh_rules::plan::{self, PlanInputs, CallPath, check_upstream};
 use tribune_sorted::SortedSet;
 
 use super::catalog::{Catalog, failing_check, fault, no_sidecar};
 use super::destination::target_name;
-use super::{Passed, Stop};
+use super::{PassedStep, StepError};
 
 pub(super) struct Caller {
-    /// Its sidecars that are running.
+    /// The source's running sidecars.
     pub proxies: Vec<CheckServiceNode>,
     way: CallPath,
 }
 
-/// None if the catalog does not show the source as a member of the mesh.
-pub(super) fn find(catalog: &Catalog, call: Call<'_>) -> Result<Option<Passed<Caller>>, Stop> {
+/// Finds the source's route to the destination. Returns `None` if the catalog does not show the
+/// source as a member of the mesh.
+pub(super) fn find(
+    catalog: &Catalog,
+    call: Call<'_>,
+) -> Result<Option<PassedStep<Caller>>, StepError> {
     let all: Vec<CheckServiceNode> = catalog.get("/v1/health/connect/", call.source, &[])?;
     if all.iter().any(|instance| instance.service.connect.native) {
         native(catalog, call).map(Some)
@@ -40,25 +45,26 @@ pub(super) fn find(catalog: &Catalog, call: Call<'_>) -> Result<Option<Passed<Ca
     }
 }
 
-/// The way of a load balancer with `mesh_service`, which ignores routers, splitters and resolvers.
-pub(super) fn direct_way(catalog: &Catalog, call: Call<'_>) -> Result<CallPath, Stop> {
+/// Returns the route of a load balancer with `mesh_service`, which ignores routers, splitters and
+/// resolvers.
+pub(super) fn direct_way(catalog: &Catalog, call: Call<'_>) -> Result<CallPath, StepError> {
     let inputs = PlanInputs {
         entries: &EntryTables::default(),
         ..catalog.inputs(&[])
     };
-    way_of_sidecar(inputs, &imagined_sidecar(call), "", call.destination)
+    way_of_sidecar(inputs, &stand_in_sidecar(call), "", call.destination)
 }
 
-/// Such a service is taken to do what a sidecar would.
-fn native(catalog: &Catalog, call: Call<'_>) -> Result<Passed<Caller>, Stop> {
+/// Returns the route of a native service, which is assumed to route calls as a sidecar would.
+fn native(catalog: &Catalog, call: Call<'_>) -> Result<PassedStep<Caller>, StepError> {
     let way = way_of_sidecar(
         catalog.inputs(&[]),
-        &imagined_sidecar(call),
+        &stand_in_sidecar(call),
         "",
         call.destination,
     )?;
     let detail = format!("{} joins the mesh without a sidecar", call.source);
-    Ok(Passed {
+    Ok(PassedStep {
         result: Caller {
             proxies: Vec::new(),
             way,
@@ -67,7 +73,9 @@ fn native(catalog: &Catalog, call: Call<'_>) -> Result<Passed<Caller>, Stop> {
     })
 }
 
-fn imagined_sidecar(call: Call<'_>) -> NodeService {
+/// Builds a sidecar with the destination as its only upstream, so that a plan can be computed for a
+/// source that has no sidecar.
+fn stand_in_sidecar(call: Call<'_>) -> NodeService {
     let destination_name = call.destination.to_owned();
     let upstream = Upstream {
         destination_name,
@@ -90,7 +98,7 @@ fn with_sidecars(
     catalog: &Catalog,
     call: Call<'_>,
     mut all: Vec<CheckServiceNode>,
-) -> Result<Passed<Caller>, Stop> {
+) -> Result<PassedStep<Caller>, StepError> {
     let Call {
         source,
         destination,
@@ -101,7 +109,10 @@ fn with_sidecars(
     for CheckServiceNode { node, service, .. } in &all {
         // Most sidecars of a service have the same upstreams. A set needs them as JSON, because
         // upstreams do not implement `Ord`.
-        let upstreams_as_json = serde_json::to_string(&service.proxy.upstreams).unwrap_or_default();
+        let upstreams_as_json =
+            serde_json::to_string(&service.proxy.upstreams).map_err(|error| {
+                StepError::Unknown(Failure::of_error("Error comparing upstreams", &error))
+            })?;
         if seen.insert(upstreams_as_json) {
             way = Some(way_of_sidecar(
                 catalog.inputs(&[]),
@@ -111,15 +122,18 @@ fn with_sidecars(
             )?);
         }
     }
-    let way = way.ok_or_else(|| Stop::Broken(no_sidecar(source, source)))?;
-    // A failing application can still call others.
-    let is_running = |own: &CheckServiceNode| {
-        failing_check(own, false).is_none_or(|check| check.kind == "alias")
+    let way = way.ok_or_else(|| StepError::Broken(no_sidecar(source, source)))?;
+    // A sidecar's alias check fails when its application does, but that application can still call
+    // others.
+    let is_running = |sidecar: &CheckServiceNode| {
+        failing_check(sidecar, false).is_none_or(|check| check.kind == "alias")
     };
     let (proxies, stopped): (Vec<_>, Vec<_>) = all.into_iter().partition(is_running);
-    if let (None, Some(first)) = (proxies.first(), stopped.first()) {
+    if proxies.is_empty()
+        && let Some(first) = stopped.first()
+    {
         let why = catalog.rejection(&stopped);
-        return Err(Stop::Broken(why.unwrap_or(format!(
+        return Err(StepError::Broken(why.unwrap_or(format!(
             "no sidecar of {source} is running: {}",
             fault(first)
         ))));
@@ -130,7 +144,7 @@ fn with_sidecars(
         through(&way)
     )];
     notes.append(&mut catalog.check_configuration(&proxies, destination)?);
-    Ok(Passed {
+    Ok(PassedStep {
         result: Caller { proxies, way },
         detail: notes.join("; "),
     })
@@ -141,42 +155,41 @@ fn way_of_sidecar(
     sidecar: &NodeService,
     node: &str,
     destination: &str,
-) -> Result<CallPath, Stop> {
-    let registration =
-        Registration::try_from(sidecar.clone()).map_err(|why| Stop::Broken(why.to_string()))?;
+) -> Result<CallPath, StepError> {
+    let registration = Registration::try_from(sidecar.clone())
+        .map_err(|why| StepError::Broken(why.to_string()))?;
     let plan = plan::build(&registration, inputs);
     if let Some(way) = CallPath::find(&plan, destination) {
         return Ok(way);
     }
     let mut upstreams = sidecar.proxy.upstreams.iter().flatten();
-    Err(Stop::Broken(
-        match upstreams
-            .find(|upstream| upstream.destination_name == destination)
-            .map(check_upstream)
-        {
-            None => format!(
-                "{} on {node} has no upstream {destination}: add it to proxy.upstreams",
-                sidecar.id
-            ),
-            Some(Err(why)) => format!("the upstream is closed: {why}"),
-            Some(Ok(())) => plan.warnings.join("; "),
-        },
-    ))
+    let upstream = upstreams.find(|upstream| upstream.destination_name == destination);
+    let why = match upstream.map(check_upstream) {
+        None => format!(
+            "{} on {node} has no upstream {destination}: add it to proxy.upstreams",
+            sidecar.id
+        ),
+        Some(Err(why)) => format!("the upstream is closed: {why}"),
+        Some(Ok(())) => plan.warnings.join("; "),
+    };
+    Err(StepError::Broken(why))
 }
 
+/// Returns the route of an ingress gateway to the destination.
 fn ingress(
     catalog: &Catalog,
     Call {
         source,
         destination,
     }: Call<'_>,
-) -> Result<Passed<Caller>, Stop> {
+) -> Result<PassedStep<Caller>, StepError> {
     let links: Vec<GatewayService> = catalog.get("/v1/catalog/gateway-services/", source, &[])?;
-    let wildcard = links
+    let wildcard: BTreeSet<String> = links
         .into_iter()
         .filter(|link| link.from_wildcard)
-        .map(|link| link.service.name);
-    let wildcard = Vec::from_iter(BTreeSet::from_iter(wildcard));
+        .map(|link| link.service.name)
+        .collect();
+    let wildcard: Vec<String> = wildcard.into_iter().collect();
     let mut running: Vec<CheckServiceNode> =
         catalog.get("/v1/health/service/", source, &[("passing", "true")])?;
     running.retain(|instance| instance.service.kind == kind::INGRESS);
@@ -189,17 +202,19 @@ fn ingress(
         .first()
         .map_or_else(unregistered, |instance| instance.service.clone());
     let registration =
-        Registration::try_from(gateway).map_err(|why| Stop::Broken(why.to_string()))?;
+        Registration::try_from(gateway).map_err(|why| StepError::Broken(why.to_string()))?;
     let plan = plan::build(&registration, catalog.inputs(&wildcard));
     let Some(way) = CallPath::find(&plan, destination) else {
         let mut why = format!("no listener of the gateway {source} has {destination}");
         if wildcard.iter().any(|name| name == destination) {
             why.push_str(": its protocol is not that of the listener with the wildcard");
         }
-        return Err(Stop::Broken([vec![why], plan.warnings].concat().join("; ")));
+        return Err(StepError::Broken(
+            [vec![why], plan.warnings].concat().join("; "),
+        ));
     };
     if running.is_empty() {
-        return Err(Stop::Broken(format!(
+        return Err(StepError::Broken(format!(
             "no healthy instance of the gateway {source} is running"
         )));
     }
@@ -209,7 +224,7 @@ fn ingress(
         through(&way)
     )];
     notes.append(&mut catalog.check_configuration(&running, destination)?);
-    Ok(Passed {
+    Ok(PassedStep {
         result: Caller {
             proxies: Vec::new(),
             way,
@@ -226,25 +241,25 @@ fn through(way: &CallPath) -> String {
 }
 
 impl Caller {
-    pub fn way(&self) -> Result<Passed<&CallPath>, Stop> {
+    pub fn way(&self) -> Result<PassedStep<&CallPath>, StepError> {
         let targets = || self.way.choices.iter().flatten();
         if let Some(query) =
             targets().find(|target| target.source.kind == SourceKind::PreparedQuery)
         {
             let name = &query.source.name;
             let why = format!("{name} is a query: see /v1/query/{name}/execute?connect=true");
-            return Err(Stop::Unknown(Failure::text(why)));
+            return Err(StepError::Unknown(Failure::text(why)));
         }
         let names: SortedSet<_> = targets()
             .map(|target| (&target.server_name, target_name(target)))
             .collect();
         let names: Vec<_> = names.into_iter().map(|(_, name)| name).collect();
         if self.way.choices.iter().any(Vec::is_empty) {
-            return Err(Stop::Broken(
+            return Err(StepError::Broken(
                 "it leads to a peer, and Tribune has no cluster peering".to_owned(),
             ));
         }
-        Ok(Passed {
+        Ok(PassedStep {
             result: &self.way,
             detail: format!("{} to {}", self.way.protocol, names.join(", ")),
         })
