@@ -8,6 +8,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tribune_api::flags::parse_bool;
+use tribune_api::messages::TOKEN_FILE_FAILED;
 
 use crate::error::{Error, io_text};
 use crate::tls::TlsFiles;
@@ -238,7 +239,7 @@ impl Default for Timeouts {
 /// # Errors
 /// The file cannot be read or is empty.
 pub fn token_file(path: &str) -> Result<Token, Error> {
-    let failed = |reason: String| Error::Invalid(format!("Error loading token file: {reason}"));
+    let failed = |reason: String| Error::Invalid(format!("{TOKEN_FILE_FAILED}{reason}"));
     // The read needs a limit because the path may be a pipe of unknown length, as in
     // `<(vault read ...)`.
     const FILE_BYTES_MAX: u64 = 1 << 20;

@@ -51,7 +51,7 @@ pub enum TakeoverError {
     )]
     Running { dir: PathBuf, address: SocketAddr },
     /// Files of Consul's agent cannot be used. Each message gives a file, its fault and the remedy.
-    #[error("cannot take over the files of Consul's agent: {}", error_list(.0))]
+    #[error("{}{}", tribune_api::messages::TAKEOVER_FAILED, error_list(.0))]
     Unusable(Vec<String>),
     #[error("{0:?} is damaged: restore it from a copy, or delete it to {1}")]
     OwnFile(PathBuf, &'static str),

@@ -183,7 +183,7 @@ fn report(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         shown += "No program has sent an HTTP request without a token.\n";
     } else {
         shown += "\nRequests without a token:\n";
-        shown += &table_with_header(["Agent", "Client", "Permission", "Requests"], rows);
+        shown += &table_with_header(["Agent", "Client", "Right", "Requests"], rows);
     }
     if !usage.rules.is_empty() {
         shown += &format!(

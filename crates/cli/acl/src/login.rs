@@ -7,6 +7,7 @@ use std::io::Write as _;
 use std::path::Path;
 
 use serde_json::{Value, json};
+use tribune_api::messages::TOKEN_FILE_FAILED;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
 use tribune_client::io_text;
 
@@ -82,8 +83,13 @@ fn login(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         login["BearerToken"] = bearer.secret().into();
         requests.send("POST", "login", &login, "Error logging in")?
     };
-    file.write_all(text(&token, "SecretID").as_bytes())
-        .map_err(unwritable)?;
+    let secret = text(&token, "SecretID");
+    if secret.is_empty() {
+        return Err(Failure::text(
+            "Error logging in: the agent's response contains no token",
+        ));
+    }
+    file.write_all(secret.as_bytes()).map_err(unwritable)?;
     file.persist(sink)
         .map(drop)
         .map_err(|why| unwritable(why.error))
@@ -102,7 +108,7 @@ fn required_without_usage<'a>(flags: &'a Parsed, name: &str) -> Result<&'a str, 
 /// holds a JWT.
 fn bearer_file_failure(error: tribune_client::Error) -> Failure {
     let message = error.to_string();
-    Failure::text(message.trim_start_matches("Error loading token file: "))
+    Failure::text(message.trim_start_matches(TOKEN_FILE_FAILED))
 }
 
 fn logout(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {

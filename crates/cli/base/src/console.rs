@@ -104,6 +104,11 @@ impl Console {
             .map(|value| value.to_string_lossy().into_owned())
     }
 
+    /// Returns the value of an environment variable, unless it is not set or is empty.
+    pub fn non_empty_variable(&self, name: &str) -> Option<String> {
+        self.variable(name).filter(|value| !value.is_empty())
+    }
+
     pub fn variable_os(&self, name: &str) -> Option<OsString> {
         (self.variables)(name)
     }

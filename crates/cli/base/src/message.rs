@@ -6,6 +6,7 @@
 
 use std::fmt::Display;
 
+use tribune_api::messages::{KEYRING_CHANGED_IN, KEYRING_UNCHANGED, TAKEOVER_FAILED};
 use tribune_api::visible;
 
 const LIST_START: &str = " occurred:\n\t* ";
@@ -19,10 +20,10 @@ const LIST_INTRODUCTIONS: [&str; 4] = [
     "Request decoding failed: ",
     "Validation failed: ",
     "error configuring provider: error decoding config: ",
-    "cannot take over the files of Consul's agent: ",
+    TAKEOVER_FAILED,
 ];
 /// The first words of the line that an agent may put after a list of errors about gossip keys.
-const LIST_CONCLUSIONS: [&str; 2] = ["Nothing was changed.", "The change was made in "];
+const LIST_CONCLUSIONS: [&str; 2] = [KEYRING_UNCHANGED, KEYRING_CHANGED_IN];
 
 /// Puts an error or a warning on one line, so that quoted text cannot fake a second message.
 /// Unlike [`visible::line`], which is meant for values, this drops trailing line breaks.

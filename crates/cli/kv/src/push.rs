@@ -201,10 +201,7 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let written = send(&requests, &prefix, &edits, query, fallback)?;
         let keys = count(written.keys, "key");
         if is_staged {
-            console.line(&format!(
-                "Started staged rollout {} of {keys}",
-                written.index
-            ));
+            console.line(&format!("Began push {} of {keys} in steps", written.index));
             console.line(&format!(
                 "To stop and undo it: tribune kv steps -stop {prefix}"
             ));

@@ -206,7 +206,7 @@ fn program(console: &Console, flags: &Parsed) -> Option<Exec> {
     }
     let uses_shell = flags.text("shell").is_none() || flags.bool("shell");
     let args = if uses_shell {
-        let shell = console.variable("SHELL").filter(|shell| !shell.is_empty());
+        let shell = console.non_empty_variable("SHELL");
         let shell = shell.unwrap_or_else(|| SHELL_DEFAULT.to_owned());
         vec![shell, "-c".to_owned(), words.join(" ")]
     } else {

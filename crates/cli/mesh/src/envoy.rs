@@ -198,9 +198,8 @@ fn identify(console: &Console, agent: &Agent, flags: &Parsed) -> Result<String, 
     let mut proxy_id = flags.given("proxy-id").map(str::to_owned);
     let mut sidecar_for = flags.given("sidecar-for").map(str::to_owned);
     if proxy_id.is_none() && sidecar_for.is_none() {
-        let variable = |name| console.variable(name).filter(|value| !value.is_empty());
-        proxy_id = variable("CONNECT_PROXY_ID");
-        sidecar_for = variable("CONNECT_SIDECAR_FOR");
+        proxy_id = console.non_empty_variable("CONNECT_PROXY_ID");
+        sidecar_for = console.non_empty_variable("CONNECT_SIDECAR_FOR");
     }
     let gateway = flags.given("gateway").map(gateway_kind).transpose()?;
     match (proxy_id, sidecar_for, gateway) {

@@ -233,8 +233,8 @@ fn identify(console: &Console, agent: &Agent, flags: &Parsed) -> Result<ProxyIde
     let mut sidecar_for = flags.given("sidecar-for").map(str::to_owned);
     let service = flags.given("service");
     if !is_any_given(flags, &["proxy-id", "sidecar-for", "service"]) {
-        proxy_id = console.variable("CONNECT_PROXY_ID");
-        sidecar_for = console.variable("CONNECT_SIDECAR_FOR");
+        proxy_id = console.non_empty_variable("CONNECT_PROXY_ID");
+        sidecar_for = console.non_empty_variable("CONNECT_SIDECAR_FOR");
     }
     let describes_service =
         flags.bool("register") || is_any_given(flags, &["listen", "service-addr", "upstream"]);

@@ -418,3 +418,18 @@ pub fn invalid_cache_control(directive: &str, value: &str) -> String {
 pub fn unsupported_service_kind(kind: &str) -> String {
     format!("Unsupported service kind {kind:?}")
 }
+
+// The remaining messages are Tribune's own. Its commands recognise them.
+
+/// The reason that an agent records in the history for an undo, if the user gives none.
+pub const UNDO_REASON: &str = "undo";
+/// Replaces [`UNDO_REASON`] for an undo to a given index. The index follows these words.
+pub const UNDO_TO_INDEX_REASON: &str = "undo to index ";
+/// Follows a list of errors about gossip keys, if no gossip pool has applied the change.
+pub const KEYRING_UNCHANGED: &str = "Nothing was changed.";
+/// Follows a list of errors about gossip keys, and precedes the pools that applied the change.
+pub const KEYRING_CHANGED_IN: &str = "The change was made in ";
+/// Precedes the list of a Consul agent's files that Tribune cannot import.
+pub const TAKEOVER_FAILED: &str = "cannot take over the files of Consul's agent: ";
+/// Precedes the reason why a client cannot use the file with its token.
+pub const TOKEN_FILE_FAILED: &str = "Error loading token file: ";

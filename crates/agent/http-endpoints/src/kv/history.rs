@@ -10,6 +10,7 @@ use hyper::{Method, StatusCode};
 use tribune_api::duration::GoDuration;
 use tribune_api::history::{HistoryLimits, KeyDiff, KeyVersion};
 use tribune_api::json::Base64;
+use tribune_api::messages::{UNDO_REASON, UNDO_TO_INDEX_REASON};
 use tribune_api::time::GoTime;
 use tribune_cluster::ClusterError;
 use tribune_cluster::server_call::{CallOutcome, CopyCall, CopyOutcome, ServerCall};
@@ -157,9 +158,10 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let cas = number(&call, "cas")?.map(Index);
     let mut write = options::write_of_keys(&call, &api.config)?;
     if let Some(note) = write.note.as_mut().filter(|note| note.reason.is_empty()) {
-        note.reason = index.map_or("undo".to_owned(), |index| {
-            format!("undo to index {}", index.0)
-        });
+        note.reason = match index {
+            Some(index) => format!("{UNDO_TO_INDEX_REASON}{}", index.0),
+            None => UNDO_REASON.to_owned(),
+        };
     }
     let keys = if target.is_prefix {
         Some(ChangedKeys::before(&api, &call.notes, &call.caller, &target.key).await)

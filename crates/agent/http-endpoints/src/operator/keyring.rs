@@ -12,6 +12,7 @@ use std::sync::Arc;
 use hyper::Method;
 use tribune_api::flags::parse_bool;
 use tribune_api::json::decode_base64;
+use tribune_api::messages::{KEYRING_CHANGED_IN, KEYRING_UNCHANGED};
 use tribune_api::operator::datacenter::{Link, LinkState, LinkTest};
 use tribune_api::operator::keys::{KeyringChange, PoolKeyring};
 use tribune_base::task::join_all;
@@ -29,7 +30,6 @@ use tribune_ordering::CollectOrdered as _;
 use tribune_state::acl::Resource;
 use tribune_state::{Caller, Secret};
 
-const UNCHANGED: &str = "Nothing was changed.";
 const WAY_OUT: &str = "Every datacenter must be able to follow. If one is gone for good, remove it \
                        with `tribune operator remove-datacenter NAME`.";
 
@@ -83,10 +83,10 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .join(", ");
         let conclusion = if action != KeyAction::List && !changed.is_empty() {
             Some(format!(
-                "The change was made in {changed}. Repeat it to reach the rest."
+                "{KEYRING_CHANGED_IN}{changed}. Repeat it to reach the rest."
             ))
         } else if needs_all {
-            Some(UNCHANGED.to_owned())
+            Some(KEYRING_UNCHANGED.to_owned())
         } else {
             None
         };
@@ -131,7 +131,10 @@ async fn check_all(
     });
     match join_all(checks).await.concat().as_slice() {
         [] => Ok(()),
-        errors => Err(failure(errors, Some(&format!("{UNCHANGED} {WAY_OUT}")))),
+        errors => Err(failure(
+            errors,
+            Some(&format!("{KEYRING_UNCHANGED} {WAY_OUT}")),
+        )),
     }
 }
 

@@ -140,12 +140,11 @@ fn set_config(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     apply_flags(&mut settings, flags)?;
     let write = client.operator().set_autopilot(&settings);
     let is_applied = console.wait(write, "Error setting Autopilot configuration")?;
-    let outcome = if is_applied {
-        "Configuration updated!"
-    } else {
-        "Configuration could not be atomically updated, please try again"
-    };
-    console.line(outcome);
+    if !is_applied {
+        console.line("Configuration could not be atomically updated, please try again");
+        return Err(Failure::code(1));
+    }
+    console.line("Configuration updated!");
     Ok(())
 }
 

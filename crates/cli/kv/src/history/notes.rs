@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 
 use tribune_api::history::{KeyDiff, KeyVersion};
+use tribune_api::messages::{UNDO_REASON, UNDO_TO_INDEX_REASON};
 use tribune_cli_base::Failure;
 
 use crate::requests::{KV, Params, Requests};
@@ -16,11 +17,6 @@ const BURST_KEPT: usize = 5;
 const RECENT_MAX: usize = 100;
 /// The search for older values passes at most this many changes.
 const STEPS_BACK_MAX: usize = 16;
-
-/// The reason that an agent records for an undo if the user gives none.
-const UNDO_REASON: &str = "undo";
-/// The start of the reason that an agent records for an undo with `-index`. The index follows.
-const UNDO_TO_INDEX_REASON: &str = "undo to index ";
 
 /// The history of a key or a prefix.
 pub(crate) struct KeyHistory<'a> {

@@ -38,7 +38,7 @@ pub(crate) struct Admission {
 pub(crate) struct AdmissionContext<'a> {
     pub now: Duration,
     pub leader_state: &'a LeaderState,
-    pub duty: ServingPolicy,
+    pub policy: ServingPolicy,
     pub apply: &'a Apply,
     pub members: &'a Members,
 }
@@ -89,7 +89,7 @@ impl Admission {
         // Standby is checked before the token, because a cluster that waits for its restore knows
         // none of the clients' tokens yet.
         if write.requester.is_some()
-            && !leader.duty.accepts_writes()
+            && !leader.policy.accepts_writes()
             && !standby::admits(leader.apply.view(), &write.command, write.options.source)
         {
             // Servers of earlier versions cannot decode `ClusterError::Standby`.

@@ -109,7 +109,7 @@ impl Leader {
 
     /// Returns the facts that decide whether the cluster accepts writes: its mode, and whether
     /// Consul servers in the gossip pool could elect a leader of their own.
-    pub fn duty(&self) -> ServingPolicy {
+    pub fn serving_policy(&self) -> ServingPolicy {
         ServingPolicy {
             mode: self.state.mode,
             consul_quorum: self.pool.consul_quorum(),
@@ -135,7 +135,7 @@ impl Leader {
 
         let now = context.now;
         let view = context.apply.view();
-        let accepts_writes = self.duty().accepts_writes();
+        let accepts_writes = self.serving_policy().accepts_writes();
         if accepts_writes && self.was_in_standby {
             self.resume(now, view);
         }

@@ -218,14 +218,14 @@ impl Writes {
             consul_quorum,
         } = context;
         let members = consensus.members();
-        let duty = ServingPolicy {
+        let policy = ServingPolicy {
             mode: leader_state.mode,
             consul_quorum: *consul_quorum,
         };
         let context = AdmissionContext {
             now: *now,
             leader_state,
-            duty,
+            policy,
             apply,
             members,
         };

@@ -247,7 +247,7 @@ fn carry_out_signal(
     if autopilot::level(replica) < signal.level() {
         return Some(Err(ClusterError::UnknownRequest));
     }
-    let duty = replica.leadership.tasks.duty();
+    let policy = replica.leadership.tasks.serving_policy();
     let state = &mut replica.leadership.tasks.state;
     let moment = ClockReading {
         now: replica.clock.now(),
@@ -257,7 +257,7 @@ fn carry_out_signal(
         Signal::TransferLeadership { term, to } => transfer::request(replica, *term, *to)?,
         // While Consul's servers may give the locks to others, no session is renewed. The error is
         // `NoLeader` because servers of all versions can decode it.
-        Signal::SessionRenew(_) if duty.is_superseded() => {
+        Signal::SessionRenew(_) if policy.is_superseded() => {
             return Some(Err(ClusterError::NoLeader));
         }
         Signal::SessionRenew(id) => {

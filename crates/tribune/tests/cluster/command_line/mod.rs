@@ -70,13 +70,18 @@ fn run_at(program: &str, agent: String, line: &str) -> (u8, Stream, Stream) {
 
 /// Runs a command line against an agent that gives this answer to every request.
 fn run_with_answer(program: &str, line: &str, answer: &str) -> (u8, Stream, Stream) {
+    run_with_answers(program, line, &[answer])
+}
+
+/// Runs a command line against an agent that gives these answers in turn, and then starts over.
+fn run_with_answers(program: &str, line: &str, answers: &[&str]) -> (u8, Stream, Stream) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
-    let head = format!("Connection: close\r\nContent-Length: {}", answer.len());
-    let response = format!("HTTP/1.1 200 OK\r\n{head}\r\n\r\n{answer}");
     thread::scope(|scope| {
         scope.spawn(|| {
-            loop {
+            for answer in answers.iter().cycle() {
+                let head = format!("Connection: close\r\nContent-Length: {}", answer.len());
+                let response = format!("HTTP/1.1 200 OK\r\n{head}\r\n\r\n{answer}");
                 let (mut stream, _) = listener.accept().unwrap();
                 if !read_request(&stream) {
                     return;
@@ -699,4 +704,31 @@ fn the_table_in_the_docs_has_the_commands_of_the_program() {
         listed(["missing", "left out"]),
         MISSING.iter().copied().collect()
     );
+}
+
+#[test]
+fn an_empty_variable_counts_as_not_set() {
+    let variables = |name: &str| Some(if name == "FULL" { "web" } else { "" }.to_owned());
+    let input = Cursor::new(Vec::new());
+    let console = Console::for_test(Stream::default(), Stream::default(), input, variables);
+    assert_eq!(console.non_empty_variable("FULL").as_deref(), Some("web"));
+    assert_eq!(console.non_empty_variable("EMPTY"), None);
+}
+
+#[test]
+fn a_login_without_a_token_in_the_response_keeps_the_old_token_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let bearer = directory.path().join("bearer");
+    let sink = directory.path().join("token");
+    std::fs::write(&bearer, "jwt").unwrap();
+    std::fs::write(&sink, "old").unwrap();
+    let line = format!(
+        "login -method=ci -bearer-token-file={} -token-sink-file={}",
+        bearer.display(),
+        sink.display()
+    );
+    let (code, _, err) = run_with_answer("consul", &line, "{}");
+    assert_eq!(code, 1);
+    assert!(err.text().contains("contains no token"), "{}", err.text());
+    assert_eq!(std::fs::read_to_string(sink).unwrap(), "old");
 }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tribune_api::messages::NO_SERVER_ANSWERS;
 use tribune_cli_cluster::debug::redact::routes;
 
-use super::{check_refused, output, run_with_answer};
+use super::{check_refused, output, run_with_answer, run_with_answers};
 
 fn shown(line: &str, answer: &Value) -> String {
     String::from_utf8(output(line, &answer.to_string())).unwrap()
@@ -240,5 +240,14 @@ fn the_conditions_of_routes_lose_the_values_of_headers_and_parameters() {
     ] {
         let expected = expected.replace("HIDDEN", "has a hidden value");
         assert_eq!(routes(row(condition).as_bytes()), row(&expected));
+    }
+}
+
+#[test]
+fn autopilot_set_config_fails_if_another_change_came_first() {
+    let line = "operator autopilot set-config -max-trailing-logs=99";
+    for (is_applied, expected_code) in [("true", 0), ("false", 1)] {
+        let (code, _, err) = run_with_answers("consul", line, &["{}", is_applied]);
+        assert_eq!(code, expected_code, "{}", err.text());
     }
 }
