@@ -21,7 +21,7 @@ use crate::certificates::{CertificateWork, SharedAcme};
 use crate::health::HealthInspector;
 use crate::identity::Identity;
 use crate::observer::Observer;
-use crate::tags::{Interest, Progress};
+use crate::tags::{CatalogScope, Progress};
 use crate::{backends, check, tags};
 
 /// A running front door. It serves until it is dropped. Dropping blocks until the open requests
@@ -32,7 +32,7 @@ pub struct FrontDoor {
     replaced: Vec<Proxy>,
     edge: Edge,
     api: Arc<dyn AgentApi>,
-    interest: watch::Sender<Interest>,
+    scope: watch::Sender<CatalogScope>,
     progress: Arc<Progress>,
     identity: watch::Sender<Option<Arc<Identity>>>,
     acme: SharedAcme,
@@ -49,7 +49,7 @@ struct Port {
 
 /// Where a balancer runs, as far as that is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct Location {
     /// The balancer's node, with its region and zone.
     pub instance: Instance,
     pub datacenter: String,
@@ -59,7 +59,7 @@ pub struct Place {
 
 /// The settings of a front door with all their files loaded, ready to be applied.
 pub struct Ready {
-    interest: Interest,
+    scope: CatalogScope,
     config: Config,
     identity: Option<Arc<Identity>>,
     data_dir: Option<PathBuf>,
@@ -76,29 +76,29 @@ impl Ready {
     /// If a file cannot be used.
     pub async fn new(
         config: &FrontDoorConfig,
-        place: &Place,
+        location: &Location,
         api: &Arc<dyn AgentApi>,
         earlier: Option<&FrontDoor>,
     ) -> Result<Ready, Failure> {
         let balancer = config.balancer.clone();
-        let location = place.instance.clone();
+        let instance = location.instance.clone();
         let mut settings = Settings::clone(&config.settings);
         let datacenter = balancer.datacenter.clone();
         let tags_datacenter = if datacenter.is_empty() {
-            &place.datacenter
+            &location.datacenter
         } else {
             &datacenter
         };
         settings.tags.datacenter.clone_from(tags_datacenter);
-        let interest = Interest {
+        let scope = CatalogScope {
             settings: Arc::new(settings.clone()),
             datacenter,
         };
         let mut config =
-            spawn_blocking(move || check::load(settings, balancer, location)).await??;
+            spawn_blocking(move || check::load(settings, balancer, instance)).await??;
 
         let kept = earlier.and_then(|earlier| earlier.identity.borrow().clone());
-        let identity = match &interest.settings.mesh_service {
+        let identity = match &scope.settings.mesh_service {
             None => None,
             Some(name) if kept.as_ref().is_some_and(|kept| kept.service == *name) => kept,
             Some(name) => Some(Arc::new(Identity::start(name, api)?)),
@@ -114,10 +114,10 @@ impl Ready {
             config = config.with_mesh_refusal(move || identity.upgrade()?.refusal());
         }
         Ok(Ready {
-            interest,
+            scope,
             config,
             identity,
-            data_dir: place.data_dir.clone(),
+            data_dir: location.data_dir.clone(),
         })
     }
 }
@@ -134,7 +134,7 @@ impl FrontDoor {
     ) -> Result<FrontDoor, Failure> {
         let edge = Edge::new(ready.config);
         let ordered = Store::attach(edge.certificates());
-        let interest = watch::Sender::new(ready.interest);
+        let scope = watch::Sender::new(ready.scope);
         let identity = watch::Sender::new(ready.identity);
         let progress = Arc::<Progress>::default();
         let mut followers = JoinSet::new();
@@ -146,7 +146,7 @@ impl FrontDoor {
         followers.spawn(boxed(tags::follow(
             edge.clone(),
             api.clone(),
-            interest.subscribe(),
+            scope.subscribe(),
             progress.clone(),
         )));
         let mut door = FrontDoor {
@@ -154,7 +154,7 @@ impl FrontDoor {
             replaced: Vec::new(),
             edge,
             api,
-            interest,
+            scope,
             progress,
             identity,
             acme: SharedAcme::default(),
@@ -175,13 +175,13 @@ impl FrontDoor {
     /// # Errors
     /// As for [`FrontDoor::start`]. The settings that did not fail are applied all the same.
     pub fn change(&mut self, ready: Ready, sockets: &[TcpListener]) -> Result<(), Failure> {
-        let old = self.interest.borrow().settings.clone();
-        let new = ready.interest.settings.clone();
+        let old = self.scope.borrow().settings.clone();
+        let new = ready.scope.settings.clone();
         self.identity.send_replace(ready.identity);
         self.edge.change(ready.config);
-        self.interest.send_if_modified(|interest| {
-            let is_new = !interest.selects_same_instances(&ready.interest);
-            *interest = ready.interest;
+        self.scope.send_if_modified(|scope| {
+            let is_new = !scope.selects_same_instances(&ready.scope);
+            *scope = ready.scope;
             is_new
         });
         // Restart the certificate work only if necessary, since that interrupts a running order.
@@ -246,7 +246,7 @@ impl FrontDoor {
     /// Gives each configured listener a proxy. A listener that has changed gets a new proxy, since
     /// its open connections were accepted under its old name and protocol.
     fn serve(&mut self, sockets: &[TcpListener]) -> Result<(), Failure> {
-        let settings = self.interest.borrow().settings.clone();
+        let settings = self.scope.borrow().settings.clone();
         let mut challenges: Option<Arc<dyn Challenges>> = None;
         if settings.tls.acme.is_some() {
             challenges = Some(Arc::new(OpenChallenges(self.ordered.clone())));
@@ -282,7 +282,7 @@ impl FrontDoor {
 
     fn start_certificate_work(&mut self) -> Result<(), Failure> {
         drop(self.take_certificate_work());
-        let settings = self.interest.borrow().settings.clone();
+        let settings = self.scope.borrow().settings.clone();
         let cluster = self.api.cluster();
         self.certificate_work = CertificateWork::start(
             &settings,

@@ -28,14 +28,14 @@ pub(crate) struct HealthInspector {
 
 /// The current problems of a front door. The fields mean the same as in [`RoutingReport`].
 #[derive(Default)]
-pub(crate) struct Obstacles {
+pub(crate) struct Problems {
     pub failures: Vec<String>,
     pub delays: Vec<String>,
 }
 
 impl HealthInspector {
     pub fn health(&self) -> Health {
-        let Obstacles { failures, delays } = self.obstacles();
+        let Problems { failures, delays } = self.problems();
         let table = self.edge.table();
         Health {
             is_failing: !failures.is_empty(),
@@ -45,8 +45,8 @@ impl HealthInspector {
         }
     }
 
-    pub fn obstacles(&self) -> Obstacles {
-        let mut found = Obstacles::default();
+    pub fn problems(&self) -> Problems {
+        let mut found = Problems::default();
         if !*self.progress.is_complete.borrow() {
             let unread =
                 "the catalog has not been read yet, so only the setting routes takes requests";
@@ -80,21 +80,21 @@ impl HealthInspector {
         found
     }
 
-    /// Starts reporting problems to the cluster. Obstacles are reported only once two rounds in a
-    /// row have found some, because every start briefly has obstacles.
+    /// Starts reporting problems to the cluster. Problems are reported only once two rounds in a
+    /// row have found some, because every start briefly has problems.
     pub fn start_reporter(self, cluster: Cluster) -> Reporter {
-        let mut had_obstacles = false;
+        let mut had_problems = false;
         Reporter::of_routing(cluster, move || {
-            let found = self.obstacles();
-            let has_obstacles = !found.failures.is_empty() || !found.delays.is_empty();
-            let is_lasting = had_obstacles && has_obstacles;
-            had_obstacles = has_obstacles;
-            let obstacles = if is_lasting {
+            let found = self.problems();
+            let has_problems = !found.failures.is_empty() || !found.delays.is_empty();
+            let is_lasting = had_problems && has_problems;
+            had_problems = has_problems;
+            let problems = if is_lasting {
                 found
             } else {
-                Obstacles::default()
+                Problems::default()
             };
-            report(&self.edge, obstacles)
+            report(&self.edge, problems)
         })
     }
 
@@ -136,7 +136,7 @@ fn describe_services(start: &str, services: BTreeSet<&str>) -> Option<String> {
 }
 
 /// Builds the report for the cluster, or returns `None` if there is nothing to report.
-fn report(edge: &Edge, Obstacles { failures, delays }: Obstacles) -> Option<RoutingReport> {
+fn report(edge: &Edge, Problems { failures, delays }: Problems) -> Option<RoutingReport> {
     let table = edge.table();
     let left_out = edge.left_out_instances();
     // Truncate the warning and its list of instances separately, so that a long warning does not

@@ -30,6 +30,6 @@ pub use tribune_edge::lifetime_until_expiry;
 pub use self::agent_api::{AgentApi, Parts, RemoteAgent};
 pub use self::certificates::CertificateWork;
 pub use self::check::{check, files};
-pub use self::door::{FrontDoor, Place, Ready};
+pub use self::door::{FrontDoor, Location, Ready};
 pub use self::observer::Observer;
 pub use self::queries::QueryLimit;

@@ -15,7 +15,7 @@ use tribune_routes::report::{
 use tribune_routes::table::Table;
 
 use crate::certificates::SharedAcme;
-use crate::health::{HealthInspector, Obstacles};
+use crate::health::{HealthInspector, Problems};
 
 /// A read-only view of a front door. The listeners are those at the time the observer was created,
 /// and everything else is live.
@@ -237,7 +237,7 @@ impl Observer {
     }
 
     fn problems(&self) -> Vec<String> {
-        let Obstacles { failures, delays } = self.inspector.obstacles();
+        let Problems { failures, delays } = self.inspector.problems();
         [failures, delays].concat()
     }
 

@@ -27,7 +27,7 @@ const REST_MAX: Duration = Duration::from_millis(50);
 
 /// Selects the datacenter whose catalog a front door reads, and the tags that declare routes.
 #[derive(Clone)]
-pub(crate) struct Interest {
+pub(crate) struct CatalogScope {
     pub settings: Arc<Settings>,
     /// The datacenter to read, or an empty string for the agent's own.
     pub datacenter: String,
@@ -51,21 +51,21 @@ struct Follower {
     is_hidden: bool,
 }
 
-impl Interest {
+impl CatalogScope {
     /// Returns true if both select the same instances, so that the catalog need not be read again.
-    pub fn selects_same_instances(&self, other: &Interest) -> bool {
+    pub fn selects_same_instances(&self, other: &CatalogScope) -> bool {
         self.datacenter == other.datacenter
             && self.settings.routes_from_tags == other.settings.routes_from_tags
             && self.settings.tags == other.settings.tags
     }
 }
 
-/// Follows the catalog and updates the edge, starting over whenever `interests` changes. Returns
-/// only if the sender of `interests` is dropped.
+/// Follows the catalog and updates the edge, starting over whenever `scopes` changes. Returns
+/// only if the sender of `scopes` is dropped.
 pub(crate) async fn follow(
     edge: Edge,
     api: Arc<dyn AgentApi>,
-    mut interests: watch::Receiver<Interest>,
+    mut scopes: watch::Receiver<CatalogScope>,
     progress: Arc<Progress>,
 ) {
     let mut follower = Follower {
@@ -76,10 +76,10 @@ pub(crate) async fn follow(
         is_hidden: false,
     };
     loop {
-        let Interest {
+        let CatalogScope {
             settings,
             datacenter,
-        } = interests.borrow_and_update().clone();
+        } = scopes.borrow_and_update().clone();
         let (sender, mut received) = mpsc::channel(QUEUED_EVENTS_MAX);
         let mut reader = JoinSet::new();
         if settings.routes_from_tags {
@@ -111,7 +111,7 @@ pub(crate) async fn follow(
             tokio::select! {
                 1.. = received.recv_many(&mut batch, QUEUED_EVENTS_MAX) => {}
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
-                changed = interests.changed() => match changed {
+                changed = scopes.changed() => match changed {
                     Ok(()) => break,
                     Err(_) => return,
                 },

@@ -154,8 +154,9 @@ impl Edge {
     /// Waits until a backend needs instances that [`Edge::set_service`] does not supply, and
     /// returns the catalog query that the caller must run. Only one task may wait.
     pub async fn next_feed(&self) -> Feed {
-        let demand = poll_fn(|context| lock(&self.state).backends.poll_demand(context)).await;
-        Feed::new(demand, Arc::downgrade(&self.state))
+        let request =
+            poll_fn(|context| lock(&self.state).backends.poll_feed_request(context)).await;
+        Feed::new(request, Arc::downgrade(&self.state))
     }
 
     /// Returns true if the address is listed in the setting `trusted_proxies`.

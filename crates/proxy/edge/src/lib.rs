@@ -12,7 +12,7 @@ mod config;
 mod edge;
 mod exchange;
 mod forwarded;
-mod passage;
+mod handler;
 mod plan;
 mod port;
 mod recorder;

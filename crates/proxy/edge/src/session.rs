@@ -20,7 +20,7 @@ use tribune_routes::table::Entry;
 
 use crate::config::Config;
 use crate::exchange::OpenExchange;
-use crate::passage::RequestHandler;
+use crate::handler::RequestHandler;
 use crate::plan::{Plan, closed};
 use crate::port::Port;
 use crate::steps::{PlannedStep, forbidden};

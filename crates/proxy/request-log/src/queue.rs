@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use crate::lock;
-use crate::worker::{Urgency, Worker};
+use crate::worker::{WakePriority, Worker};
 
 pub(crate) struct Queue {
     shards: Box<[Shard]>,
@@ -63,9 +63,9 @@ impl Queue {
         batch.count += 1;
         drop(batch);
         if before < BATCH_BYTES && after >= BATCH_BYTES {
-            worker.wake(Urgency::Now);
+            worker.wake(WakePriority::Now);
         } else if before == 0 {
-            worker.wake(Urgency::Soon);
+            worker.wake(WakePriority::Soon);
         }
         true
     }
@@ -96,11 +96,11 @@ impl Losses {
 
     /// Returns the number of lost items and the last reason if it is time to log them, and then
     /// resets the count.
-    pub fn take_report(&mut self, urgency: Urgency) -> Option<(u64, &str)> {
+    pub fn take_report(&mut self, priority: WakePriority) -> Option<(u64, &str)> {
         let is_due = self
             .last_report
             .is_none_or(|last| last.elapsed() >= REPORT_INTERVAL);
-        let may_report = is_due || urgency >= Urgency::Flush;
+        let may_report = is_due || priority >= WakePriority::Flush;
         if self.is_empty() || !may_report {
             return None;
         }
@@ -128,13 +128,13 @@ mod tests {
     #[test]
     fn losses_are_reported_at_once_and_then_summed_up() {
         let mut losses = Losses::default();
-        assert_eq!(losses.take_report(Urgency::End), None);
+        assert_eq!(losses.take_report(WakePriority::End), None);
         losses.add(2, "full");
-        assert_eq!(losses.take_report(Urgency::Soon), Some((2, "full")));
+        assert_eq!(losses.take_report(WakePriority::Soon), Some((2, "full")));
         losses.add(3, "full");
         losses.add(4, "broken");
         losses.add(0, "full");
-        assert_eq!(losses.take_report(Urgency::Now), None);
-        assert_eq!(losses.take_report(Urgency::End), Some((7, "broken")));
+        assert_eq!(losses.take_report(WakePriority::Now), None);
+        assert_eq!(losses.take_report(WakePriority::End), Some((7, "broken")));
     }
 }

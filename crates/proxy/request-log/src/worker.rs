@@ -20,14 +20,14 @@ struct Signal {
 
 #[derive(Default)]
 struct State {
-    urgency: Urgency,
+    priority: WakePriority,
     rounds_begun: u64,
     rounds_done: u64,
 }
 
 /// How soon a worker should start its next round, from the least to the most urgent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Urgency {
+pub(crate) enum WakePriority {
     #[default]
     Idle,
     /// Start a round after the time that lets a batch accumulate.
@@ -57,7 +57,7 @@ pub(crate) fn flush<'a>(workers: impl Iterator<Item = &'a Worker>) {
     signals.extend(lock(&ENDING).iter().filter_map(Weak::upgrade));
     let rounds: Vec<_> = signals
         .iter()
-        .map(|signal| signal.raise(Urgency::Flush))
+        .map(|signal| signal.raise(WakePriority::Flush))
         .collect();
     let deadline = Instant::now() + LAST_ROUND_TIME_MAX;
     let all_finished = signals
@@ -73,7 +73,7 @@ impl Worker {
     pub fn start(
         name: &str,
         gather_time: Duration,
-        mut round: Box<dyn FnMut(Urgency) -> NextRound + Send>,
+        mut round: Box<dyn FnMut(WakePriority) -> NextRound + Send>,
     ) -> io::Result<Worker> {
         let signal = Arc::<Signal>::default();
         let worker = Worker {
@@ -83,18 +83,18 @@ impl Worker {
             .name(name.to_owned())
             .spawn(move || {
                 let mut next = NextRound::OnDemand;
-                let mut urgency = Urgency::Idle;
-                while urgency != Urgency::End {
-                    urgency = signal.begin_round(&next, gather_time);
-                    next = round(urgency);
-                    signal.end_round(urgency);
+                let mut priority = WakePriority::Idle;
+                while priority != WakePriority::End {
+                    priority = signal.begin_round(&next, gather_time);
+                    next = round(priority);
+                    signal.end_round(priority);
                 }
             })?;
         Ok(worker)
     }
 
-    pub fn wake(&self, urgency: Urgency) {
-        self.signal.raise(urgency);
+    pub fn wake(&self, priority: WakePriority) {
+        self.signal.raise(priority);
     }
 
     #[cfg(test)]
@@ -102,14 +102,14 @@ impl Worker {
         let deadline = Instant::now() + Duration::from_secs(60);
         assert!(
             self.signal
-                .wait_for(self.signal.raise(Urgency::Flush), deadline)
+                .wait_for(self.signal.raise(WakePriority::Flush), deadline)
         );
     }
 }
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        self.wake(Urgency::End);
+        self.wake(WakePriority::End);
         let mut ending = lock(&ENDING);
         ending.retain(|signal| signal.strong_count() > 0);
         ending.push(Arc::downgrade(&self.signal));
@@ -117,40 +117,40 @@ impl Drop for Worker {
 }
 
 impl Signal {
-    /// Raises the worker's urgency, and returns the number of the round that will process what is
+    /// Raises the worker's priority, and returns the number of the round that will process what is
     /// in the queue now.
-    fn raise(&self, urgency: Urgency) -> u64 {
+    fn raise(&self, priority: WakePriority) -> u64 {
         let mut state = lock(&self.state);
-        if urgency > state.urgency {
-            state.urgency = urgency;
+        if priority > state.priority {
+            state.priority = priority;
             self.changed.notify_all();
         }
         state.rounds_begun + 1
     }
 
-    fn begin_round(&self, next: &NextRound, gather_time: Duration) -> Urgency {
+    fn begin_round(&self, next: &NextRound, gather_time: Duration) -> WakePriority {
         let mut state = lock(&self.state);
         if matches!(next, NextRound::OnDemand) {
             let woken = self
                 .changed
-                .wait_while(state, |state| state.urgency == Urgency::Idle);
+                .wait_while(state, |state| state.priority == WakePriority::Idle);
             state = woken.unwrap_or_else(PoisonError::into_inner);
         }
         let (time, enough) = match next {
-            NextRound::OnDemand | NextRound::Soon => (gather_time, Urgency::Now),
-            NextRound::AfterBackoff(time) => (*time, Urgency::Flush),
+            NextRound::OnDemand | NextRound::Soon => (gather_time, WakePriority::Now),
+            NextRound::AfterBackoff(time) => (*time, WakePriority::Flush),
         };
         let woken = self
             .changed
-            .wait_timeout_while(state, time, |state| state.urgency < enough);
+            .wait_timeout_while(state, time, |state| state.priority < enough);
         let (mut state, _) = woken.unwrap_or_else(PoisonError::into_inner);
         state.rounds_begun += 1;
-        std::mem::take(&mut state.urgency)
+        std::mem::take(&mut state.priority)
     }
 
-    fn end_round(&self, urgency: Urgency) {
+    fn end_round(&self, priority: WakePriority) {
         let mut state = lock(&self.state);
-        state.rounds_done = if urgency == Urgency::End {
+        state.rounds_done = if priority == WakePriority::End {
             u64::MAX
         } else {
             state.rounds_begun
@@ -184,15 +184,15 @@ mod tests {
         let (sender, rounds) = mpsc::channel();
         let [own, other] = ["own", "other"].map(|name| {
             let sender = sender.clone();
-            let round = move |urgency| {
-                let _ = sender.send((name, urgency));
+            let round = move |priority| {
+                let _ = sender.send((name, priority));
                 NextRound::OnDemand
             };
             Worker::start(name, Duration::ZERO, Box::new(round)).unwrap()
         });
         flush([&own].into_iter());
-        assert_eq!(rounds.recv(), Ok(("own", Urgency::Flush)));
+        assert_eq!(rounds.recv(), Ok(("own", WakePriority::Flush)));
         drop(other);
-        assert_eq!(rounds.recv(), Ok(("other", Urgency::End)));
+        assert_eq!(rounds.recv(), Ok(("other", WakePriority::End)));
     }
 }

@@ -11,10 +11,10 @@ mod backends;
 pub mod caller;
 mod counters;
 mod headers;
-mod hygiene;
 mod lifetime;
 mod listener;
 mod monitor;
+mod normalizer;
 mod outcome;
 mod outside;
 mod public_tls;
@@ -46,7 +46,7 @@ use tribune_sorted::SortedMap;
 
 use self::access_log::AccessLog;
 use self::backends::Backends;
-use self::listener::{Listener, Sites};
+use self::listener::{Listener, VirtualHosts};
 use self::monitor::Monitor;
 pub use self::public_tls::PublicTls;
 use self::tls::Identity;
@@ -285,8 +285,9 @@ impl Sidecar {
             let http = &self.plan.http;
             let public = self.options.public_tls.as_ref();
             let log = self.access_log.clone();
-            let sites = Sites::new(planned, http, &self.identities, public, &backends, log);
-            if let Some(fault) = &sites.fault {
+            let virtual_hosts =
+                VirtualHosts::new(planned, http, &self.identities, public, &backends, log);
+            if let Some(fault) = &virtual_hosts.fault {
                 self.monitor.warn(
                     "cannot use a route: change its match",
                     &planned.address,
@@ -294,15 +295,15 @@ impl Sidecar {
                 );
                 self.backends.fault.get_or_insert_with(|| fault.clone());
             }
-            let sites = Arc::new(sites);
+            let virtual_hosts = Arc::new(virtual_hosts);
             let mut needs_port = !planned.is_draining;
             for mut port in earlier.extract_if(.., |port| port.address == planned.address) {
-                port.follow(&self.plan, planned, sites.clone());
+                port.follow(&self.plan, planned, virtual_hosts.clone());
                 needs_port &= port.is_draining;
                 self.ports.push(port);
             }
             if needs_port {
-                let listener = Listener::new(sites, self.monitor.clone());
+                let listener = Listener::new(virtual_hosts, self.monitor.clone());
                 let address = planned.address.clone();
                 self.ports.push(Port {
                     address,
@@ -417,8 +418,8 @@ impl Sidecar {
 }
 
 impl Port {
-    fn follow(&mut self, plan: &Plan, planned: &plan::Listener, sites: Arc<Sites>) {
-        self.listener.sites.send_replace(sites);
+    fn follow(&mut self, plan: &Plan, planned: &plan::Listener, virtual_hosts: Arc<VirtualHosts>) {
+        self.listener.virtual_hosts.send_replace(virtual_hosts);
         let begins_to_drain = planned.is_draining && !self.is_draining;
         self.is_draining |= planned.is_draining;
         let Some(proxy) = &self.proxy else { return };

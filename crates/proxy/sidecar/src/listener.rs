@@ -22,9 +22,9 @@ use tribune_state::connect::FailureCause;
 
 use crate::access_log::AccessLog;
 use crate::backends::Planned;
-use crate::hygiene::Hygiene;
 use crate::lifetime;
 use crate::monitor::Monitor;
+use crate::normalizer::Normalizer;
 use crate::public_tls::PublicTls;
 use crate::routing::Route;
 use crate::session::{Connection, Peer};
@@ -38,7 +38,7 @@ const PROBE_AGE_MAX: Duration = Duration::from_secs(5);
 const PROBE_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct Listener {
-    pub sites: watch::Sender<Arc<Sites>>,
+    pub virtual_hosts: watch::Sender<Arc<VirtualHosts>>,
     pub monitor: Arc<Monitor>,
     /// Each open connection holds a clone, so the reference count is the number of connections plus
     /// one.
@@ -48,31 +48,31 @@ pub(crate) struct Listener {
 }
 
 /// What one listener serves under the current plan.
-pub(crate) struct Sites {
+pub(crate) struct VirtualHosts {
     pub role: Role,
     connections_max: u64,
     /// The address of a sidecar's application. Only the inbound listener has it.
     application: Option<String>,
-    all: Vec<Arc<Site>>,
+    all: Vec<Arc<VirtualHost>>,
     /// The reason why a route of the plan had to be left out, if any was.
     pub fault: Option<String>,
 }
 
 /// One service on a listener, which a caller selects by its TLS server name.
-pub(crate) struct Site {
+pub(crate) struct VirtualHost {
     pub service: String,
     pub server_name: String,
     pub is_http: bool,
     pub policy: Policy,
     pub routes: Vec<Route>,
-    pub hygiene: Hygiene,
+    pub normalizer: Normalizer,
     pub access_log: Option<Arc<AccessLog>>,
     /// The TLS settings, or `None` if the proxy has no certificate for the service.
     tls: Option<Arc<ServerConfig>>,
     identity: Option<Arc<Identity>>,
 }
 
-impl Sites {
+impl VirtualHosts {
     pub fn new(
         planned: &plan::Listener,
         http: &MeshHttp,
@@ -80,7 +80,7 @@ impl Sites {
         public_tls: Option<&PublicTls>,
         backends: &[Option<Arc<Planned>>],
         access_log: Option<Arc<AccessLog>>,
-    ) -> Sites {
+    ) -> VirtualHosts {
         let plan::Listener {
             role,
             connections_max,
@@ -91,38 +91,38 @@ impl Sites {
         let allow_all = [Rule::for_all("", true)];
         let mut fault = None;
         let mut all = Vec::with_capacity(planned.sites.len());
-        for site in &planned.sites {
+        for virtual_host in &planned.sites {
             let mut routes = Vec::new();
-            for route in &site.routes {
+            for route in &virtual_host.routes {
                 match Route::new(route, backends) {
                     Ok(route) => routes.push(route),
                     Err(error) => fault = Some(error.to_string()),
                 }
             }
 
-            let identity = identities.get(&site.service);
+            let identity = identities.get(&virtual_host.service);
             let mut tls =
                 identity.and_then(|identity| identity.server(is_mutual, needs_tls13).ok());
             if let (Role::TlsIngress, Some(public), Some(tls)) = (role, public_tls, &mut tls) {
                 public.add_to(tls);
             }
             if let Some(tls) = &mut tls
-                && site.offers_http2(role)
+                && virtual_host.offers_http2(role)
             {
                 tls.alpn_protocols = tribune_balancer::proxy::http_protocols();
             }
 
-            all.push(Arc::new(Site {
-                service: site.service.clone(),
-                server_name: site.server_name.clone(),
-                is_http: site.protocol.is_http(),
+            all.push(Arc::new(VirtualHost {
+                service: virtual_host.service.clone(),
+                server_name: virtual_host.server_name.clone(),
+                is_http: virtual_host.protocol.is_http(),
                 policy: Policy::new(if is_mutual {
-                    &site.intentions
+                    &virtual_host.intentions
                 } else {
                     &allow_all
                 }),
                 routes,
-                hygiene: Hygiene::new(http),
+                normalizer: Normalizer::new(http),
                 access_log: access_log.clone(),
                 tls: tls.map(Arc::new),
                 identity: identity.cloned(),
@@ -134,7 +134,7 @@ impl Sites {
         } else {
             None
         };
-        Sites {
+        VirtualHosts {
             role,
             connections_max,
             application,
@@ -143,21 +143,27 @@ impl Sites {
         }
     }
 
-    /// Returns the site for a TLS server name. A caller that sends no server name gets the first
-    /// site, provided that all sites belong to the same service.
-    pub fn find(&self, server_name: &str) -> Option<&Arc<Site>> {
-        let is_only = |first: &&Arc<Site>| {
-            server_name.is_empty() && self.all.iter().all(|site| site.service == first.service)
+    /// Returns the virtual host for a TLS server name. A caller that sends no server name gets
+    /// the first virtual host, provided that all virtual hosts belong to the same service.
+    pub fn find(&self, server_name: &str) -> Option<&Arc<VirtualHost>> {
+        let is_only = |first: &&Arc<VirtualHost>| {
+            server_name.is_empty()
+                && self
+                    .all
+                    .iter()
+                    .all(|virtual_host| virtual_host.service == first.service)
         };
         self.all
             .iter()
-            .find(|site| server_name.starts_with(&site.server_name))
+            .find(|virtual_host| server_name.starts_with(&virtual_host.server_name))
             .or(self.all.first().filter(is_only))
     }
 
-    /// Returns any site of a service. All sites of one service have the same intentions.
-    pub fn of_service(&self, service: &str) -> Option<&Arc<Site>> {
-        self.all.iter().find(|site| site.service == service)
+    /// Returns any virtual host of a service. They all have the same intentions.
+    pub fn of_service(&self, service: &str) -> Option<&Arc<VirtualHost>> {
+        self.all
+            .iter()
+            .find(|virtual_host| virtual_host.service == service)
     }
 }
 
@@ -166,7 +172,10 @@ fn application_address(
     planned: &plan::Listener,
     backends: &[Option<Arc<Planned>>],
 ) -> Option<String> {
-    let routes = planned.sites.iter().flat_map(|site| &site.routes);
+    let routes = planned
+        .sites
+        .iter()
+        .flat_map(|virtual_host| &virtual_host.routes);
     let splits = routes.flat_map(|route| &route.splits);
     splits
         .flat_map(|split| &split.targets)
@@ -176,9 +185,9 @@ fn application_address(
 }
 
 impl Listener {
-    pub fn new(sites: Arc<Sites>, monitor: Arc<Monitor>) -> Arc<Listener> {
+    pub fn new(virtual_hosts: Arc<VirtualHosts>, monitor: Arc<Monitor>) -> Arc<Listener> {
         Arc::new(Listener {
-            sites: watch::Sender::new(sites),
+            virtual_hosts: watch::Sender::new(virtual_hosts),
             monitor,
             connections: Arc::default(),
             last_probe: Mutex::default(),
@@ -186,9 +195,11 @@ impl Listener {
     }
 
     /// Counts a TCP connection that is refused because the listener is at its connection limit.
-    fn count_at_limit(&self, site: &Site, caller: &str) {
-        let counters = self.monitor.counters(Role::Inbound, &site.service, caller);
-        let is_allowed = site.policy.of(caller).allows_connection(false);
+    fn count_at_limit(&self, virtual_host: &VirtualHost, caller: &str) {
+        let counters = self
+            .monitor
+            .counters(Role::Inbound, &virtual_host.service, caller);
+        let is_allowed = virtual_host.policy.of(caller).allows_connection(false);
         counters.add_request(is_allowed);
         if is_allowed {
             counters.add_error();
@@ -198,9 +209,9 @@ impl Listener {
 
     /// Describes the listener for log lines and fault reports.
     pub fn purpose(&self) -> String {
-        let sites = self.sites.borrow();
-        match (sites.role, sites.all.first()) {
-            (Role::Upstream, Some(site)) => format!("upstream {}", site.service),
+        let virtual_hosts = self.virtual_hosts.borrow();
+        match (virtual_hosts.role, virtual_hosts.all.first()) {
+            (Role::Upstream, Some(virtual_host)) => format!("upstream {}", virtual_host.service),
             (role, _) => role_name(role).to_owned(),
         }
     }
@@ -218,18 +229,21 @@ pub(crate) fn role_name(role: Role) -> &'static str {
 
 impl Router for Listener {
     fn has_tls(&self) -> bool {
-        matches!(self.sites.borrow().role, Role::Inbound | Role::TlsIngress)
+        matches!(
+            self.virtual_hosts.borrow().role,
+            Role::Inbound | Role::TlsIngress
+        )
     }
 
     fn tls(&self, server_name: &str) -> Option<Arc<ServerConfig>> {
-        self.sites.borrow().find(server_name)?.tls.clone()
+        self.virtual_hosts.borrow().find(server_name)?.tls.clone()
     }
 
     fn precondition(&self, server_name: &str) -> Option<Pin<Box<dyn Future<Output = bool> + '_>>> {
         if server_name != APPLICATION_PROBE {
             return None;
         }
-        let address = self.sites.borrow().application.clone()?;
+        let address = self.virtual_hosts.borrow().application.clone()?;
         Some(Box::pin(async move {
             let mut last = self.last_probe.lock().await;
             if let Some((_, accepts)) = last.filter(|(at, _)| at.elapsed() < PROBE_AGE_MAX) {
@@ -247,7 +261,7 @@ impl Router for Listener {
         addresses: Addresses,
         tls: io::Result<Option<&ServerConnection>>,
     ) -> Option<Rc<dyn Session>> {
-        let sites = self.sites.borrow().clone();
+        let virtual_hosts = self.virtual_hosts.borrow().clone();
         let ip = addresses.client.ip().to_canonical();
         let refuse = |reason: &str| {
             self.monitor
@@ -265,36 +279,36 @@ impl Router for Listener {
             Err(error) => return refuse(&format!("the TLS handshake failed: {error}")),
         };
         let caller = tls.and_then(|tls| identity_of(tls.peer_certificates()?.first()?));
-        if (sites.role == Role::Inbound) != caller.is_some() {
+        if (virtual_hosts.role == Role::Inbound) != caller.is_some() {
             return None;
         }
         // The client is on this machine if its address can be bound, because only local ones can.
-        if sites.role == Role::ExposedCheck && UdpSocket::bind((ip, 0)).is_err() {
+        if virtual_hosts.role == Role::ExposedCheck && UdpSocket::bind((ip, 0)).is_err() {
             return refuse("the path of a check is open only to this machine");
         }
-        let site = sites.find(
+        let virtual_host = virtual_hosts.find(
             tls.and_then(ServerConnection::server_name)
                 .unwrap_or_default(),
         )?;
         let open_connections = Arc::strong_count(&self.connections) as u64 - 1;
-        let has_limit = sites.connections_max > 0;
-        if has_limit && open_connections >= sites.connections_max {
-            if !site.is_http
+        let has_limit = virtual_hosts.connections_max > 0;
+        if has_limit && open_connections >= virtual_hosts.connections_max {
+            if !virtual_host.is_http
                 && let Some(caller) = caller
             {
-                self.count_at_limit(site, &caller.service);
+                self.count_at_limit(virtual_host, &caller.service);
             }
             return refuse("the service has reached MaxInboundConnections");
         }
 
-        let role = sites.role;
+        let role = virtual_hosts.role;
         let peer = Peer {
             addresses,
             identity: caller,
         };
-        let connect = |peer| Rc::new(Connection::new(&self, role, site, peer));
+        let connect = |peer| Rc::new(Connection::new(&self, role, virtual_host, peer));
         Some(match &self.monitor.recorder {
-            Some(recorder) if site.is_http && is_traced(role) => Rc::new(TracedSession {
+            Some(recorder) if virtual_host.is_http && is_traced(role) => Rc::new(TracedSession {
                 caller: peer
                     .identity
                     .as_ref()
@@ -304,7 +318,7 @@ impl Router for Listener {
                 recorder: recorder.clone(),
                 role,
                 client: ip,
-                service: site.service.clone(),
+                service: virtual_host.service.clone(),
             }),
             _ => connect(peer),
         })
@@ -313,14 +327,16 @@ impl Router for Listener {
     fn lifetime(&self, tls: &ServerConnection) -> Option<Lifetime> {
         // The client of an ingress gateway shows no certificate, and is not part of the mesh.
         let peer_chain = tls.peer_certificates()?;
-        let sites = self.sites.borrow();
-        let site = sites.find(tls.server_name().unwrap_or_default());
-        Some(match site.and_then(|site| site.identity.as_ref()) {
-            Some(own) => own
-                .handshake(peer_chain, chain::Role::Client)
-                .lifetime(wall_ms()),
-            None => lifetime::already_over(),
-        })
+        let virtual_hosts = self.virtual_hosts.borrow();
+        let virtual_host = virtual_hosts.find(tls.server_name().unwrap_or_default());
+        Some(
+            match virtual_host.and_then(|virtual_host| virtual_host.identity.as_ref()) {
+                Some(own) => own
+                    .handshake(peer_chain, chain::Role::Client)
+                    .lifetime(wall_ms()),
+                None => lifetime::already_over(),
+            },
+        )
     }
 }
 
@@ -330,7 +346,7 @@ mod tests {
 
     use super::*;
 
-    fn sites(routes: Vec<plan::Route>) -> Sites {
+    fn virtual_hosts(routes: Vec<plan::Route>) -> VirtualHosts {
         let sites = vec![plan::Site {
             routes,
             ..plan::Site::default()
@@ -339,7 +355,7 @@ mod tests {
             sites,
             ..plan::Listener::default()
         };
-        Sites::new(
+        VirtualHosts::new(
             &planned,
             &MeshHttp::default(),
             &SortedMap::new(),
@@ -361,23 +377,23 @@ mod tests {
             ..plan::Route::default()
         };
         assert!(
-            sites(vec![route])
+            virtual_hosts(vec![route])
                 .fault
                 .unwrap()
                 .starts_with(r#"a route of "db" is left out"#)
         );
-        assert_eq!(sites(vec![plan::Route::default()]).fault, None);
+        assert_eq!(virtual_hosts(vec![plan::Route::default()]).fault, None);
     }
 
     #[tokio::test]
     async fn many_probes_cause_one_connection_to_the_application() {
         let application = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = application.local_addr().unwrap().to_string();
-        let sites = Sites {
+        let virtual_hosts = VirtualHosts {
             application: Some(address),
-            ..sites(Vec::new())
+            ..virtual_hosts(Vec::new())
         };
-        let listener = Listener::new(sites.into(), Monitor::new("db-proxy").into());
+        let listener = Listener::new(virtual_hosts.into(), Monitor::new("db-proxy").into());
         for _ in 0..10 {
             assert!(listener.precondition(APPLICATION_PROBE).unwrap().await);
         }

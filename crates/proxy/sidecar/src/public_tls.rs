@@ -62,7 +62,7 @@ mod tests {
     use tribune_state::Secret;
 
     use super::*;
-    use crate::listener::{Listener, Sites};
+    use crate::listener::{Listener, VirtualHosts};
     use crate::monitor::Monitor;
     use crate::tls::Identity;
 
@@ -101,8 +101,9 @@ mod tests {
                 ..Default::default()
             };
             let http = Default::default();
-            let sites = Sites::new(&planned, &http, &identities, Some(&public_tls), &[], None);
-            let server = Listener::new(sites.into(), Monitor::new("edge").into()).tls(name);
+            let virtual_hosts =
+                VirtualHosts::new(&planned, &http, &identities, Some(&public_tls), &[], None);
+            let server = Listener::new(virtual_hosts.into(), Monitor::new("edge").into()).tls(name);
             let client = Arc::new(Credentials::default().client_config(false).0);
             let (near, far) = tokio::io::duplex(1 << 16);
             let (near, _) = tokio::join!(

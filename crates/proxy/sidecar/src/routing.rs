@@ -35,7 +35,7 @@ struct Split {
 }
 
 /// Where a request or a connection goes.
-pub(crate) struct Chosen<'a> {
+pub(crate) struct SelectedTarget<'a> {
     pub planned: &'a Planned,
     /// The hash with which the backend selects an instance, if its policy is to hash.
     pub key: u64,
@@ -140,7 +140,7 @@ pub(crate) fn choose<'a>(
     routes: &'a [Route],
     head: Option<&mut Parts>,
     sender: Sender,
-) -> Result<Chosen<'a>, Refusal> {
+) -> Result<SelectedTarget<'a>, Refusal> {
     let matches = |route: &&Route| {
         head.as_deref()
             .is_none_or(|head| route.matches(head, head.uri.path()))
@@ -191,7 +191,7 @@ pub(crate) fn choose<'a>(
             set_path(head, format!("{}{rest}", route.prefix_rewrite))?;
         }
     }
-    Ok(Chosen {
+    Ok(SelectedTarget {
         planned,
         key,
         retries: route.retries.clone(),

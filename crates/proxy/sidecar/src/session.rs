@@ -25,15 +25,15 @@ use tribune_mesh_rules::intention::{Call, Decision};
 use crate::access_log::Access;
 use crate::counters::Counters;
 use crate::headers::{HeaderChanges, Sender};
-use crate::hygiene::remove_identity;
-use crate::listener::{Listener, Site, Sites, role_name};
+use crate::listener::{Listener, VirtualHost, VirtualHosts, role_name};
 use crate::monitor::Monitor;
+use crate::normalizer::remove_identity;
 use crate::outcome::{CallOutcome, has_grpc_error};
-use crate::routing::{Chosen, check_slashes, choose, with_request};
+use crate::routing::{SelectedTarget, check_slashes, choose, with_request};
 
 pub(crate) struct Connection {
     monitor: Arc<Monitor>,
-    changes: RefCell<watch::Receiver<Arc<Sites>>>,
+    changes: RefCell<watch::Receiver<Arc<VirtualHosts>>>,
     current: RefCell<Current>,
     /// The listener's role when the connection was accepted. Later plans change neither `role` nor
     /// `is_http`.
@@ -53,11 +53,11 @@ pub(crate) struct Connection {
 
 /// What the newest plan says about a connection.
 struct Current {
-    site: Arc<Site>,
+    virtual_host: Arc<VirtualHost>,
     decision: Arc<Decision>,
-    /// False if the plan no longer has the site, as after a subset was removed. Open requests may
-    /// finish, but the routes of the site are out of date.
-    is_site_planned: bool,
+    /// False if the plan no longer has the virtual host, as after a subset was removed. Open
+    /// requests may finish, but the routes of the virtual host are out of date.
+    is_host_planned: bool,
 }
 
 /// What a new plan means for an open connection.
@@ -90,7 +90,12 @@ struct OpenExchange {
 }
 
 impl Connection {
-    pub fn new(listener: &Listener, role: Role, site: &Arc<Site>, peer: Peer) -> Connection {
+    pub fn new(
+        listener: &Listener,
+        role: Role,
+        virtual_host: &Arc<VirtualHost>,
+        peer: Peer,
+    ) -> Connection {
         let Peer {
             addresses,
             identity,
@@ -99,20 +104,22 @@ impl Connection {
             .as_ref()
             .and_then(|id| format!("URI={id}").try_into().ok());
         let caller = identity.unwrap_or_default().service;
-        let mut changes = listener.sites.subscribe();
+        let mut changes = listener.virtual_hosts.subscribe();
         changes.mark_changed();
         Connection {
             monitor: listener.monitor.clone(),
             changes: changes.into(),
             current: RefCell::new(Current {
-                site: site.clone(),
+                virtual_host: virtual_host.clone(),
                 decision: Arc::default(),
-                is_site_planned: true,
+                is_host_planned: true,
             }),
             role,
-            is_http: site.is_http,
+            is_http: virtual_host.is_http,
             addresses,
-            counters: listener.monitor.counters(role, &site.service, &caller),
+            counters: listener
+                .monitor
+                .counters(role, &virtual_host.service, &caller),
             caller,
             caller_header,
             was_allowed: Cell::new(false),
@@ -130,35 +137,36 @@ impl Connection {
         }
     }
 
-    /// Looks up the connection's site and intention in a new set of sites. If its service is no
-    /// longer among them, all calls are denied.
-    fn current_under(&self, sites: &Sites) -> Current {
-        let earlier = self.current.borrow().site.clone();
+    /// Looks up the connection's virtual host and intention in a new set of virtual hosts. If its
+    /// service is no longer among them, all calls are denied.
+    fn current_under(&self, virtual_hosts: &VirtualHosts) -> Current {
+        let earlier = self.current.borrow().virtual_host.clone();
         let denied = Current {
-            site: earlier.clone(),
+            virtual_host: earlier.clone(),
             decision: Arc::default(),
-            is_site_planned: false,
+            is_host_planned: false,
         };
-        if sites.role != self.role {
+        if virtual_hosts.role != self.role {
             return denied;
         }
         // A caller in the mesh has verified the certificate of one service, so its connection must
-        // never be moved to a site of another service.
-        let may_serve =
-            |site: &&Arc<Site>| self.role != Role::Inbound || site.service == earlier.service;
-        if let Some(site) = sites.find(&earlier.server_name).filter(may_serve) {
-            let decision = site.policy.of(&self.caller);
+        // never be moved to a virtual host of another service.
+        let may_serve = |virtual_host: &&Arc<VirtualHost>| {
+            self.role != Role::Inbound || virtual_host.service == earlier.service
+        };
+        if let Some(virtual_host) = virtual_hosts.find(&earlier.server_name).filter(may_serve) {
+            let decision = virtual_host.policy.of(&self.caller);
             return Current {
-                site: site.clone(),
+                virtual_host: virtual_host.clone(),
                 decision,
-                is_site_planned: true,
+                is_host_planned: true,
             };
         }
-        match sites.of_service(&earlier.service) {
+        match virtual_hosts.of_service(&earlier.service) {
             Some(other) => Current {
-                site: earlier,
+                virtual_host: earlier,
                 decision: other.policy.of(&self.caller),
-                is_site_planned: false,
+                is_host_planned: false,
             },
             None => denied,
         }
@@ -168,10 +176,17 @@ impl Connection {
     /// connection closed.
     fn enforce_intentions(&self) -> Verdict {
         self.refresh();
-        let Current { site, decision, .. } = &*self.current.borrow();
+        let Current {
+            virtual_host,
+            decision,
+            ..
+        } = &*self.current.borrow();
         let log_closing = || {
-            self.monitor
-                .denied("closed a connection", self.call(site), &decision.name)
+            self.monitor.denied(
+                "closed a connection",
+                self.call(virtual_host),
+                &decision.name,
+            )
         };
         if self.was_allowed.get() && !decision.allows_connection(self.is_http) {
             log_closing();
@@ -190,7 +205,7 @@ impl Connection {
                 return Verdict::Close;
             }
             self.monitor
-                .denied("ended a request", self.call(site), &decision.name);
+                .denied("ended a request", self.call(virtual_host), &decision.name);
             exchange.revoke();
         }
         Verdict::Keep
@@ -198,16 +213,16 @@ impl Connection {
 
     fn authorize(
         &self,
-        site: &Site,
+        virtual_host: &VirtualHost,
         decision: &Decision,
         mut head: Option<&mut Parts>,
     ) -> Result<(), Refusal> {
         if let Some((head, caller)) = head.as_deref_mut().zip(self.caller_header.as_ref()) {
-            site.hygiene.apply(head, caller)?;
+            virtual_host.normalizer.apply(head, caller)?;
         }
         let is_allowed = match head.as_deref_mut() {
             Some(head) if decision.reads_requests() => {
-                site.hygiene.normalize_path(head)?;
+                virtual_host.normalizer.normalize_path(head)?;
                 allows(decision, head)
             }
             _ => decision.allows_connection(false),
@@ -223,34 +238,41 @@ impl Connection {
         } else {
             "denied a connection"
         };
-        self.monitor.denied(what, self.call(site), &decision.name);
+        self.monitor
+            .denied(what, self.call(virtual_host), &decision.name);
         self.log(head.as_deref(), Some(StatusCode::FORBIDDEN), Instant::now());
         let Call {
             source,
             destination,
-        } = self.call(site);
+        } = self.call(virtual_host);
         Err(Refusal::new(
             StatusCode::FORBIDDEN,
             format!("RBAC: access denied; see `tribune why connection {source} {destination}`"),
         ))
     }
 
-    fn call<'a>(&'a self, site: &'a Site) -> Call<'a> {
+    fn call<'a>(&'a self, virtual_host: &'a VirtualHost) -> Call<'a> {
         Call {
             source: &self.caller,
-            destination: &site.service,
+            destination: &virtual_host.service,
         }
     }
 
     fn log(&self, head: Option<&Parts>, status: Option<StatusCode>, began: Instant) {
-        let Current { site, decision, .. } = &*self.current.borrow();
-        let Some(log) = &site.access_log else { return };
+        let Current {
+            virtual_host,
+            decision,
+            ..
+        } = &*self.current.borrow();
+        let Some(log) = &virtual_host.access_log else {
+            return;
+        };
         log.write(Access {
             proxy: &self.monitor.proxy,
             listener: role_name(self.role),
             client: self.addresses.client,
             source: &self.caller,
-            destination: &site.service,
+            destination: &virtual_host.service,
             intention: &decision.name,
             method: head.map(|head| head.method.as_str()),
             path: head.map(|head| head.uri.path()),
@@ -283,12 +305,12 @@ impl Session for Connection {
         }
         self.refresh();
         let Current {
-            site,
+            virtual_host,
             decision,
-            is_site_planned,
+            is_host_planned,
         } = &*self.current.borrow();
-        self.authorize(site, decision, request.as_deref_mut())?;
-        if !is_site_planned {
+        self.authorize(virtual_host, decision, request.as_deref_mut())?;
+        if !is_host_planned {
             let text = "the gateway no longer serves this subset of the service";
             return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
         }
@@ -297,32 +319,32 @@ impl Session for Connection {
         if is_from_outside_mesh && let Some(head) = request.as_deref_mut() {
             remove_identity(&mut head.headers);
             if self.names_client() {
-                site.hygiene.normalize_path(head)?;
-                check_slashes(&site.routes, head)?;
+                virtual_host.normalizer.normalize_path(head)?;
+                check_slashes(&virtual_host.routes, head)?;
             }
         }
 
-        let keeps_head = self.role == Role::Inbound || site.access_log.is_some();
+        let keeps_head = self.role == Role::Inbound || virtual_host.access_log.is_some();
         let head = if keeps_head {
             request.as_deref().cloned()
         } else {
             None
         };
         let began = Instant::now();
-        let chosen = choose(
-            &site.routes,
+        let selected = choose(
+            &virtual_host.routes,
             request,
             Sender {
                 addresses: self.addresses,
                 origin,
             },
         );
-        let Chosen {
+        let SelectedTarget {
             planned,
             key,
             retries,
             response_headers,
-        } = chosen.inspect_err(|refusal| self.log(head.as_ref(), Some(refusal.status), began))?;
+        } = selected.inspect_err(|refusal| self.log(head.as_ref(), Some(refusal.status), began))?;
 
         let is_for_application = planned.target.source.kind == SourceKind::Address;
         let exchange = Rc::new(OpenExchange {
@@ -428,7 +450,7 @@ impl Exchange for OpenExchange {
         if !problem.is_empty() {
             self.connection.monitor.warn(
                 "cannot reach a service",
-                &self.connection.current.borrow().site.service,
+                &self.connection.current.borrow().virtual_host.service,
                 problem,
             );
         }

@@ -13,7 +13,7 @@ use tribune_mesh_model::plan::{self, Plan, Role, Route, Rule, Source, SourceKind
 use tribune_sorted::SortedMap;
 
 use crate::backends::Backends;
-use crate::listener::{Listener, Sites};
+use crate::listener::{Listener, VirtualHosts};
 use crate::monitor::Monitor;
 use crate::session::{Connection, Peer};
 use crate::test_ca::TestCa;
@@ -34,8 +34,8 @@ fn outside_plan() -> Plan {
     }
 }
 
-/// The sites of a gateway for db, one for each of these server names.
-fn sites(server_names: &[&str], rule: &Rule) -> Arc<Sites> {
+/// The virtual hosts of a gateway for db, one for each of these server names.
+fn virtual_hosts(server_names: &[&str], rule: &Rule) -> Arc<VirtualHosts> {
     let site = |server_name: &&str| {
         let splits = vec![Split {
             weight: 1,
@@ -61,7 +61,7 @@ fn sites(server_names: &[&str], rule: &Rule) -> Arc<Sites> {
     };
     let plan = outside_plan();
     let backends = Backends::default().replace(&plan, None, &Monitor::new("gateway"));
-    Arc::new(Sites::new(
+    Arc::new(VirtualHosts::new(
         &planned,
         &plan.http,
         &SortedMap::new(),
@@ -91,8 +91,8 @@ struct OpenConnection {
 
 impl OpenConnection {
     fn new() -> OpenConnection {
-        let sites = sites(&["db.", "v1.db."], &allow_all());
-        let listener = Listener::new(sites.clone(), Monitor::new("gateway").into());
+        let virtual_hosts = virtual_hosts(&["db.", "v1.db."], &allow_all());
+        let listener = Listener::new(virtual_hosts.clone(), Monitor::new("gateway").into());
         let address = "127.0.0.1:1".parse().unwrap();
         let peer = Peer {
             addresses: Addresses {
@@ -104,8 +104,13 @@ impl OpenConnection {
                 ..Default::default()
             }),
         };
-        let site = sites.find("v1.db.").unwrap();
-        let connection = Rc::new(Connection::new(&listener, Role::Inbound, site, peer));
+        let virtual_host = virtual_hosts.find("v1.db.").unwrap();
+        let connection = Rc::new(Connection::new(
+            &listener,
+            Role::Inbound,
+            virtual_host,
+            peer,
+        ));
         OpenConnection {
             listener,
             connection,
@@ -127,8 +132,8 @@ impl OpenConnection {
             .map_err(|refusal| refusal.status)
     }
 
-    fn is_closed_by(&self, sites: Arc<Sites>) -> bool {
-        self.listener.sites.send_replace(sites);
+    fn is_closed_by(&self, virtual_hosts: Arc<VirtualHosts>) -> bool {
+        self.listener.virtual_hosts.send_replace(virtual_hosts);
         self.connection
             .revoked()
             .as_mut()
@@ -154,22 +159,25 @@ fn new_permissions_end_only_the_streams_that_they_deny() {
     ];
     let streams = paths.map(|path| open.begin(Version::HTTP_2, path).unwrap());
 
-    assert!(!open.is_closed_by(sites(&["v1.db."], &allow_all_but("/admin"))));
+    assert!(!open.is_closed_by(virtual_hosts(&["v1.db."], &allow_all_but("/admin"))));
     assert_eq!(streams.each_ref().map(is_revoked), [false; 4]);
-    assert!(!open.is_closed_by(sites(&["v1.db."], &allow_all_but("/secrets"))));
+    assert!(!open.is_closed_by(virtual_hosts(&["v1.db."], &allow_all_but("/secrets"))));
     assert_eq!(
         streams.each_ref().map(is_revoked),
         [false, true, true, false]
     );
-    assert!(open.is_closed_by(sites(&["v1.db."], &Rule::for_all("web => db", false))));
+    assert!(open.is_closed_by(virtual_hosts(
+        &["v1.db."],
+        &Rule::for_all("web => db", false)
+    )));
 }
 
 #[test]
 fn new_permissions_close_an_http1_connection_only_if_they_deny_its_request() {
     let open = OpenConnection::new();
     let _request = open.begin(Version::HTTP_11, "/events").unwrap();
-    assert!(!open.is_closed_by(sites(&["v1.db."], &allow_all_but("/admin"))));
-    assert!(open.is_closed_by(sites(&["v1.db."], &allow_all_but("/events"))));
+    assert!(!open.is_closed_by(virtual_hosts(&["v1.db."], &allow_all_but("/admin"))));
+    assert!(open.is_closed_by(virtual_hosts(&["v1.db."], &allow_all_but("/events"))));
 }
 
 #[test]
@@ -177,14 +185,14 @@ fn the_streams_to_a_removed_subset_finish_under_the_intentions_of_its_service() 
     let open = OpenConnection::new();
     let stream = open.begin(Version::HTTP_2, "/prices").unwrap();
 
-    assert!(!open.is_closed_by(sites(&["db."], &allow_all())));
+    assert!(!open.is_closed_by(virtual_hosts(&["db."], &allow_all())));
     assert!(!is_revoked(&stream));
     let refusal = open.begin(Version::HTTP_2, "/prices").err();
     assert_eq!(refusal, Some(StatusCode::SERVICE_UNAVAILABLE));
 
-    assert!(!open.is_closed_by(sites(&["db."], &allow_all_but("/prices"))));
+    assert!(!open.is_closed_by(virtual_hosts(&["db."], &allow_all_but("/prices"))));
     assert!(is_revoked(&stream));
-    assert!(open.is_closed_by(sites(&[], &allow_all())));
+    assert!(open.is_closed_by(virtual_hosts(&[], &allow_all())));
 }
 
 #[test]

@@ -22,8 +22,8 @@ use tribune_base::task::{spawn_blocking, spawn_thread};
 use tribune_certificates::expiry::{FRONT_DOOR, warn_of_store};
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::BalancerConfig;
-pub use tribune_front_door::Place;
-use tribune_front_door::{AgentApi, FrontDoor};
+pub use tribune_front_door::Location as Place;
+use tribune_front_door::{AgentApi, FrontDoor, Location};
 use tribune_http_api::ApiHandle;
 use tribune_http_api::api::balancers::{Observer, Observers};
 use tribune_ordering::Order as _;
@@ -49,7 +49,7 @@ pub enum Owner<'a> {
     Agent(&'a RuntimeConfig),
     Command {
         balancers: &'a [BalancerConfig],
-        place: &'a Place,
+        place: &'a Location,
     },
 }
 
@@ -63,7 +63,7 @@ struct Running {
 
 struct Setup {
     config: BalancerConfig,
-    place: Place,
+    location: Location,
     /// One listening socket for each address in `config`, in the same order.
     sockets: Vec<TcpListener>,
 }
@@ -141,22 +141,24 @@ impl LoadBalancers {
         time_max: Duration,
         others: &[Next],
     ) -> Result<Next, Failure> {
-        let place = owner.place();
+        let location = owner.location();
         let addresses = config.addresses();
         let earlier = self.running.iter().enumerate().find(|(position, running)| {
             running.is_continued_by(&config)
                 && others.iter().all(|other| other.earlier != Some(*position))
         });
         let ready = match &config {
-            _ if earlier.is_some_and(|(_, running)| running.is_current(&config, &place)) => None,
+            _ if earlier.is_some_and(|(_, running)| running.is_current(&config, &location)) => None,
             BalancerConfig::Plain(settings) => {
-                let ready = plain::Ready::new(settings, place.instance.clone(), self.api.clone())?;
+                let ready =
+                    plain::Ready::new(settings, location.instance.clone(), self.api.clone())?;
                 Some(Ready::Plain(Box::new(ready)))
             }
             BalancerConfig::FrontDoor(front_door) => {
                 let running = earlier.and_then(|(_, running)| running.balancer.front_door());
                 let ready =
-                    tribune_front_door::Ready::new(front_door, &place, &self.api, running).await?;
+                    tribune_front_door::Ready::new(front_door, &location, &self.api, running)
+                        .await?;
                 Some(Ready::FrontDoor(Box::new(ready)))
             }
         };
@@ -180,7 +182,7 @@ impl LoadBalancers {
         Ok(Next {
             setup: Setup {
                 config,
-                place,
+                location,
                 sockets,
             },
             earlier,
@@ -380,7 +382,7 @@ impl Owner<'_> {
         }
     }
 
-    fn place(self) -> Place {
+    fn location(self) -> Location {
         let config = match self {
             Owner::Agent(config) => config,
             Owner::Command { place, .. } => return place.clone(),
@@ -393,7 +395,7 @@ impl Owner<'_> {
             ..Instance::default()
         };
         let data_dir = persistent_path(config).map(Path::to_owned);
-        Place {
+        Location {
             instance,
             datacenter: node.datacenter.clone(),
             data_dir,
@@ -418,12 +420,12 @@ impl Running {
 
     /// Whether this balancer already runs with these settings. That is never true for a front door,
     /// which rereads its files and reopens its log on every reload.
-    fn is_current(&self, config: &BalancerConfig, place: &Place) -> bool {
+    fn is_current(&self, config: &BalancerConfig, location: &Location) -> bool {
         let Balancer::Plain(plain) = &self.balancer else {
             return false;
         };
         self.setup.config == *config
-            && self.setup.place == *place
+            && self.setup.location == *location
             && plain.has_current_files(config.balancer())
     }
 }
@@ -479,7 +481,7 @@ mod tests {
             });
             let setup = Setup {
                 config,
-                place: Place::default(),
+                location: Location::default(),
                 sockets: Vec::new(),
             };
             Next {

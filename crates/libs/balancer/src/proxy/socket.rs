@@ -17,7 +17,7 @@ use tokio::time::{Instant, Sleep, sleep};
 use tribune_os::net::tcp::{Keepalive, Observer};
 
 use super::lifetime::{Lifetime, LifetimeWatch, Stage};
-use super::room::PauseLimit;
+use super::limiter::PauseLimit;
 
 /// A TCP connection from a client or to an instance.
 pub struct Socket {

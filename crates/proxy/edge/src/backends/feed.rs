@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tribune_api::health::CheckServiceNode;
 use tribune_balancer::proxy::Instances;
 
-use super::source::{Demand, Source};
+use super::source::{FeedRequest, Source};
 use super::{Backends, Rows, SharedRow};
 use crate::edge::State;
 use crate::lock;
@@ -28,13 +28,13 @@ enum Receiver {
 }
 
 impl Feed {
-    pub(crate) fn new(demand: Demand, state: Weak<Mutex<State>>) -> Feed {
-        match demand {
-            Demand::Backends { source, needed } => Feed {
+    pub(crate) fn new(request: FeedRequest, state: Weak<Mutex<State>>) -> Feed {
+        match request {
+            FeedRequest::Backends { source, needed } => Feed {
                 source,
                 receiver: Receiver::Backends { needed, state },
             },
-            Demand::Host { source, instances } => Feed {
+            FeedRequest::Host { source, instances } => Feed {
                 source,
                 receiver: Receiver::Host(instances),
             },

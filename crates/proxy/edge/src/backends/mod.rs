@@ -33,8 +33,8 @@ use self::families::Families;
 pub use self::feed::Feed;
 pub(crate) use self::rows::Rows;
 pub use self::rows::SharedRow;
-use self::rows::{Declaring, LeftOutRow};
-use self::source::Demand;
+use self::rows::{LeftOutRow, TaggedInstances};
+use self::source::FeedRequest;
 pub use self::source::Source;
 use crate::config::Config;
 
@@ -235,12 +235,12 @@ impl Backends {
     }
 
     /// Returns the next catalog query that a backend needs and that is not running yet.
-    pub fn poll_demand(&mut self, context: &mut Context<'_>) -> Poll<Demand> {
+    pub fn poll_feed_request(&mut self, context: &mut Context<'_>) -> Poll<FeedRequest> {
         while let Some(source) = self.new_sources.pop_front() {
             if let Some(followed) = self.followed.get(&source)
                 && followed.needed.is_closed()
             {
-                return Demand::Backends {
+                return FeedRequest::Backends {
                     source,
                     needed: followed.needed.subscribe(),
                 }
@@ -250,7 +250,7 @@ impl Backends {
         if let Some(named) = &mut self.named_by_host
             && let Poll::Ready(Some(instances)) = named.poll_recv(context)
         {
-            return Demand::of_host(instances, &self.families.config().balancer).into();
+            return FeedRequest::of_host(instances, &self.families.config().balancer).into();
         }
         self.owner = Some(context.waker().clone());
         Poll::Pending
@@ -346,11 +346,11 @@ impl Backends {
                 continue;
             };
             let instances = by_backend.get(&slot.key).map_or(&[][..], Vec::as_slice);
-            let declaring = match declared {
-                Some(among) if slot.is_declared() => Some(Declaring { instances, among }),
+            let tagged = match declared {
+                Some(among) if slot.is_declared() => Some(TaggedInstances { instances, among }),
                 _ => None,
             };
-            let mut selection = rows.follow(&backend.selection(), &slot.key, declaring);
+            let mut selection = rows.follow(&backend.selection(), &slot.key, tagged);
             selection.share(known.entry(sharing_key(slot, &backend)).or_default());
             backend.replace(selection);
         }

@@ -33,7 +33,7 @@ struct TaggedRow {
 }
 
 /// The instances whose tags declare one backend.
-pub(super) struct Declaring<'a> {
+pub(super) struct TaggedInstances<'a> {
     pub instances: &'a [&'a CheckServiceNode],
     /// All rows of the service to which `instances` belong.
     pub among: &'a Rows,
@@ -187,17 +187,15 @@ impl Rows {
         all
     }
 
-    /// Returns a backend's new selection, given its `earlier` one and these rows. `declaring`
+    /// Returns a backend's new selection, given its `earlier` one and these rows. `tagged`
     /// restricts the rows to certain instances. Without it, the catalog query has already done so.
     pub(super) fn follow(
         &self,
         earlier: &Selection,
         key: &BackendKey,
-        declaring: Option<Declaring<'_>>,
+        tagged: Option<TaggedInstances<'_>>,
     ) -> Selection {
-        let (instances, declared) = declaring
-            .map(|found| (found.instances, found.among))
-            .unzip();
+        let (instances, declared) = tagged.map(|found| (found.instances, found.among)).unzip();
         let all = self.rows.iter().map(SharedRow::row);
         let rows: Vec<&CheckServiceNode> = match instances {
             None => all.collect(),
@@ -303,7 +301,7 @@ mod tests {
             row("c", "native", None),
         ];
         let instances = [&row("a", "web-1", None), &row("c", "native", None)];
-        let declaring = Declaring {
+        let tagged = TaggedInstances {
             instances: &instances,
             among: &Rows::default(),
         };
@@ -315,7 +313,7 @@ mod tests {
             members.into_iter().map(SharedRow::new).collect(),
             &BTreeSet::new(),
         );
-        let selection = members.follow(&Selection::default(), &key, Some(declaring));
+        let selection = members.follow(&Selection::default(), &key, Some(tagged));
         let ids: Vec<_> = selection
             .targets()
             .map(|target| &target.instance.id)

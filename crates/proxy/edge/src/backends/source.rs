@@ -51,7 +51,7 @@ impl Source {
 }
 
 /// A catalog query that is needed, but for which no `Feed` has been created yet.
-pub(crate) enum Demand {
+pub(crate) enum FeedRequest {
     Backends {
         source: Source,
         needed: watch::Receiver<()>,
@@ -62,10 +62,10 @@ pub(crate) enum Demand {
     },
 }
 
-impl Demand {
-    /// Creates the demand for a service that a request's host asks for, with `service = "*"`.
-    pub(super) fn of_host(instances: Instances, balancer: &LoadBalancer) -> Demand {
-        Demand::Host {
+impl FeedRequest {
+    /// Asks for a feed of the service that an HTTP request's host selects, with `service = "*"`.
+    pub(super) fn of_host(instances: Instances, balancer: &LoadBalancer) -> FeedRequest {
+        FeedRequest::Host {
             source: Source::of_service(instances.service(), balancer),
             instances,
         }

@@ -49,7 +49,7 @@ impl LineWriter {
         let waiting = queue.clone();
         let mut batch = Batch::default();
         let mut losses = Losses::default();
-        let round = move |urgency| {
+        let round = move |priority| {
             for shard in waiting.shards() {
                 shard.take(&mut batch);
                 losses.add(batch.dropped, "it takes lines more slowly than they come");
@@ -59,7 +59,7 @@ impl LineWriter {
                     losses.add(batch.count, &error.to_string());
                 }
             }
-            if let Some((lost_lines, error)) = losses.take_report(urgency) {
+            if let Some((lost_lines, error)) = losses.take_report(priority) {
                 tracing::warn!(path, lost_lines, error, "cannot write the access log");
             }
             if losses.is_empty() {

@@ -17,7 +17,7 @@ use super::TraceSettings;
 use super::otlp::{Attribute, ExportResponse, encode_request};
 use crate::ids::random;
 use crate::queue::{Batch, Losses, Queue};
-use crate::worker::{NextRound, Urgency, Worker};
+use crate::worker::{NextRound, WakePriority, Worker};
 use crate::{SetupError, lock};
 
 pub(super) struct Exporter {
@@ -52,16 +52,16 @@ impl Exporter {
             failures: 0,
             losses,
         };
-        let round = Box::new(move |urgency| exporter.run_round(&queue, urgency));
+        let round = Box::new(move |priority| exporter.run_round(&queue, priority));
         Worker::start("spans", GATHER_TIME, round).map_err(SetupError::Thread)
     }
 
-    fn run_round(&mut self, queue: &Queue, urgency: Urgency) -> NextRound {
+    fn run_round(&mut self, queue: &Queue, priority: WakePriority) -> NextRound {
         let backoff = match self.export_all(queue) {
             Ok(()) => None,
-            Err(outage) => Some(self.back_off(&outage, urgency)),
+            Err(outage) => Some(self.back_off(&outage, priority)),
         };
-        if let Some((lost_spans, error)) = self.losses.take_report(urgency) {
+        if let Some((lost_spans, error)) = self.losses.take_report(priority) {
             let collector = self
                 .settings
                 .collector
@@ -163,9 +163,9 @@ impl Exporter {
 
     /// Counts a failed attempt, drops the batch if it will not be retried, and returns the pause
     /// before the next attempt.
-    fn back_off(&mut self, outage: &Outage, urgency: Urgency) -> Duration {
+    fn back_off(&mut self, outage: &Outage, priority: WakePriority) -> Duration {
         self.failures = self.failures.saturating_add(1);
-        if self.failures >= ATTEMPTS_MAX || urgency >= Urgency::Flush {
+        if self.failures >= ATTEMPTS_MAX || priority >= WakePriority::Flush {
             self.losses
                 .add(std::mem::take(&mut self.batch.count), &outage.reason);
         }

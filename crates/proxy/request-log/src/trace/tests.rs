@@ -55,7 +55,7 @@ fn collect(recorder: &Recorder, collector: &TcpListener, status: u16) -> (String
         .as_ref()
         .unwrap()
         .worker
-        .wake(crate::worker::Urgency::Now);
+        .wake(crate::worker::WakePriority::Now);
     let mut stream = BufReader::new(collector.accept().unwrap().0);
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {

@@ -15,7 +15,7 @@ use crate::limits::Limits;
 use crate::proxy::head::forwarded::{ClientInfo, LastForwarded};
 use crate::proxy::instance::login::Logins;
 use crate::proxy::instance::routed::PrivateUpstreams;
-use crate::proxy::room::{PauseLimit, Permit};
+use crate::proxy::limiter::{PauseLimit, Permit};
 use crate::proxy::router::{Addresses, Director, Session};
 use crate::proxy::services::random;
 use crate::proxy::socket::Probe;

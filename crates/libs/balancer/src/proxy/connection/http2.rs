@@ -28,8 +28,8 @@ use crate::proxy::http2::{
     Inflow, PacedFrames, Peer, RESETS_MAX, is_too_large, send_body, with_limits,
 };
 use crate::proxy::instance::errors::BoxError;
+use crate::proxy::limiter::PauseLimit;
 use crate::proxy::refusal::{Failure, Refusal};
-use crate::proxy::room::PauseLimit;
 use crate::proxy::router::Exchange;
 use crate::proxy::task::spawn_boxed;
 use crate::proxy::tls::ClientStream;

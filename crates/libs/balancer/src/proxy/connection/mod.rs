@@ -25,7 +25,7 @@ pub use self::link::Http1Link;
 use super::http::Worker;
 use super::http2::PREFACE;
 use super::instance::errors::BoxError;
-use super::room::Permit;
+use super::limiter::Permit;
 use super::router::{Addresses, Session};
 use super::task::spawn_boxed;
 use super::tls::{self, ClientStream};

@@ -14,7 +14,7 @@ use tribune_mesh_model::entry::{EscapedSlashesAction, MeshHttp, UnderscoresActio
 
 const CLIENT_CERTIFICATE: &str = "x-forwarded-client-cert";
 
-pub(crate) struct Hygiene {
+pub(crate) struct Normalizer {
     names_caller: bool,
     merges_slashes: bool,
     escaped_slashes: Treatment,
@@ -30,11 +30,11 @@ enum Treatment {
     Reject,
 }
 
-impl Hygiene {
-    pub fn new(http: &MeshHttp) -> Hygiene {
+impl Normalizer {
+    pub fn new(http: &MeshHttp) -> Normalizer {
         use EscapedSlashesAction::{UnescapeAndForward, UnescapeAndRedirect};
         let settings = http.normalization();
-        Hygiene {
+        Normalizer {
             names_caller: !http.sanitizes_client_cert,
             merges_slashes: settings.merge_slashes,
             escaped_slashes: match settings.escaped_slashes.known() {
@@ -152,12 +152,12 @@ mod tests {
     /// The path and the names of the headers that the application gets.
     fn cleaned(settings: serde_json::Value, path: &str) -> Option<String> {
         let http = json!({ "Incoming": { "RequestNormalization": settings } });
-        let hygiene = Hygiene::new(&serde_json::from_value(http).unwrap());
+        let normalizer = Normalizer::new(&serde_json::from_value(http).unwrap());
         let request = hyper::Request::get(path)
             .header("a_b", "1")
             .header("X_Forwarded_Client_Cert", "x");
         let (mut head, ()) = request.body(()).unwrap().into_parts();
-        hygiene
+        normalizer
             .apply(&mut head, &HeaderValue::from_static("web"))
             .ok()?;
         assert_eq!(head.headers[CLIENT_CERTIFICATE], "web");
@@ -168,13 +168,13 @@ mod tests {
     fn a_path_with_escaped_slashes_is_redirected_within_its_host() {
         let settings = json!({ "PathWithEscapedSlashesAction": "UNESCAPE_AND_REDIRECT" });
         let http = json!({ "Incoming": { "RequestNormalization": settings } });
-        let hygiene = Hygiene::new(&serde_json::from_value(http).unwrap());
+        let normalizer = Normalizer::new(&serde_json::from_value(http).unwrap());
         for (sent, location) in [
             ("/a%2Fb?c=%2F", "/a/b?c=%2F"),
             ("/%2Fexample.org", "/example.org"),
         ] {
             let (mut head, ()) = hyper::Request::get(sent).body(()).unwrap().into_parts();
-            let refusal = hygiene
+            let refusal = normalizer
                 .apply(&mut head, &HeaderValue::from_static("web"))
                 .unwrap_err();
             assert_eq!(refusal.status, StatusCode::TEMPORARY_REDIRECT);

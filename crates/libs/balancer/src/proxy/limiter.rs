@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_has_no_end_unless_the_room_is_full_or_a_timeout_is_set() {
+    fn a_pause_has_no_end_unless_the_proxy_is_full_or_a_timeout_is_set() {
         let limiter = Arc::<ConnectionLimiter>::default();
         let hour = Duration::from_secs(3600);
         limiter.resize(1);
