@@ -3,7 +3,10 @@
 //!
 //! Source: RFC 9110, sections 7.6.2, 7.6.3 and 9.3.8.
 
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, COOKIE, HeaderMap, HeaderName, HeaderValue, VIA};
+use hyper::header::{
+    AUTHORIZATION, CONTENT_TYPE, COOKIE, HeaderMap, HeaderName, HeaderValue, PROXY_AUTHORIZATION,
+    VIA,
+};
 use hyper::http::request::Parts;
 use hyper::{Method, Response, Version};
 
@@ -86,7 +89,7 @@ pub fn apply_max_forwards(parts: &mut Parts) -> Option<Response<String>> {
     let shown = parts
         .headers
         .iter()
-        .filter(|(name, _)| ![AUTHORIZATION, COOKIE].contains(name));
+        .filter(|(name, _)| ![AUTHORIZATION, PROXY_AUTHORIZATION, COOKIE].contains(name));
     for (name, value) in shown {
         message += &format!("{name}: {}\r\n", String::from_utf8_lossy(value.as_bytes()));
     }
@@ -123,6 +126,21 @@ mod tests {
         assert_eq!(versions, ["1.1", "1.0", "1.1", "2", "1.0"]);
         assert!(!web.add(&mut headers, Version::HTTP_11));
         assert!(!api.add(&mut headers, Version::HTTP_11));
+    }
+
+    #[test]
+    fn the_response_to_trace_echoes_no_credentials() {
+        for name in [AUTHORIZATION, PROXY_AUTHORIZATION, COOKIE] {
+            let request = Request::trace("/a")
+                .header(MAX_FORWARDS, 0)
+                .header(name, "secret");
+            let (mut parts, ()) = request.body(()).unwrap().into_parts();
+            let response = apply_max_forwards(&mut parts).unwrap();
+            assert_eq!(
+                response.into_body(),
+                "TRACE /a HTTP/1.1\r\nmax-forwards: 0\r\n\r\n"
+            );
+        }
     }
 
     #[test]
