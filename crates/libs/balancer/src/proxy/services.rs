@@ -111,6 +111,10 @@ impl Services {
             .get(name)
             .is_some_and(|service| service.is_current(now_ms))
         {
+            // The owner drains this channel promptly, so it is only full if requests for new
+            // services arrive too fast. The slot is reserved first, so that a request that is
+            // refused evicts no service.
+            let slot = self.new.try_reserve().ok()?;
             if known.len() >= self.new.max_capacity() && !known.contains_key(name) {
                 if !self.by_host {
                     return None;
@@ -119,10 +123,7 @@ impl Services {
                 known.remove(&evicted);
             }
             let service = self.create(name);
-            let instances = Instances::of(&service, self.by_host);
-            // The owner drains this channel promptly, so it is only full if requests for new
-            // services arrive too fast.
-            self.new.try_send(instances).ok()?;
+            slot.send(Instances::of(&service, self.by_host));
             known.insert(service.name.clone(), service);
         }
         known.get(name).cloned()
@@ -425,6 +426,20 @@ mod tests {
         assert_eq!(service.strong_count(), 1);
         services.forget_unused(now() + Duration::from_millis(UNUSED_MS_MAX));
         assert_eq!(service.strong_count(), 0);
+    }
+
+    #[test]
+    fn a_request_for_a_service_that_cannot_be_followed_evicts_no_other() {
+        let (services, mut followed) = Services::new(SelectionSettings::default(), true, 0);
+        for number in 0..SERVICES_MAX {
+            services.get(&format!("s{number}")).unwrap();
+        }
+        assert!(services.get("web").is_none());
+        assert_eq!(services.all().len(), SERVICES_MAX);
+
+        followed.try_recv().unwrap();
+        assert!(services.get("web").is_some());
+        assert_eq!(services.all().len(), SERVICES_MAX);
     }
 
     #[test]
