@@ -32,6 +32,7 @@ impl TlsFault {
             Expired,
             NotServer,
             NoAutoEncrypt,
+            NoCommonSettings,
             Usage,
             Constraints,
             Algorithm,

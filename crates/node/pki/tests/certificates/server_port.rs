@@ -542,6 +542,7 @@ fn the_number_of_a_refusal_never_changes() {
         (5, NotServer),
         (6, Unusable),
         (7, NoAutoEncrypt),
+        (8, TlsFault::NoCommonSettings),
         (9, Usage),
         (10, Constraints),
         (11, Algorithm),
