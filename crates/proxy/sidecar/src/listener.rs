@@ -28,7 +28,7 @@ use crate::normalizer::Normalizer;
 use crate::public_tls::PublicTls;
 use crate::routing::Route;
 use crate::session::{Connection, Peer};
-use crate::tls::{APPLICATION_PROBE, Identity, identity_of, is_hang_up};
+use crate::tls::{APPLICATION_PROBE, Identity, identity_of, is_hang_up, is_missing_certificate};
 use crate::traces::{TracedSession, is_traced};
 
 /// How long the result of probing the application is cached, since anybody can trigger a probe.
@@ -273,7 +273,7 @@ impl Router for Listener {
             // Health checks and `tribune why connection` connect and hang up, which is not worth a
             // warning.
             Err(error) if is_hang_up(&error) => return None,
-            Err(error) if error.to_string().contains("no certificates") => {
+            Err(error) if is_missing_certificate(&error) => {
                 return refuse("the caller has no certificate");
             }
             Err(error) => return refuse(&format!("the TLS handshake failed: {error}")),

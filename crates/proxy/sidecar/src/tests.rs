@@ -6,7 +6,9 @@ use std::task::{Context, Waker};
 
 use hyper::{Request, StatusCode, Version};
 use serde_json::json;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tribune_balancer::proxy::router::{Addresses, Exchange, Session as _};
+use tribune_client::tls::Credentials;
 use tribune_mesh_model::Protocol;
 use tribune_mesh_model::identity::ServiceIdentity;
 use tribune_mesh_model::plan::{self, Plan, Role, Route, Rule, Source, SourceKind, Split, Target};
@@ -17,7 +19,7 @@ use crate::listener::{Listener, VirtualHosts};
 use crate::monitor::Monitor;
 use crate::session::{Connection, Peer};
 use crate::test_ca::TestCa;
-use crate::tls::Identity;
+use crate::tls::{Identity, is_missing_certificate};
 
 fn outside_plan() -> Plan {
     let source = Source {
@@ -209,4 +211,20 @@ fn a_gateway_keeps_its_pools_when_it_gets_the_certificate_of_another_service() {
             .unwrap()
     });
     assert!(Arc::ptr_eq(&before, &after));
+}
+
+#[tokio::test]
+async fn a_caller_without_a_certificate_is_recognized_by_the_type_of_the_error() {
+    let certificate = TestCa::new().sign("db", 1);
+    let identity = Identity::renew(None, &certificate).unwrap().unwrap();
+    let server = Arc::new(identity.server(true, false).unwrap());
+    let client = Arc::new(Credentials::default().client_config(false).0);
+    let (near, far) = tokio::io::duplex(1 << 16);
+    let (_connected, accepted) = tokio::join!(
+        TlsConnector::from(client).connect("db".try_into().unwrap(), near),
+        TlsAcceptor::from(server).accept(far)
+    );
+    assert!(is_missing_certificate(&accepted.unwrap_err()));
+    let same_text = std::io::Error::other("peer sent no certificates");
+    assert!(!is_missing_certificate(&same_text));
 }

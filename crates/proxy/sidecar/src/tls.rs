@@ -313,6 +313,12 @@ pub(crate) fn is_hang_up(error: &std::io::Error) -> bool {
     matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe)
 }
 
+/// Returns true if a handshake has failed because the peer has presented no certificate.
+pub(crate) fn is_missing_certificate(error: &std::io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    matches!(cause, Some(Error::NoCertificatesPresented))
+}
+
 /// Returns the service identity in a certificate, which must contain exactly one URI.
 pub(crate) fn identity_of(leaf: &CertificateDer<'_>) -> Option<ServiceIdentity> {
     let [uri] = &*CertificateInfo::parse(leaf)?.uris else {
