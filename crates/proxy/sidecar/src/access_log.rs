@@ -71,9 +71,11 @@ impl AccessLog {
             access,
             time,
             dropped_before,
-        })
-        .unwrap_or_default();
-        let is_queued = self.lines.write(visible::json(&(line + "\n")).as_bytes());
+        });
+        let is_queued = match line {
+            Ok(line) => self.lines.write(visible::json(&(line + "\n")).as_bytes()),
+            Err(_) => false,
+        };
         if !is_queued {
             self.dropped.fetch_add(dropped_before + 1, Relaxed);
         }

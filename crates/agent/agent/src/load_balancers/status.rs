@@ -27,7 +27,10 @@ pub async fn serve(listener: TcpListener, observers: Observers, config: &Telemet
         match url.path() {
             "/" => page(TYPE_HTML, ui::balancers_page(&observers)),
             "/json" => Reply::json(&observers.status(), Layout::Compact),
-            "/metrics" => page(TYPE_METRICS, telemetry.prometheus().unwrap_or_default()),
+            "/metrics" => match telemetry.prometheus() {
+                Some(metrics) => page(TYPE_METRICS, metrics),
+                None => Reply::text(StatusCode::NOT_FOUND, METRICS_DISABLED),
+            },
             ROUTES_PATH => observers
                 .routes(&params)
                 .map_or_else(refusal, |reports| Reply::json(&reports, Layout::Compact)),
@@ -41,4 +44,5 @@ pub async fn serve(listener: TcpListener, observers: Observers, config: &Telemet
 }
 
 const TYPE_METRICS: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4");
+const METRICS_DISABLED: &str = "not found: Prometheus metrics are disabled\n";
 const NOT_FOUND: &str = "not found: the status is at /, /json and /metrics\n";
