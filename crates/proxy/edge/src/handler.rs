@@ -1,23 +1,20 @@
 //! Handles one HTTP request, in this order: ACME challenges, the redirect to HTTPS, the route
 //! lookup, the route's steps, and its action. Only a request that must wait allocates a future.
-//!
-//! Every response that the balancer gives itself is returned as `Err(Refusal)`, even a redirect or
-//! a successful one. `Ok` means that the request continues towards an instance.
 
 use std::net::IpAddr;
+use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderName, HeaderValue, LOCATION};
+use hyper::header::{CONTENT_LENGTH, HOST, HeaderName, HeaderValue, LOCATION};
 use hyper::http::request::Parts;
-use hyper::{HeaderMap, Response, StatusCode};
+use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::Policy;
-use tribune_balancer::proxy::router::{Direction, Dispatch, Forwarding};
-use tribune_balancer::proxy::{Refusal, random, set_path};
+use tribune_balancer::proxy::router::{Decision, Dispatch, Forward, MaybePending};
+use tribune_balancer::proxy::{Refusal, Reply, random, set_path};
 use tribune_routes::model::{
-    Action, Connection, Forward, Headers, Origin, Redirect, Request, Rewrite, Rewritten, Route,
-    Step, challenge_token,
+    self, Action, Connection, Headers, Origin, Redirect, Request, Rewrite, Rewritten, Route, Step,
+    challenge_token,
 };
 use tribune_routes::table::{Entry, Found, LookupError};
 
@@ -43,6 +40,24 @@ pub(crate) struct RequestHandler<'a> {
     body_bytes_max: Option<u64>,
 }
 
+/// The result of looking up a request's route.
+enum Lookup {
+    Found(Arc<Entry>),
+    /// The route depends on service tags that have not been read yet.
+    Unknown,
+    /// The client must repeat the request over HTTPS.
+    Redirect(Reply),
+}
+
+/// The reason why running a route's steps has stopped.
+enum Stop<'e> {
+    /// The request has passed all steps.
+    Finished,
+    /// The next step may have to wait, and has not run yet.
+    Authenticate(&'e Authentication),
+    Redirect(Reply),
+}
+
 struct RequestHeaders<'a>(&'a HeaderMap);
 
 impl<'a> RequestHandler<'a> {
@@ -62,7 +77,7 @@ impl<'a> RequestHandler<'a> {
         }
     }
 
-    pub fn direct(mut self, head: &'a mut Parts) -> Direction<'a> {
+    pub fn decide(mut self, head: &'a mut Parts) -> MaybePending<'a> {
         let is_complete = self.session.port.shared.is_complete();
         let routing = self.session.port.shared.routing.load();
         if routing.config.recorder.is_some() {
@@ -74,17 +89,25 @@ impl<'a> RequestHandler<'a> {
         if let Some(challenges) = &routing.challenges
             && challenge_token(head.uri.path()).is_some()
         {
-            return Direction::Later(Box::pin(self.answer_challenge(challenges.clone(), head)));
+            return MaybePending::Pending(Box::pin(
+                self.answer_challenge(challenges.clone(), head),
+            ));
         }
         let entry = match self.find(&routing, is_complete, head) {
-            Ok(Some(entry)) => entry,
-            Ok(None) => return Direction::Later(Box::pin(self.find_and_finish(head))),
-            Err(refusal) => return Direction::Now(Err(refusal)),
+            Ok(Lookup::Found(entry)) => entry,
+            Ok(Lookup::Unknown) => {
+                return MaybePending::Pending(Box::pin(self.find_and_finish(head)));
+            }
+            Ok(Lookup::Redirect(reply)) => {
+                return MaybePending::Ready(Ok(Decision::Respond(reply)));
+            }
+            Err(refusal) => return MaybePending::Ready(Err(refusal)),
         };
         match self.run_steps(&entry, head) {
-            Ok(None) => Direction::Now(self.act(&entry, head)),
-            Ok(Some(_)) => Direction::Later(Box::pin(self.finish(entry, head))),
-            Err(refusal) => Direction::Now(Err(refusal)),
+            Ok(Stop::Finished) => MaybePending::Ready(self.act(&entry, head)),
+            Ok(Stop::Authenticate(_)) => MaybePending::Pending(Box::pin(self.finish(entry, head))),
+            Ok(Stop::Redirect(reply)) => MaybePending::Ready(Ok(Decision::Respond(reply))),
+            Err(refusal) => MaybePending::Ready(Err(refusal)),
         }
     }
 
@@ -92,57 +115,70 @@ impl<'a> RequestHandler<'a> {
         self,
         challenges: Arc<dyn Challenges>,
         head: &mut Parts,
-    ) -> Result<Forwarding, Refusal> {
-        let token = challenge_token(head.uri.path()).unwrap_or_default();
-        match challenges.http_01(token).await {
-            Some(answer) => Err(respond(StatusCode::OK, answer.into())),
-            None => self.find_and_finish(head).await,
+    ) -> Result<Decision, Refusal> {
+        if let Some(token) = challenge_token(head.uri.path())
+            && let Some(answer) = challenges.http_01(token).await
+        {
+            return Ok(Decision::Respond(Reply::text(StatusCode::OK, answer)));
         }
+        self.find_and_finish(head).await
     }
 
-    async fn find_and_finish(mut self, head: &mut Parts) -> Result<Forwarding, Refusal> {
+    async fn find_and_finish(mut self, head: &mut Parts) -> Result<Decision, Refusal> {
         let shared = self.session.port.shared.clone();
         let is_complete = shared.is_complete();
-        let mut found = self.find(&shared.routing.load(), is_complete, head)?;
-        if found.is_none() && shared.completion().await {
-            found = self.find(&shared.routing.load(), true, head)?;
+        let mut lookup = self.find(&shared.routing.load(), is_complete, head)?;
+        if matches!(lookup, Lookup::Unknown) && shared.completion().await {
+            lookup = self.find(&shared.routing.load(), true, head)?;
         }
-        let text = "the routes are not known: the load balancer cannot read the catalog";
-        let entry = found.ok_or_else(|| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text))?;
-        self.finish(entry, head).await
+        match lookup {
+            Lookup::Found(entry) => self.finish(entry, head).await,
+            Lookup::Redirect(reply) => Ok(Decision::Respond(reply)),
+            Lookup::Unknown => {
+                let text = "the routes are not known: the load balancer cannot read the catalog";
+                Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text))
+            }
+        }
     }
 
     /// Runs the remaining steps, including those that have to wait, and then the route's action.
-    async fn finish(mut self, entry: Arc<Entry>, head: &mut Parts) -> Result<Forwarding, Refusal> {
-        while let Some(authentication) = self.run_steps(&entry, head)? {
+    async fn finish(mut self, entry: Arc<Entry>, head: &mut Parts) -> Result<Decision, Refusal> {
+        loop {
+            let authentication = match self.run_steps(&entry, head)? {
+                Stop::Finished => return self.act(&entry, head),
+                Stop::Redirect(reply) => return Ok(Decision::Respond(reply)),
+                Stop::Authenticate(authentication) => authentication,
+            };
             match authentication {
                 Authentication::Basic(auth) => {
                     auth.pass(&mut head.headers, &self.session.port.shared.hashers)
                         .await?;
                 }
                 Authentication::Forward(auth) => {
-                    auth.pass(head, self.origin, self.dispatch).await?
+                    let verdict = auth.pass(head, self.origin, self.dispatch).await?;
+                    if let ControlFlow::Break(reply) = verdict {
+                        return Ok(Decision::Respond(reply));
+                    }
                 }
             }
             self.position += 1;
         }
-        self.act(&entry, head)
     }
 
-    /// Looks up the request's route, and checks the client certificate. Returns `None` if the route
-    /// depends on service tags that have not been read yet.
+    /// Looks up the request's route, and checks the client certificate.
     fn find(
         &mut self,
         routing: &Routing,
         is_complete: bool,
         head: &mut Parts,
-    ) -> Result<Option<Arc<Entry>>, Refusal> {
+    ) -> Result<Lookup, Refusal> {
         let config = &routing.config;
         if config.settings.https_redirect_port.is_some()
             && let Some(redirect) =
                 self.with_request(head, |request| routing.table.https_redirect(request))
+            && let Some(reply) = self.redirect(&redirect, head)?
         {
-            self.redirect(&redirect, head)?;
+            return Ok(Lookup::Redirect(reply));
         }
         let listener = &self.session.port.listener.name;
         if let Some(handshake) = &self.session.tls
@@ -163,7 +199,7 @@ impl<'a> RequestHandler<'a> {
         let Found { entry, path } =
             match self.with_request(head, |request| routing.table.lookup(request)) {
                 Ok(found) if matches!(found.entry.route.origin, Origin::Settings { .. }) => found,
-                _ if !is_complete => return Ok(None),
+                _ if !is_complete => return Ok(Lookup::Unknown),
                 Ok(found) => found,
                 Err(LookupError::NoRoute) => return Err(not_found()),
                 Err(LookupError::Ambiguous) => return Err(Refusal::ambiguous_path()),
@@ -177,8 +213,10 @@ impl<'a> RequestHandler<'a> {
         {
             // A client can present a certificate only over TLS, so a redirect to HTTPS comes first.
             for redirect in entry.route.redirects_to_https(self.origin) {
-                if !self.is_secure(head) {
-                    self.redirect(redirect, head)?;
+                if !self.is_secure(head)
+                    && let Some(reply) = self.redirect(redirect, head)?
+                {
+                    return Ok(Lookup::Redirect(reply));
                 }
             }
             return Err(refusal);
@@ -200,19 +238,22 @@ impl<'a> RequestHandler<'a> {
             let is_secure = self.is_secure(head);
             headers::add_port(&mut head.headers, is_secure);
         }
-        Ok(Some(entry.clone()))
+        Ok(Lookup::Found(entry.clone()))
     }
 
-    /// Runs the route's steps until it reaches an authentication step, which may have to wait.
-    /// Returns that step without running it, or `None` if all steps are done.
+    /// Runs the route's steps from `position` on, as far as that is possible without waiting.
     fn run_steps<'e>(
         &mut self,
         entry: &'e Arc<Entry>,
         head: &mut Parts,
-    ) -> Result<Option<&'e Authentication>, Refusal> {
+    ) -> Result<Stop<'e>, Refusal> {
         for step in Plan::of(entry)?.steps.iter().skip(self.position) {
             match step {
-                PlannedStep::Redirect(redirect) => self.redirect(redirect, head)?,
+                PlannedStep::Redirect(redirect) => {
+                    if let Some(reply) = self.redirect(redirect, head)? {
+                        return Ok(Stop::Redirect(reply));
+                    }
+                }
                 PlannedStep::Rewrite(wanted) => rewrite(wanted, head)?,
                 PlannedStep::RequestHeaders(edits) => {
                     let is_secure = self.is_secure(head);
@@ -240,12 +281,14 @@ impl<'a> RequestHandler<'a> {
                     self.exchange(entry).hold(permit);
                 }
                 PlannedStep::BodyLimit { bytes_max } => self.limit_body(*bytes_max, head)?,
-                PlannedStep::Authentication(authentication) => return Ok(Some(authentication)),
+                PlannedStep::Authentication(authentication) => {
+                    return Ok(Stop::Authenticate(authentication));
+                }
                 PlannedStep::Closed => return Err(closed()),
             }
             self.position += 1;
         }
-        Ok(None)
+        Ok(Stop::Finished)
     }
 
     fn is_refused_by(&self, list: &Step, route: &Route, head: &Parts) -> bool {
@@ -262,18 +305,18 @@ impl<'a> RequestHandler<'a> {
     }
 
     /// Carries out the route's action, once the request has passed all steps.
-    fn act(&mut self, entry: &Arc<Entry>, head: &mut Parts) -> Result<Forwarding, Refusal> {
+    fn act(&mut self, entry: &Arc<Entry>, head: &mut Parts) -> Result<Decision, Refusal> {
         let plan = Plan::of(entry)?;
         let (position, pin) = match &entry.route.action {
             Action::Forward(forward) => self.choose_split(entry, forward, plan, head),
             Action::ForwardByHost(_) => (0, None),
             Action::Redirect(redirect) => {
-                self.redirect(redirect, head)?;
-                return Err(not_found());
+                let reply = self.redirect(redirect, head)?.ok_or_else(not_found)?;
+                return Ok(Decision::Respond(reply));
             }
             Action::Respond { status, body } => {
                 let status = StatusCode::from_u16(*status).map_err(|_| closed())?;
-                return Err(respond(status, body.clone().into()));
+                return Ok(Decision::Respond(Reply::text(status, body.clone())));
             }
             Action::Closed(_) => return Err(closed()),
         };
@@ -300,11 +343,11 @@ impl<'a> RequestHandler<'a> {
             trailers::filter(entry.clone(), recorder)
         });
 
-        let mut forwarding = Forwarding::to(split.slot.backend()?);
-        forwarding.key = self.key.unwrap_or(0);
-        forwarding.pin = pin;
-        forwarding.body_bytes_max = self.body_bytes_max;
-        Ok(forwarding)
+        let mut forward = Forward::to(split.slot.backend()?);
+        forward.key = self.key.unwrap_or(0);
+        forward.pin = pin;
+        forward.body_bytes_max = self.body_bytes_max;
+        Ok(Decision::Forward(forward))
     }
 
     /// Chooses one of the route's splits. Returns its index, and the pin that identifies the
@@ -312,7 +355,7 @@ impl<'a> RequestHandler<'a> {
     fn choose_split(
         &mut self,
         entry: &Arc<Entry>,
-        forward: &Forward,
+        forward: &model::Forward,
         plan: &Plan,
         head: &Parts,
     ) -> (usize, Option<u64>) {
@@ -333,12 +376,11 @@ impl<'a> RequestHandler<'a> {
         (position, sent.map(|sent| sent.pin))
     }
 
-    /// Returns the redirect response as an `Err` if the redirect applies to this request, and `Ok`
-    /// if the request continues.
-    fn redirect(&self, redirect: &Redirect, head: &Parts) -> Result<(), Refusal> {
+    /// Builds the response for a redirect. Returns `None` if it does not apply to this request.
+    fn redirect(&self, redirect: &Redirect, head: &Parts) -> Result<Option<Reply>, Refusal> {
         let found = self.with_request(head, |request| redirect.apply(request));
         let Some(redirection) = found else {
-            return Ok(());
+            return Ok(None);
         };
         let status = StatusCode::from_u16(redirection.status).map_err(|_| closed())?;
         if let Some(text) = redirection.refusal() {
@@ -346,7 +388,9 @@ impl<'a> RequestHandler<'a> {
         }
         let location = HeaderValue::try_from(redirection.location).map_err(|_| closed())?;
         let text = status.canonical_reason().unwrap_or_default();
-        Err(respond(status, text.into()).with_header(LOCATION, location))
+        Ok(Some(
+            Reply::text(status, text).with_header(LOCATION, location),
+        ))
     }
 
     fn limit_body(&mut self, bytes_max: u64, head: &Parts) -> Result<(), Refusal> {
@@ -412,13 +456,6 @@ fn rewrite(rewrite: &Rewrite, head: &mut Parts) -> Result<(), Refusal> {
         headers::set(&mut head.headers, HeaderName::from_static(name), value);
     }
     set_path(head, path)
-}
-
-fn respond(status: StatusCode, text: Bytes) -> Refusal {
-    let mut response = Response::new(text);
-    *response.status_mut() = status;
-    let kind = HeaderValue::from_static("text/plain; charset=utf-8");
-    Refusal::of_response(response).with_header(CONTENT_TYPE, kind)
 }
 
 fn not_found() -> Refusal {

@@ -3,7 +3,6 @@
 
 use std::cell::OnceCell;
 use std::net::IpAddr;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -11,7 +10,8 @@ use hyper::HeaderMap;
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use tribune_balancer::proxy::router::{
-    Addresses, Backend, Choice, Direction, Director, Dispatch, Exchange, Session,
+    Addresses, Backend, ClientAddress, ConnectionHandler, Dispatch, Exchange, Forward, Handler,
+    MaybePending,
 };
 use tribune_balancer::proxy::{Refusal, random};
 use tribune_request_log::{Client, Record};
@@ -37,13 +37,17 @@ pub(crate) struct HttpSession {
 }
 
 impl HttpSession {
-    pub fn open(port: Arc<Port>, addresses: Addresses, tls: Option<Handshake>) -> Rc<dyn Session> {
-        Rc::new(HttpSession {
+    pub fn open(
+        port: Arc<Port>,
+        addresses: Addresses,
+        tls: Option<Handshake>,
+    ) -> ConnectionHandler {
+        ConnectionHandler::Http(Rc::new(HttpSession {
             port,
             addresses,
             tls,
             address_header: OnceCell::new(),
-        })
+        }))
     }
 
     /// Starts the record of a request, if the settings ask for one.
@@ -79,41 +83,19 @@ impl HttpSession {
     }
 }
 
-impl Session for HttpSession {
-    fn is_http(&self) -> bool {
-        true
-    }
-
-    fn names_client(&self) -> bool {
-        true
-    }
-
-    /// Refuses every request. The balancer sends this session's requests to its `Director` instead.
-    fn route(self: Rc<Self>, _: Option<&mut Parts>, _: IpAddr) -> Result<Choice, Refusal> {
-        Err(closed())
-    }
-
-    fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
-        Box::pin(std::future::pending())
-    }
-
-    fn director(self: Rc<Self>) -> Option<Rc<dyn Director>> {
-        Some(self)
-    }
-}
-
-impl Director for HttpSession {
+impl Handler for HttpSession {
     fn inspect(&self, head: &mut Parts) {
         forwarded::remember(head);
     }
 
-    fn direct<'a>(
+    fn decide<'a>(
         self: Rc<Self>,
         head: &'a mut Parts,
-        origin: IpAddr,
+        client: ClientAddress<'_>,
         dispatch: Dispatch<'a>,
-    ) -> Direction<'a> {
-        RequestHandler::new(self, origin, dispatch).direct(head)
+    ) -> MaybePending<'a> {
+        let origin = client.resolve(&head.headers);
+        RequestHandler::new(self, origin, dispatch).decide(head)
     }
 
     fn observe(self: Rc<Self>, head: &mut Parts) -> Option<Rc<dyn Exchange>> {
@@ -130,7 +112,7 @@ pub(crate) fn choose_for_connection(
     port: &Port,
     entry: &Arc<Entry>,
     addresses: Addresses,
-) -> Result<Choice, Refusal> {
+) -> Result<Forward, Refusal> {
     let client = addresses.client.ip();
     let recorder = port.shared.routing.load().config.recorder.clone();
     let exchange = match recorder {
@@ -148,12 +130,9 @@ pub(crate) fn choose_for_connection(
     let backend = choose_tcp_backend(entry, client, &exchange).inspect_err(|refusal| {
         exchange.answer(refusal.status, &mut HeaderMap::new(), refusal.text());
     })?;
-    Ok(Choice {
-        backend,
-        key: 0,
-        exchange,
-        retries: None,
-    })
+    let mut forward = Forward::to(backend);
+    forward.exchange = Some(exchange);
+    Ok(forward)
 }
 
 fn choose_tcp_backend(

@@ -441,7 +441,7 @@ impl Port {
 }
 
 fn rules(plan: &Plan, listener: &Arc<Listener>) -> Rules {
-    Rules::of_router(listener.clone(), plan.limits, plan.trusted_proxies.clone())
+    Rules::of_acceptor(listener.clone(), plan.limits, plan.trusted_proxies.clone())
 }
 
 fn has_tls_ingress(plan: &Plan) -> bool {

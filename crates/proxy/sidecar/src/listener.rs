@@ -11,7 +11,7 @@ use rustls::{ServerConfig, ServerConnection};
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, timeout};
-use tribune_balancer::proxy::router::{Addresses, Lifetime, Router, Session};
+use tribune_balancer::proxy::router::{Acceptor, Addresses, ConnectionHandler, Lifetime};
 use tribune_base::clock::wall_ms;
 use tribune_client::tls::chain;
 use tribune_mesh_model::entry::MeshHttp;
@@ -227,7 +227,7 @@ pub(crate) fn role_name(role: Role) -> &'static str {
     }
 }
 
-impl Router for Listener {
+impl Acceptor for Listener {
     fn has_tls(&self) -> bool {
         matches!(
             self.virtual_hosts.borrow().role,
@@ -260,7 +260,7 @@ impl Router for Listener {
         self: Arc<Self>,
         addresses: Addresses,
         tls: io::Result<Option<&ServerConnection>>,
-    ) -> Option<Rc<dyn Session>> {
+    ) -> Option<ConnectionHandler> {
         let virtual_hosts = self.virtual_hosts.borrow().clone();
         let ip = addresses.client.ip().to_canonical();
         let refuse = |reason: &str| {
@@ -306,22 +306,22 @@ impl Router for Listener {
             addresses,
             identity: caller,
         };
-        let connect = |peer| Rc::new(Connection::new(&self, role, virtual_host, peer));
-        Some(match &self.monitor.recorder {
-            Some(recorder) if virtual_host.is_http && is_traced(role) => Rc::new(TracedSession {
-                caller: peer
-                    .identity
-                    .as_ref()
-                    .map(|id| id.service.clone())
-                    .unwrap_or_default(),
-                inner: connect(peer),
+        let connection = Rc::new(Connection::new(&self, role, virtual_host, peer));
+        if !virtual_host.is_http {
+            return Some(ConnectionHandler::Tcp(connection));
+        }
+        if let Some(recorder) = &self.monitor.recorder
+            && is_traced(role)
+        {
+            return Some(ConnectionHandler::Http(Rc::new(TracedSession {
+                inner: connection,
                 recorder: recorder.clone(),
                 role,
                 client: ip,
                 service: virtual_host.service.clone(),
-            }),
-            _ => connect(peer),
-        })
+            })));
+        }
+        Some(ConnectionHandler::Http(connection))
     }
 
     fn lifetime(&self, tls: &ServerConnection) -> Option<Lifetime> {

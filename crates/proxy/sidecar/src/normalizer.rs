@@ -9,7 +9,7 @@ use hyper::header::{HeaderName, HeaderValue, LOCATION};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::matcher::path;
-use tribune_balancer::proxy::{Refusal, is_spelling_of, set_path};
+use tribune_balancer::proxy::{Refusal, Reply, is_spelling_of, set_path};
 use tribune_mesh_model::entry::{EscapedSlashesAction, MeshHttp, UnderscoresAction};
 
 const CLIENT_CERTIFICATE: &str = "x-forwarded-client-cert";
@@ -54,7 +54,8 @@ impl Normalizer {
     }
 
     /// Cleans a request from another service, and sets the header that identifies `caller`.
-    pub fn apply(&self, head: &mut Parts, caller: &HeaderValue) -> Result<(), Refusal> {
+    /// Returns a redirect if the client must repeat the request with the clean path.
+    pub fn apply(&self, head: &mut Parts, caller: &HeaderValue) -> Result<Option<Reply>, Refusal> {
         let refused = |what| {
             Err(Refusal::new(
                 StatusCode::BAD_REQUEST,
@@ -85,14 +86,13 @@ impl Normalizer {
             set_path(head, path::normalized(&path).into_owned())?;
             if self.escaped_slashes == Treatment::Redirect {
                 self.normalize_path(head)?;
-                return Err(redirect_to(head));
+                return redirect_to(head).map(Some);
             }
         }
         if self.merges_slashes {
-            self.normalize_path(head)
-        } else {
-            Ok(())
+            self.normalize_path(head)?;
         }
+        Ok(None)
     }
 
     pub fn normalize_path(&self, head: &mut Parts) -> Result<(), Refusal> {
@@ -114,14 +114,11 @@ fn location_of(head: &Parts) -> String {
 }
 
 /// Builds a redirect to the path and the query of this request.
-fn redirect_to(head: &Parts) -> Refusal {
-    match HeaderValue::try_from(location_of(head)) {
-        Ok(location) => {
-            let text = "the path has escaped slashes: repeat the request at its Location";
-            Refusal::new(StatusCode::TEMPORARY_REDIRECT, text).with_header(LOCATION, location)
-        }
-        Err(_) => Refusal::new(StatusCode::BAD_REQUEST, "the mesh rejects escaped slashes"),
-    }
+fn redirect_to(head: &Parts) -> Result<Reply, Refusal> {
+    let location = HeaderValue::try_from(location_of(head))
+        .map_err(|_| Refusal::new(StatusCode::BAD_REQUEST, "the mesh rejects escaped slashes"))?;
+    let text = "the path has escaped slashes: repeat the request at its Location\n";
+    Ok(Reply::text(StatusCode::TEMPORARY_REDIRECT, text).with_header(LOCATION, location))
 }
 
 /// Removes the `x-forwarded-client-cert` header in every spelling, so that a client cannot claim an
@@ -157,9 +154,10 @@ mod tests {
             .header("a_b", "1")
             .header("X_Forwarded_Client_Cert", "x");
         let (mut head, ()) = request.body(()).unwrap().into_parts();
-        normalizer
+        let redirect = normalizer
             .apply(&mut head, &HeaderValue::from_static("web"))
             .ok()?;
+        assert!(redirect.is_none());
         assert_eq!(head.headers[CLIENT_CERTIFICATE], "web");
         Some(format!("{} {}", head.uri.path(), head.headers.len()))
     }
@@ -174,10 +172,11 @@ mod tests {
             ("/%2Fexample.org", "/example.org"),
         ] {
             let (mut head, ()) = hyper::Request::get(sent).body(()).unwrap().into_parts();
-            let refusal = normalizer
+            let redirect = normalizer
                 .apply(&mut head, &HeaderValue::from_static("web"))
-                .unwrap_err();
-            assert_eq!(refusal.status, StatusCode::TEMPORARY_REDIRECT);
+                .unwrap()
+                .unwrap();
+            assert_eq!(redirect.status(), StatusCode::TEMPORARY_REDIRECT);
             assert_eq!(location_of(&head), location);
         }
     }

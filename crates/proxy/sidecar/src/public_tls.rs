@@ -53,7 +53,7 @@ impl ResolvesServerCert for FilesFirst {
 #[cfg(test)]
 mod tests {
     use tokio_rustls::{TlsAcceptor, TlsConnector};
-    use tribune_balancer::proxy::router::Router as _;
+    use tribune_balancer::proxy::router::Acceptor as _;
     use tribune_cert_store::Files;
     use tribune_client::tls::Credentials;
     use tribune_mesh_model::plan::{self, Role};

@@ -24,7 +24,8 @@ pub(crate) struct Route {
     prefix_rewrite: String,
     retries: Option<Arc<RetryPolicy>>,
     splits: Vec<Split>,
-    is_probe: bool,
+    /// True if the proxy itself responds, to show that it is alive.
+    pub is_probe: bool,
 }
 
 struct Split {
@@ -134,24 +135,24 @@ pub(crate) fn check_slashes(routes: &[Route], head: &Parts) -> Result<(), Refusa
     Ok(())
 }
 
+/// Returns the first route that matches a request. If `head` is `None`, the route is for a whole
+/// TCP connection, which any route matches.
+pub(crate) fn find_route<'a>(routes: &'a [Route], head: Option<&Parts>) -> Option<&'a Route> {
+    match head {
+        Some(head) => routes
+            .iter()
+            .find(|route| route.matches(head, head.uri.path())),
+        None => routes.first(),
+    }
+}
+
 /// Chooses the backend of a request, and applies the route's changes to its path and headers. If
 /// `head` is `None`, the choice is for a whole TCP connection.
 pub(crate) fn choose<'a>(
-    routes: &'a [Route],
+    route: &'a Route,
     head: Option<&mut Parts>,
     sender: Sender,
 ) -> Result<SelectedTarget<'a>, Refusal> {
-    let matches = |route: &&Route| {
-        head.as_deref()
-            .is_none_or(|head| route.matches(head, head.uri.path()))
-    };
-    let route = routes.iter().find(matches).ok_or_else(|| {
-        Refusal::new(StatusCode::NOT_FOUND, "no route matches this host and path")
-    })?;
-    if route.is_probe {
-        return Err(Refusal::new(StatusCode::OK, "LIVE"));
-    }
-
     let unusable = || {
         Refusal::new(
             StatusCode::SERVICE_UNAVAILABLE,

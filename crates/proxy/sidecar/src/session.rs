@@ -16,11 +16,14 @@ use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode, Version};
 use tokio::sync::watch;
-use tribune_balancer::proxy::router::{Addresses, Choice, Exchange, Session};
-use tribune_balancer::proxy::{Failure, Refusal};
+use tribune_balancer::proxy::router::{
+    Addresses, ClientAddress, Decision, Dispatch, Exchange, Forward, Handler, MaybePending,
+    ProxyMode, TcpHandler,
+};
+use tribune_balancer::proxy::{Failure, Refusal, Reply};
 use tribune_mesh_model::identity::ServiceIdentity;
 use tribune_mesh_model::plan::{Role, SourceKind};
-use tribune_mesh_rules::intention::{Call, Decision};
+use tribune_mesh_rules::intention::{self, Call};
 
 use crate::access_log::Access;
 use crate::counters::Counters;
@@ -29,7 +32,7 @@ use crate::listener::{Listener, VirtualHost, VirtualHosts, role_name};
 use crate::monitor::Monitor;
 use crate::normalizer::remove_identity;
 use crate::outcome::{CallOutcome, has_grpc_error};
-use crate::routing::{SelectedTarget, check_slashes, choose, with_request};
+use crate::routing::{SelectedTarget, check_slashes, choose, find_route, with_request};
 
 pub(crate) struct Connection {
     monitor: Arc<Monitor>,
@@ -41,7 +44,7 @@ pub(crate) struct Connection {
     is_http: bool,
     addresses: Addresses,
     /// The service in the client's certificate; empty without one.
-    caller: String,
+    pub caller: String,
     caller_header: Option<HeaderValue>,
     counters: Arc<Counters>,
     /// True once the intentions have allowed this connection, or a request on it.
@@ -54,7 +57,7 @@ pub(crate) struct Connection {
 /// What the newest plan says about a connection.
 struct Current {
     virtual_host: Arc<VirtualHost>,
-    decision: Arc<Decision>,
+    decision: Arc<intention::Decision>,
     /// False if the plan no longer has the virtual host, as after a subset was removed. Open
     /// requests may finish, but the routes of the virtual host are out of date.
     is_host_planned: bool,
@@ -126,6 +129,111 @@ impl Connection {
             open: RefCell::default(),
             _counted: listener.connections.clone(),
         }
+    }
+
+    /// Decides about a request, or about the whole connection if `request` is `None`.
+    pub fn route(
+        self: Rc<Self>,
+        mut request: Option<&mut Parts>,
+        origin: IpAddr,
+    ) -> Result<Decision, Refusal> {
+        if self.role == Role::Metrics {
+            let page = self.monitor.metrics() + "\n";
+            return Ok(Decision::Respond(Reply::text(StatusCode::OK, page)));
+        }
+        self.refresh();
+        let Current {
+            virtual_host,
+            decision,
+            is_host_planned,
+        } = &*self.current.borrow();
+        if let Some(head) = request.as_deref_mut()
+            && let Some(caller) = &self.caller_header
+            && let Some(redirect) = virtual_host.normalizer.apply(head, caller)?
+        {
+            return Ok(Decision::Respond(redirect));
+        }
+        self.authorize(virtual_host, decision, request.as_deref_mut())?;
+        if !is_host_planned {
+            let text = "the gateway no longer serves this subset of the service";
+            return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
+        }
+
+        let is_from_outside_mesh = self.role != Role::Inbound && self.role != Role::Upstream;
+        if is_from_outside_mesh && let Some(head) = request.as_deref_mut() {
+            remove_identity(&mut head.headers);
+            if self.role.is_ingress() {
+                virtual_host.normalizer.normalize_path(head)?;
+                check_slashes(&virtual_host.routes, head)?;
+            }
+        }
+
+        let keeps_head = self.role == Role::Inbound || virtual_host.access_log.is_some();
+        let head = if keeps_head {
+            request.as_deref().cloned()
+        } else {
+            None
+        };
+        let began = Instant::now();
+        let Some(route) = find_route(&virtual_host.routes, request.as_deref()) else {
+            self.log(head.as_ref(), Some(StatusCode::NOT_FOUND), began);
+            let text = "no route matches this host and path";
+            return Err(Refusal::new(StatusCode::NOT_FOUND, text));
+        };
+        if route.is_probe {
+            self.log(head.as_ref(), Some(StatusCode::OK), began);
+            return Ok(Decision::Respond(Reply::text(StatusCode::OK, "LIVE\n")));
+        }
+        let sender = Sender {
+            addresses: self.addresses,
+            origin,
+        };
+        let selected = choose(route, request, sender);
+        let SelectedTarget {
+            planned,
+            key,
+            retries,
+            response_headers,
+        } = selected.inspect_err(|refusal| self.log(head.as_ref(), Some(refusal.status), began))?;
+
+        let is_for_application = planned.target.source.kind == SourceKind::Address;
+        let exchange = Rc::new(OpenExchange {
+            connection: self.clone(),
+            response_headers,
+            head,
+            is_revoked: Cell::new(false),
+            waker: Cell::new(None),
+            began,
+            status: Cell::new(None),
+            outcome: CallOutcome::new(planned.sent.clone(), is_for_application),
+        });
+        let mut open = self.open.borrow_mut();
+        // Finished requests are removed from the list only when it would otherwise grow, because a
+        // connection may have a thousand open requests.
+        if open.len() == open.capacity() {
+            open.retain(|earlier| earlier.strong_count() > 0);
+        }
+        open.push(Rc::downgrade(&exchange));
+        let mut forward = Forward::to(planned.backend.clone());
+        forward.key = key;
+        forward.retries = retries;
+        forward.exchange = Some(exchange);
+        Ok(Decision::Forward(forward))
+    }
+
+    /// Returns a future that completes when a new plan denies the connection.
+    pub fn until_revoked(self: Rc<Self>) -> Pin<Box<dyn Future<Output = ()>>> {
+        if self.role != Role::Inbound {
+            return Box::pin(pending());
+        }
+        let mut changes = self.changes.borrow().clone();
+        Box::pin(async move {
+            while self.enforce_intentions() == Verdict::Keep {
+                if changes.changed().await.is_err() {
+                    pending::<()>().await;
+                }
+            }
+        })
     }
 
     /// Applies the newest plan.
@@ -214,12 +322,9 @@ impl Connection {
     fn authorize(
         &self,
         virtual_host: &VirtualHost,
-        decision: &Decision,
+        decision: &intention::Decision,
         mut head: Option<&mut Parts>,
     ) -> Result<(), Refusal> {
-        if let Some((head, caller)) = head.as_deref_mut().zip(self.caller_header.as_ref()) {
-            virtual_host.normalizer.apply(head, caller)?;
-        }
         let is_allowed = match head.as_deref_mut() {
             Some(head) if decision.reads_requests() => {
                 virtual_host.normalizer.normalize_path(head)?;
@@ -282,108 +387,44 @@ impl Connection {
     }
 }
 
-fn allows(decision: &Decision, head: &Parts) -> bool {
+fn allows(decision: &intention::Decision, head: &Parts) -> bool {
     with_request(head, |request| decision.allows_request(request))
 }
 
-impl Session for Connection {
-    fn is_http(&self) -> bool {
-        self.is_http
-    }
-
-    fn names_client(&self) -> bool {
-        self.role.is_ingress()
-    }
-
-    fn route(
-        self: Rc<Self>,
-        mut request: Option<&mut Parts>,
-        origin: IpAddr,
-    ) -> Result<Choice, Refusal> {
-        if self.role == Role::Metrics {
-            return Err(Refusal::new(StatusCode::OK, self.monitor.metrics()));
-        }
-        self.refresh();
-        let Current {
-            virtual_host,
-            decision,
-            is_host_planned,
-        } = &*self.current.borrow();
-        self.authorize(virtual_host, decision, request.as_deref_mut())?;
-        if !is_host_planned {
-            let text = "the gateway no longer serves this subset of the service";
-            return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, text));
-        }
-
-        let is_from_outside_mesh = self.role != Role::Inbound && self.role != Role::Upstream;
-        if is_from_outside_mesh && let Some(head) = request.as_deref_mut() {
-            remove_identity(&mut head.headers);
-            if self.names_client() {
-                virtual_host.normalizer.normalize_path(head)?;
-                check_slashes(&virtual_host.routes, head)?;
-            }
-        }
-
-        let keeps_head = self.role == Role::Inbound || virtual_host.access_log.is_some();
-        let head = if keeps_head {
-            request.as_deref().cloned()
+impl Handler for Connection {
+    fn mode(&self) -> ProxyMode {
+        if self.role.is_ingress() {
+            ProxyMode::MeshIngress
         } else {
-            None
-        };
-        let began = Instant::now();
-        let selected = choose(
-            &virtual_host.routes,
-            request,
-            Sender {
-                addresses: self.addresses,
-                origin,
-            },
-        );
-        let SelectedTarget {
-            planned,
-            key,
-            retries,
-            response_headers,
-        } = selected.inspect_err(|refusal| self.log(head.as_ref(), Some(refusal.status), began))?;
-
-        let is_for_application = planned.target.source.kind == SourceKind::Address;
-        let exchange = Rc::new(OpenExchange {
-            connection: self.clone(),
-            response_headers,
-            head,
-            is_revoked: Cell::new(false),
-            waker: Cell::new(None),
-            began,
-            status: Cell::new(None),
-            outcome: CallOutcome::new(planned.sent.clone(), is_for_application),
-        });
-        let mut open = self.open.borrow_mut();
-        // Finished requests are removed from the list only when it would otherwise grow, because a
-        // connection may have a thousand open requests.
-        if open.len() == open.capacity() {
-            open.retain(|earlier| earlier.strong_count() > 0);
+            ProxyMode::Mesh
         }
-        open.push(Rc::downgrade(&exchange));
-        Ok(Choice {
-            backend: planned.backend.clone(),
-            key,
-            exchange,
-            retries,
-        })
     }
 
-    fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
-        if self.role != Role::Inbound {
-            return Box::pin(pending());
+    fn decide<'a>(
+        self: Rc<Self>,
+        head: &'a mut Parts,
+        client: ClientAddress<'_>,
+        _: Dispatch<'a>,
+    ) -> MaybePending<'a> {
+        let origin = client.resolve(&head.headers);
+        MaybePending::Ready(self.route(Some(head), origin))
+    }
+
+    fn revoked(self: Rc<Self>) -> Pin<Box<dyn Future<Output = ()>>> {
+        self.until_revoked()
+    }
+}
+
+impl TcpHandler for Connection {
+    fn decide(self: Rc<Self>, client: IpAddr) -> Option<Forward> {
+        match self.route(None, client) {
+            Ok(Decision::Forward(forward)) => Some(forward),
+            Ok(Decision::Respond(_)) | Err(_) => None,
         }
-        let mut changes = self.changes.borrow().clone();
-        Box::pin(async move {
-            while self.enforce_intentions() == Verdict::Keep {
-                if changes.changed().await.is_err() {
-                    pending::<()>().await;
-                }
-            }
-        })
+    }
+
+    fn revoked(self: Rc<Self>) -> Pin<Box<dyn Future<Output = ()>>> {
+        self.until_revoked()
     }
 }
 

@@ -7,7 +7,7 @@ use std::task::{Context, Waker};
 use hyper::{Request, StatusCode, Version};
 use serde_json::json;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
-use tribune_balancer::proxy::router::{Addresses, Exchange, Session as _};
+use tribune_balancer::proxy::router::{Addresses, Decision, Exchange, Handler as _};
 use tribune_client::tls::Credentials;
 use tribune_mesh_model::Protocol;
 use tribune_mesh_model::identity::ServiceIdentity;
@@ -125,18 +125,21 @@ impl OpenConnection {
             .body(())
             .unwrap()
             .into_parts();
-        let choice = self
+        let decision = self
             .connection
             .clone()
             .route(Some(&mut head), [127, 0, 0, 1].into());
-        choice
-            .map(|choice| choice.exchange)
-            .map_err(|refusal| refusal.status)
+        match decision {
+            Ok(Decision::Forward(forward)) => Ok(forward.exchange.unwrap()),
+            Ok(Decision::Respond(reply)) => Err(reply.status()),
+            Err(refusal) => Err(refusal.status),
+        }
     }
 
     fn is_closed_by(&self, virtual_hosts: Arc<VirtualHosts>) -> bool {
         self.listener.virtual_hosts.send_replace(virtual_hosts);
         self.connection
+            .clone()
             .revoked()
             .as_mut()
             .poll(&mut Context::from_waker(Waker::noop()))

@@ -11,8 +11,10 @@ use std::time::Duration;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, StatusCode};
 use tribune_balancer::Instance;
-use tribune_balancer::proxy::router::{Choice, Exchange, Session};
-use tribune_balancer::proxy::{Failure, Refusal};
+use tribune_balancer::proxy::Failure;
+use tribune_balancer::proxy::router::{
+    ClientAddress, Decision, Dispatch, Exchange, Handler, MaybePending, ProxyMode,
+};
 use tribune_client::outside::variable;
 use tribune_mesh_model::plan::Role;
 use tribune_request_log::{
@@ -20,14 +22,14 @@ use tribune_request_log::{
     traces_of_environment,
 };
 
+use crate::session::Connection;
+
 pub(crate) struct TracedSession {
-    pub inner: Rc<dyn Session>,
+    pub inner: Rc<Connection>,
     pub recorder: Arc<Recorder>,
     pub role: Role,
     pub client: IpAddr,
     pub service: String,
-    /// The service in the client's certificate; empty without one.
-    pub caller: String,
 }
 
 struct TracedExchange {
@@ -103,25 +105,29 @@ impl TracedSession {
             kind,
             route: "",
             service: &self.service,
-            source: &self.caller,
+            source: &self.inner.caller,
         });
+    }
+
+    /// Ends the span of a request that gets its response from the proxy itself.
+    fn end_unforwarded(&self, record: &Record, status: StatusCode, problem: &str) {
+        record.answer(status, &mut HeaderMap::new(), problem);
+        self.end(record);
     }
 }
 
-impl Session for TracedSession {
-    fn is_http(&self) -> bool {
-        self.inner.is_http()
+impl Handler for TracedSession {
+    fn mode(&self) -> ProxyMode {
+        self.inner.mode()
     }
 
-    fn names_client(&self) -> bool {
-        self.inner.names_client()
-    }
-
-    fn route(
+    fn decide<'a>(
         self: Rc<Self>,
-        mut request: Option<&mut Parts>,
-        origin: IpAddr,
-    ) -> Result<Choice, Refusal> {
+        head: &'a mut Parts,
+        address: ClientAddress<'_>,
+        _: Dispatch<'a>,
+    ) -> MaybePending<'a> {
+        let origin = address.resolve(&head.headers);
         let client = Client {
             address: origin,
             // At an ingress gateway, a peer is trusted only if it has reported another client as
@@ -129,25 +135,26 @@ impl Session for TracedSession {
             is_trusted: !self.role.is_ingress() || origin != self.client,
             is_tls: matches!(self.role, Role::Inbound | Role::TlsIngress),
         };
-        let record = Record::begin(self.recorder.clone(), client, request.as_deref_mut());
-        let choice = self
-            .inner
-            .clone()
-            .route(request, origin)
-            .inspect_err(|refusal| {
-                record.answer(refusal.status, &mut HeaderMap::new(), refusal.text());
-                self.end(&record);
-            })?;
-        let exchange = Rc::new(TracedExchange {
-            inner: choice.exchange,
-            session: self,
-            record,
-        });
-        Ok(Choice { exchange, ..choice })
+        let record = Record::begin(self.recorder.clone(), client, Some(&mut *head));
+        let mut decision = self.inner.clone().route(Some(head), origin);
+        match &mut decision {
+            Ok(Decision::Forward(forward)) => {
+                if let Some(inner) = forward.exchange.take() {
+                    forward.exchange = Some(Rc::new(TracedExchange {
+                        inner,
+                        session: self,
+                        record,
+                    }));
+                }
+            }
+            Ok(Decision::Respond(reply)) => self.end_unforwarded(&record, reply.status(), ""),
+            Err(refusal) => self.end_unforwarded(&record, refusal.status, refusal.text()),
+        }
+        MaybePending::Ready(decision)
     }
 
-    fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
-        self.inner.revoked()
+    fn revoked(self: Rc<Self>) -> Pin<Box<dyn Future<Output = ()>>> {
+        self.inner.clone().until_revoked()
     }
 }
 

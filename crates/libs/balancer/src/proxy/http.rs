@@ -17,15 +17,16 @@ use tokio_util::task::TaskTracker;
 
 use super::Shared;
 use super::body::{Lease, ResponseBody, pass_on};
-use super::connection::{Client, Clients, Decider, Interim, InterimChannel};
-use super::head::hops::apply_max_forwards;
-use super::head::prepare::{Route, prepare};
+use super::connection::{Client, Clients, Interim, InterimChannel};
+use super::head::prepare::Route;
 use super::instance::retries::Delivery;
 use super::instance::routed::{RoutedUpstreams, RulesAndPools};
 use super::instance::upstream::InstanceBody;
 use super::refusal::{Failure, Refusal};
+use super::reply::Reply;
 use super::router::metered::MeteredClient;
-use super::router::{Dispatch, Exchange, director, requests};
+use super::router::requests::{self, Prepared};
+use super::router::{Dispatch, Exchange};
 use super::rules::Rules;
 use super::task::spawn_boxed;
 use super::upload::{Deadline, RequestBody};
@@ -53,6 +54,12 @@ pub(super) struct Answer {
     pub ends_connection: bool,
     /// True if the instance has cancelled the request. An HTTP/2 client's stream is cancelled too.
     pub is_cancelled: bool,
+}
+
+/// The source of the response to a request that has not been refused.
+enum Outcome {
+    Instance(Response<ResponseBody>),
+    Proxy(Reply),
 }
 
 impl Answer {
@@ -92,7 +99,7 @@ impl Worker {
     }
 
     /// Returns the current rules with this thread's connection pools. New rules get new pools.
-    fn current(&self) -> Rc<RulesAndPools> {
+    pub fn current(&self) -> Rc<RulesAndPools> {
         let mut changes = self.changes.borrow_mut();
         if changes.has_changed().unwrap_or(false) {
             self.current
@@ -159,13 +166,26 @@ impl Worker {
         drop(waiting);
 
         let exchange = exchange.into_inner();
+        let is_body_withheld = interim.awaits_continue() && !body.has_begun();
         let (mut answer, problem) = match forwarded {
-            Ok(response) => {
-                let ends_connection = interim.awaits_continue() && !body.has_begun();
+            Ok(Outcome::Instance(response)) => {
                 let answer = Answer {
                     deadline,
-                    ends_connection,
+                    ends_connection: is_body_withheld,
                     ..Answer::new(response)
+                };
+                (answer, String::new())
+            }
+            Ok(Outcome::Proxy(reply)) => {
+                // The listener's rules reply only to `Max-Forwards: 0`. That reply stands in for an
+                // instance's, so an unread body does not end the connection.
+                let ends_connection = match client.handler {
+                    Some(_) => is_connect || !body.is_complete(),
+                    None => is_body_withheld,
+                };
+                let answer = Answer {
+                    ends_connection,
+                    ..Answer::new(reply.0.map(ResponseBody::text))
                 };
                 (answer, String::new())
             }
@@ -206,40 +226,22 @@ impl Worker {
         interim: &Interim<'_>,
         exchange: &OnceCell<Rc<dyn Exchange>>,
         deadline: &mut Option<Box<Deadline>>,
-    ) -> Result<Response<ResponseBody>, Refusal> {
+    ) -> Result<Outcome, Refusal> {
         let (mut parts, body) = request.into_parts();
-        let mut current = self.current();
-        let route = match &client.decider {
-            Decider::Rules => match apply_max_forwards(&mut parts) {
-                Some(answer) => return Ok(answer.map(ResponseBody::text)),
-                None => prepare(&current.rules, &mut parts, client)?,
-            },
-            Decider::Session(session) => {
-                let settings = &current.rules.settings;
-                let (backend, route) =
-                    requests::prepare(session.clone(), settings, &mut parts, client)?;
-                current = self.routed.of_backend(&backend, &client.private_upstreams);
-                route
-            }
-            Decider::Director(_, request_director) => {
-                let settings = &current.rules.settings;
-                let routed = &self.routed;
-                let dispatch = Dispatch {
-                    routed,
-                    client,
-                    interim,
-                    exchange,
-                    body: &body,
-                };
-                let (backend, route) =
-                    director::prepare(request_director, settings, &mut parts, dispatch).await?;
-                current = self.routed.of_backend(&backend, &client.private_upstreams);
-                route
-            }
+        let dispatch = Dispatch {
+            routed: &self.routed,
+            client,
+            interim,
+            exchange,
+            body: &body,
         };
-        if let Some(routed) = &route.exchange {
-            exchange.get_or_init(|| routed.clone());
-            body.report_to(routed);
+        let (current, route) = match requests::prepare(self.current(), &mut parts, dispatch).await?
+        {
+            Prepared::Forward(pools, route) => (pools, route),
+            Prepared::Respond(reply) => return Ok(Outcome::Proxy(reply)),
+        };
+        if let Some(exchange) = &route.exchange {
+            body.report_to(exchange);
         }
         route.service.retries.earn();
 
@@ -266,10 +268,11 @@ impl Worker {
         };
         let (answer, lease) = delivery.run(&mut request).await?;
         if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
-            return self.switch_protocols(answer, route, client.clone(), lease);
+            let response = self.switch_protocols(answer, route, client.clone(), lease)?;
+            return Ok(Outcome::Instance(response));
         }
         *deadline = limit;
-        pass_on(answer, lease)
+        pass_on(answer, lease).map(Outcome::Instance)
     }
 
     /// Handles `101 Switching Protocols` by starting a tunnel between the client and the instance.
@@ -316,7 +319,7 @@ impl Worker {
     }
 }
 
-/// Waits until the router revokes a request that it had allowed. No waker is needed while the cell
+/// Waits until the handler revokes a request that it had allowed. No waker is needed while the cell
 /// is empty, because the task that polls this future also fills the cell.
 async fn revoked(exchange: &OnceCell<Rc<dyn Exchange>>) {
     poll_fn(|context| match exchange.get() {

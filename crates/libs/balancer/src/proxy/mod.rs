@@ -13,6 +13,7 @@ mod instance;
 mod lifetime;
 mod limiter;
 mod refusal;
+mod reply;
 pub mod router;
 mod rules;
 mod services;
@@ -47,9 +48,11 @@ use self::http::Worker;
 #[cfg(feature = "fuzzing")]
 pub use self::http1::comparison;
 pub use self::http2::PacedFrames;
+use self::instance::routed::RulesAndPools;
 use self::limiter::{ConnectionLimiter, Permit};
 pub use self::refusal::{Failure, Refusal};
-use self::router::{Addresses, Admitted, Arrival};
+pub use self::reply::Reply;
+use self::router::{Addresses, Arrival, ConnectionHandler};
 pub use self::rules::Rules;
 pub use self::services::{Instances, random};
 use self::socket::Socket;
@@ -265,8 +268,8 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
 /// Starts a task that serves one client connection.
 fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Permit) {
     let worker = worker.clone();
-    let rules = worker.shared.rules();
-    let limits = &rules.settings.limits;
+    let listener = worker.current();
+    let limits = &listener.rules.settings.limits;
     let local = stream.local_addr().unwrap_or(client);
     let client = canonical_address(client);
     let local = canonical_address(local);
@@ -278,50 +281,51 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
     let addresses = Addresses { client, local };
     let handshake_time_max = limits.handshake_timeout;
     worker.connections.clone().spawn_local(async move {
-        if let Some(router) = rules.router.clone() {
-            // Holding the rules for the life of the connection would keep outdated routes and
-            // backends in memory.
-            drop(rules);
+        // Each branch releases the rules. Holding them for the life of the connection would keep
+        // outdated routes and backends in memory.
+        let (stream, addresses, handler) = if let Some(admission) = listener.rules.admission.clone()
+        {
+            drop(listener);
             let arrival = Arrival {
                 socket: stream,
                 addresses,
                 handshake_time_max,
             };
-            let Some(Admitted {
-                stream,
-                addresses,
-                session,
-            }) = router.admit(arrival).await
-            else {
+            let Some(admitted) = admission.admit(arrival).await else {
                 return;
             };
-            return if session.is_http() {
-                connection::serve(worker, stream, addresses, permit, Some(session)).await
-            } else {
-                router::serve_tcp(session, stream, addresses).await
+            (admitted.stream, admitted.addresses, Some(admitted.handler))
+        } else {
+            let stream = match &listener.rules.tls {
+                None => Either::Left(stream),
+                Some(tls) => match tls::accept(tls, stream, handshake_time_max).await {
+                    Ok(stream) => stream,
+                    Err(error) => {
+                        tracing::debug!(%client, %error, "TLS handshake with a client failed");
+                        return;
+                    }
+                },
             };
-        }
-        let stream = match &rules.tls {
-            None => Either::Left(stream),
-            Some(tls) => match tls::accept(tls, stream, handshake_time_max).await {
-                Ok(stream) => stream,
-                Err(error) => {
-                    return tracing::debug!(%client, %error, "TLS handshake with a client failed");
-                }
-            },
+            (stream, addresses, handler_by_settings(listener))
         };
-        match rules.settings.protocol {
-            Protocol::Http => {
-                // Each HTTP request looks up the current rules, so these are not needed any more.
-                drop(rules);
-                connection::serve(worker, stream, addresses, permit, None).await;
+        let handler = match handler {
+            Some(ConnectionHandler::Tcp(handler)) => {
+                return tcp::serve(handler, stream, addresses).await;
             }
-            Protocol::Tcp => {
-                tcp::serve(rules, stream, client).await;
-                drop(permit);
-            }
-        }
+            Some(ConnectionHandler::Http(handler)) => Some(handler),
+            None => None,
+        };
+        connection::serve(worker, stream, addresses, permit, handler).await;
     });
+}
+
+/// Returns the handler of a connection to a listener without an `Admission`. An HTTP connection
+/// keeps none, so that each of its requests is handled by the newest rules.
+fn handler_by_settings(listener: Rc<RulesAndPools>) -> Option<ConnectionHandler> {
+    match listener.rules.settings.protocol {
+        Protocol::Http => None,
+        Protocol::Tcp => Some(ConnectionHandler::Tcp(listener)),
+    }
 }
 
 /// A dual-stack listener reports IPv4 addresses as IPv4-mapped IPv6 addresses. This converts them

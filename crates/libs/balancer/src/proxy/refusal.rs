@@ -1,17 +1,17 @@
-//! The responses that the balancer sends itself, when a request gets no response from an instance.
+//! The error responses that the balancer sends itself, for a request that is denied or has failed.
 
 use bytes::Bytes;
-use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
+use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
 
 use crate::selection::Selection;
 use crate::settings::LoadBalancer;
 
-/// The message that a client receives if the router denies a request that is already in progress.
+/// The message that a client receives if its handler denies a request that is already in progress.
 pub(in crate::proxy) const REVOKED_TEXT: &str = "access denied: the permissions have changed";
 
-/// A response that the balancer or its router sends in place of an instance's response. It is
-/// usually an error, but may also be a redirect or another complete response.
+/// The reason why a request is denied or has failed, which the client gets as an error response.
+/// A redirect or another intended response is a [`Reply`](super::Reply) instead.
 #[derive(Debug)]
 pub struct Refusal {
     pub status: StatusCode,
@@ -46,19 +46,6 @@ impl Refusal {
             is_cancelled: false,
             failure: None,
             response: None,
-        }
-    }
-
-    /// Sends a complete response to the client. Its `Content-Length` is computed from its body.
-    pub fn of_response(mut response: Response<Bytes>) -> Refusal {
-        let status = response.status();
-        response.headers_mut().remove(CONTENT_LENGTH);
-        if matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
-            response.body_mut().clear();
-        }
-        Refusal {
-            response: Some(Box::new(response)),
-            ..Refusal::new(status, "")
         }
     }
 

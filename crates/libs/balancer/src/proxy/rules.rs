@@ -15,8 +15,8 @@ use super::head::headers::set_path;
 use super::instance::dialer::Dialer;
 use super::lifetime::LifetimeSource;
 use super::refusal::Refusal;
-use super::router::admission::ByRouter;
-use super::router::{Admission, Router};
+use super::router::admission::ByAcceptor;
+use super::router::{Acceptor, Admission};
 use super::services::{Instances, Service, Services};
 use super::tls::{self, InstanceTls, TlsConfigs};
 use crate::limits::Limits;
@@ -34,7 +34,7 @@ pub struct Rules {
     pub(super) instance_tls: Option<InstanceTls>,
     /// If set, the balancer's owner admits and routes all connections, and `services`, `tls` and
     /// `instance_tls` are not used.
-    pub(super) router: Option<Arc<dyn Admission>>,
+    pub(super) admission: Option<Arc<dyn Admission>>,
 }
 
 impl Rules {
@@ -81,7 +81,7 @@ impl Rules {
             instance_tls: instance_tls.transpose()?,
             settings,
             services,
-            router: None,
+            admission: None,
         };
         Ok((rules, followed))
     }
@@ -93,9 +93,9 @@ impl Rules {
         }
     }
 
-    /// Builds the rules of a balancer that leaves admission and routing to a `Router`.
-    pub fn of_router(
-        router: Arc<dyn Router>,
+    /// Builds the rules of a balancer that leaves admission and routing to an `Acceptor`.
+    pub fn of_acceptor(
+        acceptor: Arc<dyn Acceptor>,
         limits: Limits,
         trusted_proxies: Vec<IpNet>,
     ) -> Rules {
@@ -104,7 +104,7 @@ impl Rules {
             trusted_proxies,
             ..LoadBalancer::default()
         };
-        Rules::of_admission(Arc::new(ByRouter(router)), settings)
+        Rules::of_admission(Arc::new(ByAcceptor(acceptor)), settings)
     }
 
     /// Builds the rules of a balancer that hands each new connection to an `Admission`. Only the
@@ -116,7 +116,7 @@ impl Rules {
             services,
             tls: None,
             instance_tls: None,
-            router: Some(admission),
+            admission: Some(admission),
         }
     }
 

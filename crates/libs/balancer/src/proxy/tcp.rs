@@ -1,14 +1,20 @@
 //! Forwards whole TCP connections to instances.
 
-use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::time::Duration;
 
-use hyper::StatusCode;
+use hyper::{HeaderMap, StatusCode};
+use tokio::io::AsyncWriteExt as _;
+use tokio::time::timeout;
 
 use super::instance::dialer::Dialer;
 use super::instance::errors::ConnectError;
 use super::refusal::{Failure, Refusal};
-use super::router::Exchange;
+use super::router::acceptance::WatchedInstance;
+use super::router::handler::Destination;
+use super::router::metered::MeteredClient;
+use super::router::{Addresses, Exchange, Forward, TcpHandler};
 use super::rules::Rules;
 use super::services::Service;
 use super::tls::{ClientStream, InstanceStream, instance_probe, socket_of};
@@ -16,26 +22,79 @@ use super::{services, tunnel};
 use crate::selection::Request;
 use crate::target::{OpenRequest, RequestResult};
 
-/// Connects a client to one instance, and copies bytes between them until the connection ends.
-pub(super) async fn serve(rules: Arc<Rules>, client: ClientStream, address: SocketAddr) {
-    let Some(service) = rules.services.get(&rules.settings.service) else {
-        return;
+/// Asks the handler where a connection goes, connects to an instance there, and copies bytes
+/// between the two until the connection ends or is revoked.
+pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, addresses: Addresses) {
+    let ip = addresses.client.ip().to_canonical();
+    let Some(Forward {
+        destination,
+        exchange,
+        ..
+    }) = handler.clone().decide(ip)
+    else {
+        return deny(client).await;
     };
-    let connected = connect((&rules, &service), rules.dialer(), address.ip(), None).await;
-    // Holding the rules for the life of the tunnel would keep their services followed in the
-    // catalog, even after a reload.
-    drop((rules, service));
-    if let Ok((instance, _open)) = connected {
+    let exchange = exchange.as_deref();
+    let carry = async {
+        let (rules, service, dialer) = match &destination {
+            Destination::Backend(backend) => {
+                (&backend.rules, &backend.service, backend.dialer(addresses))
+            }
+            Destination::Service { pools, service } => {
+                (&pools.rules, service, pools.rules.dialer())
+            }
+        };
+        let (instance, _open) = match connect(rules, service, &dialer, ip, exchange).await {
+            Ok(connected) => connected,
+            Err(refusal) => return report_refusal(exchange, &refusal),
+        };
+        // Holding the destination for the life of the tunnel would keep its service followed in the
+        // catalog, even after a reload.
+        drop(destination);
+        drop(dialer);
+        if let Some(exchange) = exchange {
+            exchange.answer(StatusCode::OK, &mut HeaderMap::new(), "");
+        }
         let client_probe = socket_of(&client).probe();
         let instance_probe = instance_probe(&instance);
+        let instance = WatchedInstance {
+            stream: instance,
+            exchange,
+        };
+        let client = MeteredClient {
+            stream: client,
+            exchange,
+        };
         tunnel::carry((client, client_probe), (instance, instance_probe)).await;
+    };
+    tokio::select! {
+        biased;
+        () = handler.revoked() => {}
+        () = carry => {}
     }
 }
 
+/// Closes a connection in an orderly way, which tells the caller's proxy that this is a denial and
+/// not a failure.
+async fn deny(mut client: ClientStream) {
+    let _ = timeout(DENIAL_TIME_MAX, client.shutdown()).await;
+}
+
+fn report_refusal(exchange: Option<&dyn Exchange>, refusal: &Refusal) {
+    let Some(exchange) = exchange else {
+        return;
+    };
+    if let Some(failure) = refusal.failure {
+        exchange.fail(failure);
+    }
+    exchange.answer(refusal.status, &mut HeaderMap::new(), &refusal.text);
+}
+
 /// Connects to an instance for a client. If one cannot be reached, others are tried.
-pub(super) async fn connect(
-    (rules, service): (&Rules, &Service),
-    dialer: Dialer,
+async fn connect(
+    rules: &Rules,
+    service: &Service,
+    dialer: &Dialer,
     client: IpAddr,
     exchange: Option<&dyn Exchange>,
 ) -> Result<(InstanceStream, OpenRequest), Refusal> {
@@ -99,3 +158,6 @@ pub(super) async fn connect(
 fn unavailable(text: String, failure: Failure) -> Refusal {
     Refusal::failed(StatusCode::SERVICE_UNAVAILABLE, text, failure)
 }
+
+/// Limits how long the orderly shutdown of a denied client's connection may take.
+const DENIAL_TIME_MAX: Duration = Duration::from_secs(1);

@@ -5,6 +5,7 @@
 //! Source: Traefik 3 documentation, "ForwardAuth", for the headers that such servers expect.
 
 use std::net::IpAddr;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,7 +21,7 @@ use tokio::time::timeout;
 use tribune_balancer::matcher::path;
 use tribune_balancer::matcher::url::Url;
 use tribune_balancer::proxy::router::{Dispatch, HeaderChange, now};
-use tribune_balancer::proxy::{Refusal, is_spelling_of, set_path};
+use tribune_balancer::proxy::{Refusal, Reply, is_spelling_of, set_path};
 use tribune_routes::model::{self, AuthServer, resolved_path};
 
 use super::headers::{X_REAL_IP, are_alike, remove_if, set};
@@ -77,17 +78,18 @@ impl ForwardAuth {
     }
 
     /// Asks the authentication server about a request, and copies the configured headers from its
-    /// response into the request.
+    /// response into the request. If the server's status is not 2xx, the request must not
+    /// continue, and this returns the server's response for the client, such as a login page.
     ///
     /// # Errors
-    /// Returns the server's response if its status is not 2xx, and 503 if it does not respond.
-    /// Returns 400 for a path that the server and an instance might interpret differently.
+    /// Returns 503 if the server does not respond, and 400 for a path that the server and an
+    /// instance might interpret differently.
     pub async fn pass(
         &self,
         head: &mut Parts,
         client: IpAddr,
         dispatch: Dispatch<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<ControlFlow<Reply>, Refusal> {
         let target = resolve_target(head)?;
         let server = self
             .server
@@ -104,7 +106,7 @@ impl ForwardAuth {
             Err(_) => return Err(self.unavailable("it did not respond in time")),
         };
         if !response.status().is_success() {
-            return Err(Refusal::of_response(response));
+            return Ok(ControlFlow::Break(Reply::new(response)));
         }
 
         remove_if(&mut head.headers, |name| self.is_copied(name));
@@ -115,7 +117,7 @@ impl ForwardAuth {
         {
             HeaderChange::Append(name.clone(), value.clone()).apply(&mut head.headers);
         }
-        Ok(())
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Builds the request to the authentication server.

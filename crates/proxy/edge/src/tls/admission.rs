@@ -16,7 +16,7 @@ use rustls::server::ClientHello;
 use rustls::sign::CertifiedKey;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
-use tribune_balancer::proxy::router::{Addresses, Admission, Admitted, Arrival, Session};
+use tribune_balancer::proxy::router::{Addresses, Admission, Admitted, Arrival, ConnectionHandler};
 use tribune_base::clock::now_s;
 use tribune_routes::model::{Connection, Origin, Transport};
 use tribune_routes::table::Entry;
@@ -138,7 +138,7 @@ impl NewConnection<'_> {
             Box::pin(self.admit_by_first_byte()).await
         } else {
             let session = HttpSession::open(self.port.clone(), self.addresses, None);
-            Ok(Admitted::plain(
+            Ok(Admitted::of_socket(
                 self.start.into_socket(),
                 self.addresses,
                 session,
@@ -277,12 +277,12 @@ impl NewConnection<'_> {
             addresses,
             ..
         } = self;
-        let session = Rc::new(TcpSession {
+        let session = ConnectionHandler::Tcp(Rc::new(TcpSession {
             port: port.clone(),
             entry,
             addresses,
-        });
-        Admitted::plain(start.into_socket(), addresses, session)
+        }));
+        Admitted::of_socket(start.into_socket(), addresses, session)
     }
 
     /// Completes the TLS handshake. The decrypted connection goes to the TCP route `entry`, or
@@ -320,25 +320,25 @@ impl NewConnection<'_> {
         let mut stream = start.decrypt(hello, config.clone()).await?;
         let handshake = Handshake::of(stream.get_ref().1, with_client_auth.map(|(cas, _)| cas));
         let is_authenticated = handshake.subject(&routing).is_some();
-        let session: Rc<dyn Session> = match entry {
+        let session = match entry {
             None => HttpSession::open(port.clone(), addresses, Some(handshake)),
             Some(entry) if needs_certificate(&routing, &entry.route) && !is_authenticated => {
                 stream.shutdown().await?;
                 return Err(Rejection::NoClientCertificate);
             }
-            Some(entry) => Rc::new(TcpSession {
+            Some(entry) => ConnectionHandler::Tcp(Rc::new(TcpSession {
                 port: port.clone(),
                 entry,
                 addresses,
-            }),
+            })),
         };
         if !is_authenticated {
-            return Ok(Admitted::decrypted(stream, addresses, session));
+            return Ok(Admitted::of_tls_stream(stream, addresses, session));
         }
 
         let client_chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let lifetime = lifetime_until_expiry(client_chain);
-        let mut admitted = Admitted::decrypted(stream, addresses, session);
+        let mut admitted = Admitted::of_tls_stream(stream, addresses, session);
         admitted.set_lifetime(lifetime);
         Ok(admitted)
     }

@@ -2,13 +2,10 @@
 //! the routes change.
 
 use std::net::IpAddr;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use hyper::http::request::Parts;
-use tribune_balancer::proxy::Refusal;
-use tribune_balancer::proxy::router::{Addresses, Choice, Session};
+use tribune_balancer::proxy::router::{Addresses, Forward, TcpHandler};
 use tribune_routes::table::Entry;
 
 use crate::port::Port;
@@ -20,20 +17,8 @@ pub(super) struct TcpSession {
     pub addresses: Addresses,
 }
 
-impl Session for TcpSession {
-    fn is_http(&self) -> bool {
-        false
-    }
-
-    fn names_client(&self) -> bool {
-        false
-    }
-
-    fn route(self: Rc<Self>, _: Option<&mut Parts>, _: IpAddr) -> Result<Choice, Refusal> {
-        choose_for_connection(&self.port, &self.entry, self.addresses)
-    }
-
-    fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
-        Box::pin(std::future::pending())
+impl TcpHandler for TcpSession {
+    fn decide(self: Rc<Self>, _: IpAddr) -> Option<Forward> {
+        choose_for_connection(&self.port, &self.entry, self.addresses).ok()
     }
 }

@@ -16,7 +16,7 @@ use crate::proxy::head::forwarded::{ClientInfo, LastForwarded};
 use crate::proxy::instance::login::Logins;
 use crate::proxy::instance::routed::PrivateUpstreams;
 use crate::proxy::limiter::{PauseLimit, Permit};
-use crate::proxy::router::{Addresses, Director, Session};
+use crate::proxy::router::{Addresses, Handler, ProxyMode};
 use crate::proxy::services::random;
 use crate::proxy::socket::Probe;
 use crate::proxy::tls::{ClientStream, socket_of};
@@ -26,7 +26,9 @@ pub struct Client {
     pub address: SocketAddr,
     pub has_tls: bool,
     pub probe: Probe,
-    pub decider: Decider,
+    /// Decides about the connection's requests. If this is `None`, the listener's rules are the
+    /// handler. They are looked up for each request, because a reload replaces them.
+    pub handler: Option<Rc<dyn Handler>>,
     pub forwarded: LastForwarded,
     pub logins: Rc<Logins>,
     pub private_upstreams: PrivateUpstreams,
@@ -45,16 +47,6 @@ pub struct Client {
     eviction: Notify,
     /// Tells the connection to close immediately.
     pub(super) cut: Notify,
-}
-
-/// What decides where the requests of a connection go.
-pub enum Decider {
-    /// The balancer's own settings.
-    Rules,
-    /// The session's `route` method, as in the mesh.
-    Session(Rc<dyn Session>),
-    /// The session's director, which may decide asynchronously.
-    Director(Rc<dyn Session>, Rc<dyn Director>),
 }
 
 /// The client connections of one thread.
@@ -103,7 +95,7 @@ impl Clients {
 impl Client {
     pub(super) fn new(
         (addresses, stream): (Addresses, &ClientStream),
-        session: Option<Rc<dyn Session>>,
+        handler: Option<Rc<dyn Handler>>,
         limits: Limits,
         permit: Permit,
     ) -> Client {
@@ -111,13 +103,7 @@ impl Client {
             address: addresses.client,
             has_tls: matches!(stream, Either::Right(_)),
             probe: socket_of(stream).probe(),
-            decider: match session {
-                None => Decider::Rules,
-                Some(session) => match session.clone().director() {
-                    None => Decider::Session(session),
-                    Some(director) => Decider::Director(session, director),
-                },
-            },
+            handler,
             forwarded: LastForwarded::default(),
             logins: Rc::default(),
             private_upstreams: PrivateUpstreams::new(addresses),
@@ -145,11 +131,18 @@ impl Client {
         }
     }
 
-    /// Completes when the router denies this connection.
+    pub fn proxy_mode(&self) -> ProxyMode {
+        match &self.handler {
+            Some(handler) => handler.mode(),
+            None => ProxyMode::Reverse,
+        }
+    }
+
+    /// Completes when the handler denies this connection.
     pub async fn revoked(&self) {
-        match &self.decider {
-            Decider::Session(session) | Decider::Director(session, _) => session.revoked().await,
-            Decider::Rules => std::future::pending().await,
+        match &self.handler {
+            Some(handler) => handler.clone().revoked().await,
+            None => std::future::pending().await,
         }
     }
 

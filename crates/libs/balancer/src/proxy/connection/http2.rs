@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::client::ClientRequest;
-use super::{Client, Decider, ending, until_end};
+use super::{Client, ending, until_end};
 use crate::proxy::body::{ResponseBody, WatchedBody};
 use crate::proxy::connection::InterimChannel;
 use crate::proxy::head::headers::prepare_for_http2;
@@ -31,6 +31,7 @@ use crate::proxy::instance::errors::BoxError;
 use crate::proxy::limiter::PauseLimit;
 use crate::proxy::refusal::{Failure, Refusal};
 use crate::proxy::router::Exchange;
+use crate::proxy::router::ProxyMode;
 use crate::proxy::task::spawn_boxed;
 use crate::proxy::tls::ClientStream;
 use crate::proxy::upload::{RequestBody, Source};
@@ -56,8 +57,7 @@ pub async fn serve(
     let peer = frames.peer();
     // h2 counts reset streams over the whole life of a connection. A connection between mesh
     // proxies carries the requests of many clients, so it gets no such limit.
-    let is_mesh_peer =
-        matches!(&client.decider, Decider::Session(session) if !session.names_client());
+    let is_mesh_peer = client.proxy_mode() == ProxyMode::Mesh;
     let error_resets_max = if is_mesh_peer { None } else { Some(RESETS_MAX) };
     with_limits!(builder, &client.limits)
         .max_concurrent_streams(client.limits.streams_max())

@@ -19,14 +19,14 @@ use tokio::io::AsyncReadExt as _;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-pub use self::client::{Client, Clients, Decider};
+pub use self::client::{Client, Clients};
 pub use self::interim::{Interim, InterimChannel};
 pub use self::link::Http1Link;
 use super::http::Worker;
 use super::http2::PREFACE;
 use super::instance::errors::BoxError;
 use super::limiter::Permit;
-use super::router::{Addresses, Session};
+use super::router::{Addresses, Handler};
 use super::task::spawn_boxed;
 use super::tls::{self, ClientStream};
 
@@ -36,10 +36,10 @@ pub async fn serve(
     stream: ClientStream,
     addresses: Addresses,
     permit: Permit,
-    session: Option<Rc<dyn Session>>,
+    handler: Option<Rc<dyn Handler>>,
 ) {
     let limits = worker.shared.rules().settings.limits;
-    let client = Rc::new(Client::new((addresses, &stream), session, limits, permit));
+    let client = Rc::new(Client::new((addresses, &stream), handler, limits, permit));
     let number = worker.clients.add(client.clone());
     let ended = serve_requests(&worker, &client, stream).await;
     worker.clients.remove(number);

@@ -1,4 +1,4 @@
-//! Determines where a request goes, and prepares its head for the instance.
+//! The route of a request, and the steps that prepare its head for an instance.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -8,14 +8,11 @@ use hyper::http::request::Parts;
 use hyper::upgrade::OnUpgrade;
 use hyper::{Request, StatusCode, Uri, Version};
 
-use super::forwarded::{ClientInfo, origin};
+use super::forwarded::ClientInfo;
 use super::headers::prepare_request;
-use crate::proxy::connection::Client;
 use crate::proxy::refusal::Refusal;
 use crate::proxy::router::{Backend, Exchange, RetryPolicy};
-use crate::proxy::rules::Rules;
 use crate::proxy::services::Service;
-use crate::selection::Policy;
 
 /// Where a request goes.
 pub struct Route {
@@ -24,7 +21,7 @@ pub struct Route {
     pub key: u64,
     /// Set if the client asks to switch to another protocol, such as WebSocket.
     pub upgrade: Option<OnUpgrade>,
-    /// The router's observer of this request. A balancer without a router has none.
+    /// The handler's observer of this request, if it has one.
     pub exchange: Option<Rc<dyn Exchange>>,
     pub retries: Option<Arc<RetryPolicy>>,
     pub host: InstanceHost,
@@ -72,33 +69,7 @@ impl InstanceHost {
     }
 }
 
-/// Prepares and routes a request by the balancer's own settings, when there is no router.
-pub fn prepare(rules: &Rules, parts: &mut Parts, client: &Client) -> Result<Route, Refusal> {
-    let settings = &rules.settings;
-    let version = parts.version;
-    let info = client.info(settings);
-    let upgrade = prepare_head(parts, Some(&info))?;
-    let header = |name: &str| parts.headers.get(name)?.to_str().ok().map(str::to_owned);
-    let key = match settings.policy {
-        Policy::Hash => {
-            let origin = origin(&parts.headers, info.address, |proxy| settings.trusts(proxy));
-            settings.hash_on.hash(origin, header)
-        }
-        _ => 0,
-    };
-    let service = rules.service_of(parts)?;
-    add_hop(&service, parts)?;
-    if version == Version::HTTP_2 && is_grpc(&parts.headers) {
-        prepare_http2(parts, rules.instance_tls.is_some())?;
-    }
-    Ok(Route {
-        key,
-        upgrade,
-        ..Route::to(service)
-    })
-}
-
-/// Adds this balancer to `Via`, rejects a looping request, and sets the version to HTTP/1.1.
+/// Adds this balancer to `Via`, and rejects a request that is in a forwarding loop.
 #[inline]
 pub fn add_hop(service: &Service, parts: &mut Parts) -> Result<(), Refusal> {
     if !service.via.add(&mut parts.headers, parts.version) {
@@ -115,7 +86,6 @@ pub fn add_hop(service: &Service, parts: &mut Parts) -> Result<(), Refusal> {
             parts.headers.insert(HOST, name);
         }
     }
-    parts.version = Version::HTTP_11;
     Ok(())
 }
 

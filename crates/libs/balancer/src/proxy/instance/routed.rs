@@ -1,5 +1,5 @@
 //! Finds the connection pools that may carry a request. There are separate pools for the balancer's
-//! own rules, for each family of a router's backends, and for each client that needs a preamble.
+//! own rules, for each family of a handler's backends, and for each client that needs a preamble.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::Exchange;
 use crate::proxy::tls::InstanceStream;
 
-pub(super) struct WatchedInstance<'a> {
+pub struct WatchedInstance<'a> {
     pub stream: InstanceStream,
     /// The exchange that is told the result of the first read. It is `None` after that read.
     pub exchange: Option<&'a dyn Exchange>,

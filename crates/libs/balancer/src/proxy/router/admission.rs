@@ -1,24 +1,52 @@
-//! Admits a new connection: covers the steps from accepting its socket to creating its session.
+//! Admits a new connection: covers the steps from accepting its socket to creating its handler.
 
 use std::io;
 use std::pin::Pin;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustls::{ServerConfig, ServerConnection};
 use tokio::time::timeout;
 use tokio_rustls::{LazyConfigAcceptor, server};
 use tokio_util::either::Either;
 
-use super::{Addresses, Lifetime, Router, Session};
+use super::{Addresses, ConnectionHandler, Lifetime};
 use crate::proxy::socket::Socket;
 use crate::proxy::tls::ClientStream;
 
-/// Sets up the connections of a listener, for an owner that needs to see their first bytes. A
-/// [`Router`] is enough if either all clients or none start with TLS.
+/// Sets up the connections of a listener, for an owner that needs to see their first bytes. An
+/// [`Acceptor`] is enough if either all clients or none start with TLS.
 pub trait Admission: Send + Sync {
-    /// Performs any handshake and creates the session. Yielding `None` closes the connection.
+    /// Performs any handshake and creates the handler. Yielding `None` closes the connection.
     fn admit(self: Arc<Self>, arrival: Arrival) -> Pin<Box<dyn Future<Output = Option<Admitted>>>>;
+}
+
+/// Decides which clients may connect to one listener, and creates a handler for each. The proxy
+/// performs the TLS handshake for it.
+pub trait Acceptor: Send + Sync {
+    fn has_tls(&self) -> bool;
+
+    /// Returns the TLS configuration for a server name, or `None` if that name is not served.
+    fn tls(&self, server_name: &str) -> Option<Arc<ServerConfig>>;
+
+    /// Optionally returns a future that the TLS handshake for a server name must wait for. If the
+    /// future yields false, the connection is closed.
+    fn precondition(&self, _server_name: &str) -> Option<Pin<Box<dyn Future<Output = bool> + '_>>> {
+        None
+    }
+
+    /// Decides whether to serve a client, given the result of its TLS handshake, which is
+    /// `Ok(None)` on a listener without TLS. Returning `None` closes the connection.
+    fn admit(
+        self: Arc<Self>,
+        addresses: Addresses,
+        tls: io::Result<Option<&ServerConnection>>,
+    ) -> Option<ConnectionHandler>;
+
+    /// Returns how long an admitted client may use its TLS connection, or `None` for no limit.
+    fn lifetime(&self, _tls: &ServerConnection) -> Option<Lifetime> {
+        None
+    }
 }
 
 /// A newly accepted connection, from which nothing has been read yet.
@@ -29,32 +57,33 @@ pub struct Arrival {
     pub handshake_time_max: Duration,
 }
 
-/// A connection with the session that serves it.
+/// A connection with the handler that serves it.
 pub struct Admitted {
     pub(in crate::proxy) stream: ClientStream,
     pub(in crate::proxy) addresses: Addresses,
-    pub(in crate::proxy) session: Rc<dyn Session>,
+    pub(in crate::proxy) handler: ConnectionHandler,
 }
 
 impl Admitted {
-    /// Admits a connection whose bytes reach the session as the client sends them, undecrypted.
-    pub fn plain(socket: Socket, addresses: Addresses, session: Rc<dyn Session>) -> Admitted {
+    /// Admits a connection that the proxy does not decrypt.
+    pub fn of_socket(socket: Socket, addresses: Addresses, handler: ConnectionHandler) -> Admitted {
         Admitted {
             stream: Either::Left(socket),
             addresses,
-            session,
+            handler,
         }
     }
 
-    pub fn decrypted(
+    /// Admits a connection whose TLS handshake is complete.
+    pub fn of_tls_stream(
         stream: Box<server::TlsStream<Socket>>,
         addresses: Addresses,
-        session: Rc<dyn Session>,
+        handler: ConnectionHandler,
     ) -> Admitted {
         Admitted {
             stream: Either::Right(stream),
             addresses,
-            session,
+            handler,
         }
     }
 
@@ -67,25 +96,25 @@ impl Admitted {
     }
 }
 
-/// Adapts a `Router` to `Admission`: performs the TLS handshake if the router wants one, and then
-/// asks the router whether to serve the client.
-pub(in crate::proxy) struct ByRouter(pub Arc<dyn Router>);
+/// Adapts an `Acceptor` to `Admission`: performs the TLS handshake if the acceptor wants one, and
+/// then asks the acceptor whether to serve the client.
+pub(in crate::proxy) struct ByAcceptor(pub Arc<dyn Acceptor>);
 
-impl Admission for ByRouter {
+impl Admission for ByAcceptor {
     fn admit(self: Arc<Self>, arrival: Arrival) -> Pin<Box<dyn Future<Output = Option<Admitted>>>> {
         Box::pin(admit(self.0.clone(), arrival))
     }
 }
 
-async fn admit(router: Arc<dyn Router>, arrival: Arrival) -> Option<Admitted> {
+async fn admit(acceptor: Arc<dyn Acceptor>, arrival: Arrival) -> Option<Admitted> {
     let Arrival {
         socket,
         addresses,
         handshake_time_max,
     } = arrival;
-    if !router.has_tls() {
-        let session = router.admit(addresses, Ok(None))?;
-        return Some(Admitted::plain(socket, addresses, session));
+    if !acceptor.has_tls() {
+        let handler = acceptor.admit(addresses, Ok(None))?;
+        return Some(Admitted::of_socket(socket, addresses, handler));
     }
     let handshake = async {
         let start = LazyConfigAcceptor::new(Default::default(), socket).await?;
@@ -94,12 +123,12 @@ async fn admit(router: Arc<dyn Router>, arrival: Arrival) -> Option<Admitted> {
             .server_name()
             .unwrap_or_default()
             .to_owned();
-        if let Some(precondition) = router.precondition(&name)
+        if let Some(precondition) = acceptor.precondition(&name)
             && !precondition.await
         {
             return Err(io::ErrorKind::ConnectionReset.into());
         }
-        let config = router
+        let config = acceptor
             .tls(&name)
             .ok_or_else(|| io::Error::other(format!("no service here is named {name:?}")))?;
         start.into_stream(config).await.map(Box::new)
@@ -110,15 +139,15 @@ async fn admit(router: Arc<dyn Router>, arrival: Arrival) -> Option<Admitted> {
     {
         Ok(mut stream) => {
             let (socket, tls) = stream.get_mut();
-            let session = router.clone().admit(addresses, Ok(Some(tls)))?;
-            if let Some(lifetime) = router.lifetime(tls) {
+            let handler = acceptor.clone().admit(addresses, Ok(Some(tls)))?;
+            if let Some(lifetime) = acceptor.lifetime(tls) {
                 socket.set_lifetime(lifetime);
             }
-            Some(Admitted::decrypted(stream, addresses, session))
+            Some(Admitted::of_tls_stream(stream, addresses, handler))
         }
         Err(error) => {
-            // The router is told about the failed handshake, but there is no connection to serve.
-            router.admit(addresses, Err(error));
+            // The acceptor is told about the failed handshake, but there is no connection to serve.
+            acceptor.admit(addresses, Err(error));
             None
         }
     }

@@ -1,4 +1,4 @@
-//! The sets of instances to which a router sends requests and connections.
+//! The sets of instances to which a handler sends requests and connections.
 //!
 //! Invariant: a connection to an instance is only shared within one `Family` of backends, so its
 //! certificates are the ones that all of its requests expect.
@@ -20,7 +20,7 @@ use crate::proxy::tls::ServerNameSource;
 use crate::proxy::{Instances, Rules, TlsConfigs};
 use crate::{Instance, LoadBalancer, Selection};
 
-/// A set of instances to which a router can send requests or connections.
+/// A set of instances to which a handler can send requests or connections.
 pub struct Backend {
     pub(in crate::proxy) rules: Arc<Rules>,
     pub(in crate::proxy) service: Arc<Service>,

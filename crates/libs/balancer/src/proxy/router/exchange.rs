@@ -1,4 +1,4 @@
-//! The types through which a router observes a request or a connection, and asks for retries.
+//! The types through which a handler observes a request or a connection, and asks for retries.
 
 use std::net::SocketAddr;
 use std::task::{Context, Poll};
@@ -40,7 +40,7 @@ pub trait Exchange {
     /// rejection.
     fn note_acceptance(&self, _is_accepted: bool) {}
 
-    /// Returns `Ready` once the router revokes this request of an HTTP/2 client. The request's
+    /// Returns `Ready` once the handler revokes this request of an HTTP/2 client. The request's
     /// stream then ends, while the other streams of its connection continue.
     fn poll_revoked(&self, _context: &mut Context<'_>) -> Poll<()> {
         Poll::Pending

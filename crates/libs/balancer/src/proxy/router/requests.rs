@@ -1,62 +1,190 @@
-//! Prepares the HTTP requests that a `Session` routes. They are forwarded without a `Via` entry.
+//! The path of every HTTP request, from its arrival until it is ready to be sent to an instance.
 
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use hyper::header::{HOST, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Request, Uri, Version};
 
-use super::{Backend, Choice, Session};
-use crate::LoadBalancer;
-use crate::proxy::connection::Client;
-use crate::proxy::head::forwarded::origin;
-use crate::proxy::head::prepare::{InstanceHost, Route, is_grpc, prepare_head, prepare_http2};
+use super::handler::Destination;
+use super::{Backend, ClientAddress, Decision, Dispatch, Handler as _, MaybePending, ProxyMode};
+use crate::proxy::head::hops::apply_max_forwards;
+use crate::proxy::head::prepare::{
+    InstanceHost, Route, add_hop, is_grpc, prepare_head, prepare_http2,
+};
+use crate::proxy::instance::routed::RulesAndPools;
 use crate::proxy::refusal::Refusal;
+use crate::proxy::reply::Reply;
+use crate::proxy::services::Service;
 use crate::proxy::upload::RequestBody;
+use crate::route::BY_HOST;
 
-/// Asks the session for a backend, and prepares the request for that backend. `settings` are the
-/// settings of the listener.
-pub(in crate::proxy) fn prepare(
-    session: Rc<dyn Session>,
-    settings: &LoadBalancer,
-    parts: &mut Parts,
-    client: &Client,
-) -> Result<(Arc<Backend>, Route), Refusal> {
-    let is_grpc = parts.version == Version::HTTP_2 && is_grpc(&parts.headers);
-    let info = if session.names_client() {
-        Some(client.info(settings))
-    } else {
-        None
-    };
-    let upgrade = prepare_head(parts, info.as_ref())?;
-    let origin = match info {
-        Some(info) => origin(&parts.headers, info.address, |proxy| settings.trusts(proxy)),
-        None => client.address.ip().to_canonical(),
-    };
-    let Choice {
-        backend,
-        key,
-        exchange,
-        retries,
-    } = session.route(Some(parts), origin)?;
-    parts.version = Version::HTTP_11;
-    let wants_http2 = is_grpc || backend.is_http2;
-    if wants_http2 && upgrade.is_none() {
-        prepare_http2(parts, backend.rules.instance_tls.is_some())?;
+/// A handler's decision, once the request has been prepared for it.
+pub(in crate::proxy) enum Prepared {
+    Forward(Rc<RulesAndPools>, Route),
+    Respond(Reply),
+}
+
+/// The service that gets a request, and the way in which its instances are reached.
+pub(super) struct NextHop {
+    pools: Rc<RulesAndPools>,
+    service: Arc<Service>,
+    host: InstanceHost,
+    is_http2: bool,
+}
+
+/// Cleans the head of a request, asks the connection's handler for a decision, and prepares the
+/// request for its destination. `listener` holds the current rules of the listener.
+pub(in crate::proxy) async fn prepare(
+    listener: Rc<RulesAndPools>,
+    head: &mut Parts,
+    dispatch: Dispatch<'_>,
+) -> Result<Prepared, Refusal> {
+    let client = dispatch.client;
+    let mode = client.proxy_mode();
+    if let Some(handler) = &client.handler {
+        handler.inspect(head);
     }
-    let route = Route {
-        service: backend.service.clone(),
-        key,
-        upgrade,
-        exchange: Some(exchange),
-        retries,
-        host: InstanceHost::of(&backend),
-        pin: None,
-        is_mesh: true,
+    if mode == ProxyMode::Reverse
+        && let Some(response) = apply_max_forwards(head)
+    {
+        report_undecided(head, dispatch);
+        return Ok(Prepared::Respond(Reply::new(response.map(Bytes::from))));
+    }
+
+    let arrived_as_grpc = is_grpc_call(head);
+    let upgrade = match mode {
+        ProxyMode::Mesh => prepare_head(head, None),
+        ProxyMode::Reverse | ProxyMode::MeshIngress => {
+            prepare_head(head, Some(&client.info(&listener.rules.settings)))
+        }
     };
-    Ok((backend, route))
+    let upgrade = upgrade.inspect_err(|_| report_undecided(head, dispatch))?;
+
+    let decision = match ask_handler(&listener, mode, head, dispatch) {
+        MaybePending::Ready(decision) => decision?,
+        MaybePending::Pending(decision) => decision.await?,
+    };
+    let forward = match decision {
+        Decision::Forward(forward) => forward,
+        Decision::Respond(reply) => return Ok(Prepared::Respond(reply)),
+    };
+
+    if let Some(bytes_max) = forward.body_bytes_max {
+        dispatch.body.limit(bytes_max);
+    }
+    let next_hop = match forward.destination {
+        Destination::Backend(backend) => NextHop::of_backend(&backend, head, mode, dispatch)?,
+        Destination::Service { pools, service } => NextHop::of_service(pools, service),
+    };
+    // In the mesh, a route that changes `Content-Type` does not change the protocol.
+    let is_grpc = match mode {
+        ProxyMode::Reverse => is_grpc_call(head),
+        ProxyMode::Mesh | ProxyMode::MeshIngress => arrived_as_grpc,
+    };
+    let wants_http2 = is_grpc || next_hop.is_http2;
+    let (pools, mut route) = next_hop.prepare(head, mode, wants_http2 && upgrade.is_none())?;
+
+    if let Some(exchange) = forward.exchange {
+        dispatch.watch(exchange);
+    }
+    route.exchange = dispatch.exchange.get().cloned();
+    route.key = forward.key;
+    route.pin = forward.pin;
+    route.retries = forward.retries;
+    route.upgrade = upgrade;
+    Ok(Prepared::Forward(pools, route))
+}
+
+fn ask_handler<'a>(
+    listener: &Rc<RulesAndPools>,
+    mode: ProxyMode,
+    head: &'a mut Parts,
+    dispatch: Dispatch<'a>,
+) -> MaybePending<'a> {
+    let address = ClientAddress {
+        peer: dispatch.client.address.ip().to_canonical(),
+        settings: match mode {
+            ProxyMode::Mesh => None,
+            ProxyMode::Reverse | ProxyMode::MeshIngress => Some(&listener.rules.settings),
+        },
+    };
+    match &dispatch.client.handler {
+        Some(handler) => handler.clone().decide(head, address, dispatch),
+        None => listener.clone().decide(head, address, dispatch),
+    }
+}
+
+/// Lets the handler observe a request that gets its response before the handler is asked.
+fn report_undecided(head: &mut Parts, dispatch: Dispatch<'_>) {
+    if let Some(handler) = &dispatch.client.handler
+        && let Some(exchange) = handler.clone().observe(head)
+    {
+        dispatch.watch(exchange);
+    }
+}
+
+pub(super) fn is_grpc_call(head: &Parts) -> bool {
+    head.version == Version::HTTP_2 && is_grpc(&head.headers)
+}
+
+impl NextHop {
+    fn of_service(pools: Rc<RulesAndPools>, service: Arc<Service>) -> NextHop {
+        NextHop {
+            pools,
+            service,
+            host: InstanceHost::OfRequest,
+            is_http2: false,
+        }
+    }
+
+    /// Looks up a backend's service and pools. Outside the mesh, a backend with `service = "*"`
+    /// selects the service by the host of the request.
+    pub(super) fn of_backend(
+        backend: &Backend,
+        head: &mut Parts,
+        mode: ProxyMode,
+        dispatch: Dispatch<'_>,
+    ) -> Result<NextHop, Refusal> {
+        let service = if mode == ProxyMode::Reverse && backend.rules.settings.service == BY_HOST {
+            backend.rules.service_of(head)?
+        } else {
+            backend.service.clone()
+        };
+        let private = &dispatch.client.private_upstreams;
+        Ok(NextHop {
+            pools: dispatch.routed.of_backend(backend, private),
+            service,
+            host: InstanceHost::of(backend),
+            is_http2: backend.is_http2,
+        })
+    }
+
+    /// Converts the head of a request to the form that the instances get.
+    pub(super) fn prepare(
+        self,
+        head: &mut Parts,
+        mode: ProxyMode,
+        uses_http2: bool,
+    ) -> Result<(Rc<RulesAndPools>, Route), Refusal> {
+        if mode == ProxyMode::Reverse {
+            add_hop(&self.service, head)?;
+        }
+        if uses_http2 {
+            prepare_http2(head, self.pools.rules.instance_tls.is_some())?;
+        } else {
+            head.version = Version::HTTP_11;
+        }
+        let route = Route {
+            host: self.host,
+            is_mesh: mode != ProxyMode::Reverse,
+            ..Route::to(self.service)
+        };
+        Ok((self.pools, route))
+    }
 }
 
 /// Replaces the host of a request with the name or the address of its instance. Returns `None` if

@@ -16,7 +16,10 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::peers::*;
 use super::*;
-use crate::proxy::router::{Backend, Choice, Exchange, Lifetime, Router, Session};
+use crate::proxy::router::{
+    Acceptor, Backend, ClientAddress, Decision, Dispatch, Exchange, Forward, Handler, Lifetime,
+    MaybePending, ProxyMode, TcpHandler,
+};
 use crate::settings::Protocol;
 
 /// The end of the TLS connection that limits its lifetime.
@@ -71,7 +74,7 @@ struct Hop {
 
 struct RevocableExchange(Mutex<Pin<Box<WaitForCancellationFutureOwned>>>);
 
-impl Router for Hop {
+impl Acceptor for Hop {
     fn has_tls(&self) -> bool {
         self.tls.is_some()
     }
@@ -84,8 +87,13 @@ impl Router for Hop {
         self: Arc<Self>,
         _: Addresses,
         _: io::Result<Option<&ServerConnection>>,
-    ) -> Option<Rc<dyn Session>> {
-        Some(Rc::new(Hop::clone(&self)))
+    ) -> Option<ConnectionHandler> {
+        let hop = Rc::new(Hop::clone(&self));
+        if self.is_http {
+            Some(ConnectionHandler::Http(hop))
+        } else {
+            Some(ConnectionHandler::Tcp(hop))
+        }
     }
 
     fn lifetime(&self, _: &ServerConnection) -> Option<Lifetime> {
@@ -93,35 +101,32 @@ impl Router for Hop {
     }
 }
 
-impl Session for Hop {
-    fn is_http(&self) -> bool {
-        self.is_http
+impl Handler for Hop {
+    fn mode(&self) -> ProxyMode {
+        ProxyMode::Mesh
     }
 
-    fn names_client(&self) -> bool {
-        false
-    }
-
-    fn route(self: Rc<Self>, head: Option<&mut Parts>, _: IpAddr) -> Result<Choice, Refusal> {
-        let is_secret = head.is_some_and(|head| head.uri.path() == "/secret");
-        let denial = if is_secret {
+    fn decide<'a>(
+        self: Rc<Self>,
+        head: &'a mut Parts,
+        _: ClientAddress<'_>,
+        _: Dispatch<'a>,
+    ) -> MaybePending<'a> {
+        let denial = if head.uri.path() == "/secret" {
             self.denial.clone()
         } else {
             CancellationToken::new()
         };
-        let exchange = Rc::new(RevocableExchange(Mutex::new(Box::pin(
-            denial.cancelled_owned(),
-        ))));
-        Ok(Choice {
-            backend: self.backend.clone(),
-            key: 0,
-            retries: None,
-            exchange,
-        })
+        let denied = Mutex::new(Box::pin(denial.cancelled_owned()));
+        let mut forward = Forward::to(self.backend.clone());
+        forward.exchange = Some(Rc::new(RevocableExchange(denied)));
+        MaybePending::Ready(Ok(Decision::Forward(forward)))
     }
+}
 
-    fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
-        Box::pin(std::future::pending())
+impl TcpHandler for Hop {
+    fn decide(self: Rc<Self>, _: IpAddr) -> Option<Forward> {
+        Some(Forward::to(self.backend.clone()))
     }
 }
 
@@ -148,7 +153,7 @@ impl Hop {
 
     fn start(self) -> World {
         let web = self.backend.instances.clone();
-        let admission = Arc::new(router::admission::ByRouter(Arc::new(self)));
+        let admission = Arc::new(router::admission::ByAcceptor(Arc::new(self)));
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let proxy = Proxy::start(Rules::of_admission(admission, quick()), &listener, 1).unwrap();
         World {

@@ -1,5 +1,6 @@
 //! A balancer between raw connections: what instances get, and what clients see.
 
+mod deprecated;
 mod grpc;
 mod guards;
 mod lifetimes;
@@ -211,6 +212,16 @@ fn requests_go_to_all_instances_in_turn() {
 }
 
 #[test]
+fn the_last_hop_of_a_request_with_a_body_keeps_the_connection() {
+    let world = World::start(LoadBalancer::default(), &[answers]);
+    let options =
+        "OPTIONS / HTTP/1.1\r\nHost: web\r\nMax-Forwards: 0\r\nContent-Length: 1\r\n\r\nx";
+    let get = "GET / HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n";
+    let responses = world.request(&format!("{options}{get}"));
+    assert_eq!(responses.matches("HTTP/1.1 200").count(), 2, "{responses}");
+}
+
+#[test]
 fn a_request_that_may_be_repeated_survives_every_bad_instance() {
     let bad: [Behaviour; 3] = [breaks_off, sends_endless_headers, sends_garbage];
     for behaviour in bad {
@@ -366,6 +377,10 @@ async fn an_open_connection_does_not_keep_the_rules_of_its_beginning() {
         .await
         .unwrap();
     let (stream, address) = clients.accept().await.unwrap();
+    let addresses = Addresses {
+        client: address,
+        local: clients.local_addr().unwrap(),
+    };
     let stream = Socket::new(stream, Limits::default().dead_peer_timeout, None);
     let uses = async {
         client.write_all(b"x").await.unwrap();
@@ -373,8 +388,9 @@ async fn an_open_connection_does_not_keep_the_rules_of_its_beginning() {
         stream.read_exact(&mut [0]).await.unwrap();
         assert!(!web.set(Vec::new()), "the service is still in use");
     };
+    let handler = RulesAndPools::new(Arc::new(rules));
     tokio::select! {
-        () = tcp::serve(Arc::new(rules), Either::Left(stream), address) => panic!("it ended"),
+        () = tcp::serve(handler, Either::Left(stream), addresses) => panic!("it ended"),
         () = uses => {}
     }
 }

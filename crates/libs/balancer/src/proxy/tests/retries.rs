@@ -1,8 +1,6 @@
 //! The retries that a route asks for, and what they teach the balancer.
 
 use std::io;
-use std::net::IpAddr;
-use std::pin::Pin;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -11,7 +9,10 @@ use hyper::{HeaderMap, StatusCode};
 
 use super::peers::*;
 use super::*;
-use crate::proxy::router::{Backend, Choice, Exchange, RetryPolicy, Router, Session};
+use crate::proxy::router::{
+    Acceptor, Backend, ClientAddress, Decision, Dispatch, Exchange, Forward, Handler, MaybePending,
+    ProxyMode, RetryPolicy,
+};
 
 /// Sends all requests to one backend.
 #[derive(Clone)]
@@ -24,7 +25,7 @@ struct OneRoute {
 
 struct ReportedExchange(mpsc::UnboundedSender<Option<Failure>>);
 
-impl Router for OneRoute {
+impl Acceptor for OneRoute {
     fn has_tls(&self) -> bool {
         false
     }
@@ -37,31 +38,26 @@ impl Router for OneRoute {
         self: Arc<Self>,
         _: Addresses,
         _: io::Result<Option<&rustls::ServerConnection>>,
-    ) -> Option<Rc<dyn Session>> {
-        Some(Rc::new(OneRoute::clone(&self)))
+    ) -> Option<ConnectionHandler> {
+        Some(ConnectionHandler::Http(Rc::new(OneRoute::clone(&self))))
     }
 }
 
-impl Session for OneRoute {
-    fn is_http(&self) -> bool {
-        true
+impl Handler for OneRoute {
+    fn mode(&self) -> ProxyMode {
+        ProxyMode::Mesh
     }
 
-    fn names_client(&self) -> bool {
-        false
-    }
-
-    fn route(self: Rc<Self>, _: Option<&mut Parts>, _: IpAddr) -> Result<Choice, Refusal> {
-        Ok(Choice {
-            backend: self.backend.clone(),
-            key: 0,
-            retries: Some(self.retries.clone()),
-            exchange: Rc::new(ReportedExchange(self.failures.clone())),
-        })
-    }
-
-    fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>> {
-        Box::pin(std::future::pending())
+    fn decide<'a>(
+        self: Rc<Self>,
+        _: &'a mut Parts,
+        _: ClientAddress<'_>,
+        _: Dispatch<'a>,
+    ) -> MaybePending<'a> {
+        let mut forward = Forward::to(self.backend.clone());
+        forward.retries = Some(self.retries.clone());
+        forward.exchange = Some(Rc::new(ReportedExchange(self.failures.clone())));
+        MaybePending::Ready(Ok(Decision::Forward(forward)))
     }
 }
 
@@ -111,12 +107,12 @@ fn routed_with_failures(
     };
     let web = backend.instances.clone();
     let (failures, reported) = mpsc::unbounded_channel();
-    let router = Arc::new(OneRoute {
+    let acceptor = Arc::new(OneRoute {
         backend,
         retries: policy.into(),
         failures,
     });
-    let rules = Rules::of_router(router, Limits::default(), Vec::new());
+    let rules = Rules::of_acceptor(acceptor, Limits::default(), Vec::new());
     let proxy = Proxy::start(rules, &TcpListener::bind("127.0.0.1:0").unwrap(), 1).unwrap();
     (
         World {

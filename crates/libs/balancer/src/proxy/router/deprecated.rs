@@ -1,0 +1,318 @@
+//! The interfaces that preceded [`Handler`], as adapters to it. They exist only so that programs
+//! that were written for them keep working. Tribune itself uses nothing in this file.
+
+#![allow(deprecated, reason = "this file implements the deprecated items")]
+
+use std::io;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use hyper::Response;
+use hyper::http::request::Parts;
+use ipnet::IpNet;
+use rustls::{ServerConfig, ServerConnection};
+use tokio_rustls::server::TlsStream;
+
+use super::{
+    Acceptor, Addresses, Admitted, Backend, ClientAddress, ConnectionHandler, Decision, Dispatch,
+    Exchange, Forward, Handler, Lifetime, MaybePending, ProxyMode, RetryPolicy, Socket, TcpHandler,
+};
+use crate::limits::Limits;
+use crate::proxy::{Refusal, Reply, Rules};
+
+/// Decides which clients may connect to one listener, and creates a [`Session`] for each.
+#[deprecated(note = "implement `Acceptor`")]
+pub trait Router: Send + Sync {
+    fn has_tls(&self) -> bool;
+
+    /// Returns the TLS configuration for a server name, or `None` if that name is not served.
+    fn tls(&self, server_name: &str) -> Option<Arc<ServerConfig>>;
+
+    /// Optionally returns a future that the TLS handshake for a server name must wait for. If the
+    /// future yields false, the connection is closed.
+    fn precondition(&self, _server_name: &str) -> Option<Pin<Box<dyn Future<Output = bool> + '_>>> {
+        None
+    }
+
+    /// Decides whether to serve a client, given the result of its TLS handshake, which is
+    /// `Ok(None)` on a listener without TLS. Returning `None` closes the connection.
+    fn admit(
+        self: Arc<Self>,
+        addresses: Addresses,
+        tls: io::Result<Option<&ServerConnection>>,
+    ) -> Option<Rc<dyn Session>>;
+
+    /// Returns how long an admitted client may use its TLS connection, or `None` for no limit.
+    fn lifetime(&self, _tls: &ServerConnection) -> Option<Lifetime> {
+        None
+    }
+}
+
+/// Routes one client connection, or the HTTP requests on it.
+#[deprecated(note = "implement `Handler` or `TcpHandler`")]
+pub trait Session {
+    fn is_http(&self) -> bool;
+
+    /// Returns true if the proxy should add `X-Forwarded-For` and related headers to requests. They
+    /// replace the client's own, unless the client is a trusted proxy.
+    fn names_client(&self) -> bool;
+
+    /// Chooses the backend for a request, or for the whole connection if `request` is `None`.
+    /// `origin` is the address of the client, or the address that a trusted proxy reports.
+    ///
+    /// # Errors
+    /// Returns the response for the client if the request must not be forwarded.
+    fn route(
+        self: Rc<Self>,
+        request: Option<&mut Parts>,
+        origin: IpAddr,
+    ) -> Result<Choice, Refusal>;
+
+    /// Returns a future that completes when the connection must be closed.
+    fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
+
+    /// Returns a director that routes the HTTP requests in place of `route`. The proxy calls this
+    /// once for each HTTP connection.
+    fn director(self: Rc<Self>) -> Option<Rc<dyn Director>> {
+        None
+    }
+}
+
+/// A session's decision about where a request or a connection goes.
+#[deprecated(note = "use `Forward`")]
+pub struct Choice {
+    pub backend: Arc<Backend>,
+    /// With the hash policy, requests with the same key go to the same instance.
+    pub key: u64,
+    pub exchange: Rc<dyn Exchange>,
+    pub retries: Option<Arc<RetryPolicy>>,
+}
+
+impl Choice {
+    fn into_forward(self) -> Forward {
+        Forward {
+            key: self.key,
+            retries: self.retries,
+            exchange: Some(self.exchange),
+            ..Forward::to(self.backend)
+        }
+    }
+}
+
+/// Routes the HTTP requests of one connection, in place of its session's `route` method.
+#[deprecated(note = "implement `Handler`")]
+pub trait Director {
+    /// Called with each request as its client sent it, before the balancer changes any header.
+    fn inspect(&self, _head: &mut Parts) {}
+
+    /// Decides where a request goes. `origin` is the address of the client, or the address that a
+    /// trusted proxy reports.
+    fn direct<'a>(
+        self: Rc<Self>,
+        head: &'a mut Parts,
+        origin: IpAddr,
+        dispatch: Dispatch<'a>,
+    ) -> Direction<'a>;
+
+    /// Called instead of `direct` for a request that the balancer responds to by itself, such as
+    /// one with an invalid host. The returned exchange is told about that response.
+    fn observe(self: Rc<Self>, head: &mut Parts) -> Option<Rc<dyn Exchange>>;
+}
+
+/// A director's decision: either where to forward a request, or the response for its client.
+#[deprecated(note = "use `MaybePending`")]
+pub enum Direction<'a> {
+    Now(Result<Forwarding, Refusal>),
+    /// The decision needs to wait. The future is dropped if the client disconnects.
+    Later(Pin<Box<dyn Future<Output = Result<Forwarding, Refusal>> + 'a>>),
+}
+
+#[deprecated(note = "use `Forward`")]
+#[non_exhaustive]
+pub struct Forwarding {
+    pub backend: Arc<Backend>,
+    /// With the hash policy, requests with the same key go to the same instance.
+    pub key: u64,
+    /// The [pin](crate::Instance::pin) of the instance that gets the request if it can take one.
+    pub pin: Option<u64>,
+    /// The client gets status 413 as soon as its request body exceeds this length.
+    pub body_bytes_max: Option<u64>,
+}
+
+impl Forwarding {
+    pub fn to(backend: Arc<Backend>) -> Forwarding {
+        Forwarding {
+            backend,
+            key: 0,
+            pin: None,
+            body_bytes_max: None,
+        }
+    }
+
+    fn into_decision(self) -> Decision {
+        Decision::Forward(Forward {
+            key: self.key,
+            pin: self.pin,
+            body_bytes_max: self.body_bytes_max,
+            ..Forward::to(self.backend)
+        })
+    }
+}
+
+impl Rules {
+    /// Builds the rules of a balancer that leaves admission and routing to a `Router`.
+    #[deprecated(note = "use `Rules::of_acceptor`")]
+    pub fn of_router(
+        router: Arc<dyn Router>,
+        limits: Limits,
+        trusted_proxies: Vec<IpNet>,
+    ) -> Rules {
+        Rules::of_acceptor(Arc::new(RouterAdapter(router)), limits, trusted_proxies)
+    }
+}
+
+impl Admitted {
+    /// Admits a connection whose bytes reach the session as the client sends them, undecrypted.
+    #[deprecated(note = "use `Admitted::of_socket`")]
+    pub fn plain(socket: Socket, addresses: Addresses, session: Rc<dyn Session>) -> Admitted {
+        Admitted::of_socket(socket, addresses, handler_of(session))
+    }
+
+    #[deprecated(note = "use `Admitted::of_tls_stream`")]
+    pub fn decrypted(
+        stream: Box<TlsStream<Socket>>,
+        addresses: Addresses,
+        session: Rc<dyn Session>,
+    ) -> Admitted {
+        Admitted::of_tls_stream(stream, addresses, handler_of(session))
+    }
+}
+
+impl Refusal {
+    /// Sends a complete response to the client. Its `Content-Length` is computed from its body.
+    #[deprecated(note = "return `Decision::Respond` from a `Handler`")]
+    pub fn of_response(response: Response<Bytes>) -> Refusal {
+        let status = response.status();
+        Refusal {
+            response: Some(Reply::new(response).0),
+            ..Refusal::new(status, "")
+        }
+    }
+}
+
+struct RouterAdapter(Arc<dyn Router>);
+
+impl Acceptor for RouterAdapter {
+    fn has_tls(&self) -> bool {
+        self.0.has_tls()
+    }
+
+    fn tls(&self, server_name: &str) -> Option<Arc<ServerConfig>> {
+        self.0.tls(server_name)
+    }
+
+    fn precondition(&self, server_name: &str) -> Option<Pin<Box<dyn Future<Output = bool> + '_>>> {
+        self.0.precondition(server_name)
+    }
+
+    fn admit(
+        self: Arc<Self>,
+        addresses: Addresses,
+        tls: io::Result<Option<&ServerConnection>>,
+    ) -> Option<ConnectionHandler> {
+        self.0.clone().admit(addresses, tls).map(handler_of)
+    }
+
+    fn lifetime(&self, tls: &ServerConnection) -> Option<Lifetime> {
+        self.0.lifetime(tls)
+    }
+}
+
+fn handler_of(session: Rc<dyn Session>) -> ConnectionHandler {
+    if !session.is_http() {
+        return ConnectionHandler::Tcp(Rc::new(SessionAdapter(session)));
+    }
+    match session.clone().director() {
+        Some(director) => ConnectionHandler::Http(Rc::new(DirectorAdapter { session, director })),
+        None => ConnectionHandler::Http(Rc::new(SessionAdapter(session))),
+    }
+}
+
+struct SessionAdapter(Rc<dyn Session>);
+
+impl Handler for SessionAdapter {
+    fn mode(&self) -> ProxyMode {
+        if self.0.names_client() {
+            ProxyMode::MeshIngress
+        } else {
+            ProxyMode::Mesh
+        }
+    }
+
+    fn decide<'a>(
+        self: Rc<Self>,
+        head: &'a mut Parts,
+        client: ClientAddress<'_>,
+        _: Dispatch<'a>,
+    ) -> MaybePending<'a> {
+        let origin = client.resolve(&head.headers);
+        let choice = self.0.clone().route(Some(head), origin);
+        MaybePending::Ready(choice.map(Choice::into_forward).map(Decision::Forward))
+    }
+
+    fn revoked(self: Rc<Self>) -> Pin<Box<dyn Future<Output = ()>>> {
+        until_revoked(self.0.clone())
+    }
+}
+
+impl TcpHandler for SessionAdapter {
+    fn decide(self: Rc<Self>, client: IpAddr) -> Option<Forward> {
+        let choice = self.0.clone().route(None, client).ok()?;
+        Some(choice.into_forward())
+    }
+
+    fn revoked(self: Rc<Self>) -> Pin<Box<dyn Future<Output = ()>>> {
+        until_revoked(self.0.clone())
+    }
+}
+
+struct DirectorAdapter {
+    session: Rc<dyn Session>,
+    director: Rc<dyn Director>,
+}
+
+impl Handler for DirectorAdapter {
+    fn inspect(&self, head: &mut Parts) {
+        self.director.inspect(head);
+    }
+
+    fn decide<'a>(
+        self: Rc<Self>,
+        head: &'a mut Parts,
+        client: ClientAddress<'_>,
+        dispatch: Dispatch<'a>,
+    ) -> MaybePending<'a> {
+        let origin = client.resolve(&head.headers);
+        match self.director.clone().direct(head, origin, dispatch) {
+            Direction::Now(result) => MaybePending::Ready(result.map(Forwarding::into_decision)),
+            Direction::Later(future) => MaybePending::Pending(Box::pin(async move {
+                future.await.map(Forwarding::into_decision)
+            })),
+        }
+    }
+
+    fn observe(self: Rc<Self>, head: &mut Parts) -> Option<Rc<dyn Exchange>> {
+        self.director.clone().observe(head)
+    }
+
+    fn revoked(self: Rc<Self>) -> Pin<Box<dyn Future<Output = ()>>> {
+        until_revoked(self.session.clone())
+    }
+}
+
+fn until_revoked(session: Rc<dyn Session>) -> Pin<Box<dyn Future<Output = ()>>> {
+    Box::pin(async move { session.revoked().await })
+}

@@ -1,0 +1,91 @@
+//! The services that the proxy offers to a handler while it decides about a request.
+
+use std::cell::OnceCell;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use hyper::header::CONTENT_ENCODING;
+use hyper::http::request::Parts;
+use hyper::{HeaderMap, Request, Response, StatusCode};
+
+use super::requests::{NextHop, is_grpc_call};
+use super::{Backend, Exchange, ProxyMode};
+use crate::proxy::body::pass_on;
+use crate::proxy::connection::{Client, Interim};
+use crate::proxy::instance::retries::Delivery;
+use crate::proxy::instance::routed::RoutedUpstreams;
+use crate::proxy::refusal::{Failure, Refusal};
+use crate::proxy::services::random;
+use crate::proxy::upload::RequestBody;
+
+/// What a handler can do while it decides about one request.
+#[derive(Clone, Copy)]
+pub struct Dispatch<'a> {
+    pub(in crate::proxy) routed: &'a RoutedUpstreams,
+    pub(in crate::proxy) client: &'a Client,
+    pub(in crate::proxy) interim: &'a Interim<'a>,
+    pub(in crate::proxy) exchange: &'a OnceCell<Rc<dyn Exchange>>,
+    pub(in crate::proxy) body: &'a RequestBody,
+}
+
+impl Dispatch<'_> {
+    /// Registers an exchange that is told about everything that happens to the request from now on.
+    /// Only the first call has an effect.
+    pub fn watch(self, exchange: Rc<dyn Exchange>) {
+        self.exchange.get_or_init(|| exchange);
+    }
+
+    /// Installs a filter that edits the request's trailers before an instance receives them. Only
+    /// the first call has an effect, and `make` is not called if the request cannot have trailers.
+    pub fn filter_trailers(self, make: impl FnOnce() -> Box<dyn Fn(&mut HeaderMap)>) {
+        self.body.filter_trailers(make);
+    }
+
+    /// Sends an additional request without a body, for example to an authentication service. If the
+    /// response's body exceeds `body_bytes_max`, the response is returned with an empty body.
+    ///
+    /// # Errors
+    /// Fails if no instance sends a complete response, or if the request is in a forwarding loop.
+    pub async fn call(
+        self,
+        backend: &Backend,
+        mut head: Parts,
+        body_bytes_max: usize,
+    ) -> Result<Response<Bytes>, Refusal> {
+        let wants_http2 = backend.is_http2 || is_grpc_call(&head);
+        let (current, mut route) =
+            NextHop::of_backend(backend, &mut head, ProxyMode::Reverse, self)?.prepare(
+                &mut head,
+                ProxyMode::Reverse,
+                wants_http2,
+            )?;
+        route.key = random();
+        route.service.retries.earn();
+        let delivery = Delivery {
+            settings: &current.rules.settings,
+            upstreams: &current.upstreams,
+            route: &route,
+            // If this call authenticates its connection, that connection is closed afterwards.
+            logins: &Rc::default(),
+            interim: &self.interim.silent(),
+            deadline: None,
+        };
+        let mut request = Request::from_parts(head, RequestBody::default());
+        let (answer, lease) = delivery.run(&mut request).await?;
+        let broken = |text| Refusal::failed(StatusCode::BAD_GATEWAY, text, Failure::Broken);
+        if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
+            return Err(broken(
+                "the instance switched protocols without being asked".to_owned(),
+            ));
+        }
+        let (mut head, body) = pass_on(answer, lease)?.into_parts();
+        let body = body
+            .collect(body_bytes_max)
+            .await
+            .map_err(|error| broken(error.to_string()))?;
+        if body.is_none() {
+            head.headers.remove(CONTENT_ENCODING);
+        }
+        Ok(Response::from_parts(head, body.unwrap_or_default()))
+    }
+}

@@ -1,0 +1,157 @@
+//! The traits that decide about a request or a TCP connection, and the decisions that they make.
+
+use std::future::pending;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use hyper::HeaderMap;
+use hyper::http::request::Parts;
+
+use super::{Backend, Dispatch, Exchange, RetryPolicy};
+use crate::LoadBalancer;
+use crate::proxy::head::forwarded::origin;
+use crate::proxy::instance::routed::RulesAndPools;
+use crate::proxy::refusal::Refusal;
+use crate::proxy::reply::Reply;
+use crate::proxy::services::Service;
+
+/// Decides about each HTTP request of one client connection.
+pub trait Handler {
+    fn mode(&self) -> ProxyMode {
+        ProxyMode::Reverse
+    }
+
+    /// Called with each request as its client sent it, before the proxy changes any header.
+    fn inspect(&self, _head: &mut Parts) {}
+
+    /// Decides whether to forward a request or to respond to it, and may edit its head. A request
+    /// that is denied or cannot be served results in a [`Refusal`].
+    fn decide<'a>(
+        self: Rc<Self>,
+        head: &'a mut Parts,
+        client: ClientAddress<'_>,
+        dispatch: Dispatch<'a>,
+    ) -> MaybePending<'a>;
+
+    /// Called instead of `decide` for a request that the proxy responds to by itself, such as one
+    /// with an invalid host. The returned exchange is told about that response.
+    fn observe(self: Rc<Self>, _head: &mut Parts) -> Option<Rc<dyn Exchange>> {
+        None
+    }
+
+    /// Returns a future that completes when the connection must be closed.
+    fn revoked(self: Rc<Self>) -> Pin<Box<dyn Future<Output = ()>>> {
+        Box::pin(pending())
+    }
+}
+
+/// Decides about one client connection that is forwarded as a whole.
+pub trait TcpHandler {
+    /// Decides where the connection goes. Returning `None` closes it.
+    fn decide(self: Rc<Self>, client: IpAddr) -> Option<Forward>;
+
+    /// Returns a future that completes when the connection must be closed. The proxy releases the
+    /// handler with this call, so that a long connection does not keep outdated routes in memory.
+    fn revoked(self: Rc<Self>) -> Pin<Box<dyn Future<Output = ()>>> {
+        Box::pin(pending())
+    }
+}
+
+/// The handler of an admitted connection, which also determines the connection's protocol.
+pub enum ConnectionHandler {
+    Http(Rc<dyn Handler>),
+    Tcp(Rc<dyn TcpHandler>),
+}
+
+/// Selects the conventions by which the proxy forwards a handler's requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ProxyMode {
+    /// An ordinary reverse proxy. It adds `Via`, obeys `Max-Forwards`, and reports the client in
+    /// `X-Forwarded-For` and related headers.
+    Reverse,
+    /// A hop inside a service mesh. It leaves all those headers alone, and reports failures with
+    /// the status codes that Envoy uses.
+    Mesh,
+    /// The entrance to a service mesh. It works like `Mesh`, but reports the client like `Reverse`.
+    MeshIngress,
+}
+
+/// What the proxy does with a request.
+pub enum Decision {
+    /// Send the request to an instance.
+    Forward(Forward),
+    /// Send this response to the client, for example a redirect. No instance gets the request.
+    Respond(Reply),
+}
+
+/// A decision that a handler may have to wait for. This is not simply a future, because most
+/// requests need no waiting and should not pay for an allocation.
+pub enum MaybePending<'a> {
+    Ready(Result<Decision, Refusal>),
+    /// The future is dropped if the client disconnects.
+    Pending(Pin<Box<dyn Future<Output = Result<Decision, Refusal>> + 'a>>),
+}
+
+/// Where and how a request is forwarded. A TCP connection uses only the backend and `exchange`.
+pub struct Forward {
+    pub(in crate::proxy) destination: Destination,
+    /// With the hash policy, requests with the same key go to the same instance.
+    pub key: u64,
+    /// The [pin](crate::Instance::pin) of the instance that gets the request if it can take one.
+    pub pin: Option<u64>,
+    /// The client gets status 413 as soon as its request body exceeds this length.
+    pub body_bytes_max: Option<u64>,
+    pub retries: Option<Arc<RetryPolicy>>,
+    /// Observes the forwarding. It is ignored if [`Dispatch::watch`] has registered an exchange.
+    pub exchange: Option<Rc<dyn Exchange>>,
+}
+
+/// The set of instances from which the proxy selects one.
+pub(in crate::proxy) enum Destination {
+    Backend(Arc<Backend>),
+    /// A service that the listener's own rules follow.
+    Service {
+        pools: Rc<RulesAndPools>,
+        service: Arc<Service>,
+    },
+}
+
+/// Finds the address of a request's client. A handler resolves it only if it needs the address,
+/// because that can involve parsing headers.
+#[derive(Clone, Copy)]
+pub struct ClientAddress<'a> {
+    /// The address at the other end of the connection.
+    pub(in crate::proxy) peer: IpAddr,
+    /// The settings that list the trusted proxies, or `None` if forwarding headers are ignored.
+    pub(in crate::proxy) settings: Option<&'a LoadBalancer>,
+}
+
+impl Forward {
+    pub fn to(backend: Arc<Backend>) -> Forward {
+        Forward::new(Destination::Backend(backend))
+    }
+
+    pub(in crate::proxy) fn new(destination: Destination) -> Forward {
+        Forward {
+            destination,
+            key: 0,
+            pin: None,
+            body_bytes_max: None,
+            retries: None,
+            exchange: None,
+        }
+    }
+}
+
+impl ClientAddress<'_> {
+    /// Returns the address of the peer, or the address that it reports if it is a trusted proxy.
+    pub fn resolve(self, headers: &HeaderMap) -> IpAddr {
+        match self.settings {
+            Some(settings) => origin(headers, self.peer, |proxy| settings.trusts(proxy)),
+            None => self.peer,
+        }
+    }
+}
