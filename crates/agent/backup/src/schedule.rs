@@ -98,9 +98,9 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
         } else if is_due {
             let began = Instant::now();
             let next = tokio::select! {
-            next = attempt(server, &runtime_config, long_work, last.as_deref()) => next,
-                            () = config_changed(configs, config) => continue,
-                        };
+                next = attempt(server, &runtime_config, long_work, last.as_deref()) => next,
+                () = config_changed(configs, config) => continue,
+            };
             if !next.error.is_empty() {
                 let new = || registry.counter("backup.failed", Vec::new());
                 failures.get_or_insert_with(new).incr();

@@ -107,11 +107,11 @@ impl AutoEncrypt {
                 continue;
             };
             tokio::select! {
-                            () = await_due(&used.info) => {}
-            () = self.await_new_root(&used.info.issuer) => {}
-                            () = self.port.certificate_refused.notified() => {}
-            () = self.await_token_loss() => {}
-                        }
+                () = await_due(&used.info) => {}
+                () = self.await_new_root(&used.info.issuer) => {}
+                () = self.port.certificate_refused.notified() => {}
+                () = self.await_token_loss() => {}
+            }
             // Pause for a random time: all agents learn of a new root at once, and a refusal may
             // have a cause that a new certificate does not fix.
             let [random] = random_bytes();

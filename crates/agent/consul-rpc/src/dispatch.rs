@@ -210,13 +210,13 @@ async fn run_blocking(
 ) -> Result<Reply, RpcError> {
     let mut serving = context.home.membership.lan.answers_consul_agents();
     tokio::select! {
-            biased;
-            result = run(method, context, arguments) => match result {
-                Err(RpcError::NoLeader { .. }) if context.home.cluster.is_superseded() => {}
-                result => return result,
-            },
-    true = async { serving.wait_for(|is_serving| !is_serving).await.is_ok() } => {}
-        }
+        biased;
+        result = run(method, context, arguments) => match result {
+            Err(RpcError::NoLeader { .. }) if context.home.cluster.is_superseded() => {}
+            result => return result,
+        },
+        true = async { serving.wait_for(|is_serving| !is_serving).await.is_ok() } => {}
+    }
 
     // An agent does not retry a call that has waited for long, so an error would reach its client.
     // Instead, an immediate stale read gives the agent the answer that it already has, and the

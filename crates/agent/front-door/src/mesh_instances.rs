@@ -28,9 +28,9 @@ pub(crate) async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn Insta
     let endpoint_sink = EndpointSink(&backend);
     let service_sink = ServiceSink(&backend);
     tokio::select! {
-            () = instances::follow(source, api, &endpoint_sink) => {}
-    () = instances::follow(&service_source, api, &service_sink) => {}
-        }
+        () = instances::follow(source, api, &endpoint_sink) => {}
+        () = instances::follow(&service_source, api, &service_sink) => {}
+    }
 }
 
 struct Backend<'a> {

@@ -25,7 +25,8 @@ pub(crate) fn recall(data_dir: Option<&Path>) -> ClaimTag {
 pub(crate) struct ClaimTracker<'a> {
     pool: &'a LanPool,
     stored: ClaimTag,
-    /// The server's serving state at the previous update, or `None` if its state was not current then.
+    /// The server's serving state at the previous update, or `None` if its state was not current
+    /// then.
     last_serving: Option<ServingState>,
 }
 

@@ -41,8 +41,8 @@ fn without_answer(change: impl Future<Output = ()> + Send + 'static) -> Task<Nex
     })
 }
 
-/// Follows one subscription, and sends its updater a reading whenever the topic may have changed. If
-/// the updater is slow, intermediate readings are skipped.
+/// Follows one subscription, and sends its updater a reading whenever the topic may have changed.
+/// If the updater is slow, intermediate readings are skipped.
 pub(crate) async fn follow(
     control: MeshControl,
     proxy_token: Caller,
@@ -141,8 +141,8 @@ async fn entries(
     let control = control.clone();
     let caller = caller.clone();
     let which = which.clone();
-    // This task joins a shared wait only when it is polled, after the updater has taken the reading.
-    // So a slow updater never holds up the answer for other updaters.
+    // This task joins a shared wait only when it is polled, after the updater has taken the
+    // reading. So a slow updater never holds up the answer for other updaters.
     let change = boxed(async move {
         let waits = &control.memory.entry_waits;
         let key = (caller.clone(), which);

@@ -35,8 +35,8 @@ const UPDATES_MAX: usize = 4;
 /// by its command line. It keeps these ids apart from those of registered proxies.
 const DESCRIBED_ID_START: char = '\0';
 
-/// The receiving end of an updater. The updater's memory stays reserved until both this value and the
-/// updater's task are gone.
+/// The receiving end of an updater. The updater's memory stays reserved until both this value and
+/// the updater's task are gone.
 pub struct Updates {
     /// The updates are boxed because a channel allocates space for 32 items from the start.
     receiver: mpsc::Receiver<Box<Update>>,
@@ -125,7 +125,8 @@ pub fn of_registered(
     })
 }
 
-/// Starts the updater of a proxy that has no registration and is described only by its command line.
+/// Starts the updater of a proxy that has no registration and is described only by its command
+/// line.
 ///
 /// # Errors
 /// Fails if the caller may not run the proxy.
@@ -202,8 +203,8 @@ async fn admit(
     ))
 }
 
-/// Starts the updater of one service for a client without a sidecar. The updates end when the client's
-/// token becomes invalid or the agent stops.
+/// Starts the updater of one service for a client without a sidecar. The updates end when the
+/// client's token becomes invalid or the agent stops.
 ///
 /// # Errors
 /// Fails if the agent's memory budget has no room for another updater.
@@ -258,7 +259,8 @@ async fn follow_registration(
         }
         if new != known {
             known.clone_from(&new);
-            // Sending fails only if the updater has ended, and this task is then about to be dropped.
+            // Sending fails only if the updater has ended, and this task is then about to be
+            // dropped.
             let _ = inputs
                 .send(Input::Registration(new.map(Box::new)).into())
                 .await;
@@ -334,7 +336,8 @@ impl Driver {
         Ok((driver, Updates { receiver, memory }))
     }
 
-    /// Runs the updater in a task, until the updater ends, its receiver is dropped or the agent stops.
+    /// Runs the updater in a task, until the updater ends, its receiver is dropped or the agent
+    /// stops.
     fn spawn(self) {
         let updates = self.updates.clone();
         let ending = self.control.ending.clone();

@@ -11,7 +11,7 @@ use tribune_client::{Client, Config};
 
 thread_local! {
     /// The agents that this thread's test has started. Each test has its own thread, so they stop
-/// when the test ends. Otherwise the tests would exceed macOS's default of 256 open files.
+    /// when the test ends. Otherwise the tests would exceed macOS's default of 256 open files.
     static AGENTS: RefCell<Vec<RunningAgent>> = RefCell::default();
 }
 

@@ -195,8 +195,8 @@ impl AgentCore {
             .collect()
     }
 
-    /// Checks that `permissions` allow a client's request. Call this immediately before the step that
-    /// handles the request, because that step uses these permissions.
+    /// Checks that `permissions` allow a client's request. Call this immediately before the step
+    /// that handles the request, because that step uses these permissions.
     ///
     /// # Errors
     /// If a permission is missing.

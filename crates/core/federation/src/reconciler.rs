@@ -32,7 +32,8 @@ const REJOIN_TIME: Duration = Duration::from_secs(3);
 pub enum ReconcileStep {
     Idle,
     Write(Command),
-    /// Ask every other datacenter for its `FederationStatus`, and then call [`OwnershipReconciler::surveyed`].
+    /// Ask every other datacenter for its `FederationStatus`, and then call
+    /// [`OwnershipReconciler::surveyed`].
     Survey,
     /// Fetch the latest changes from the listed datacenters, store them with
     /// `promotion::catch_up`, and then call [`OwnershipReconciler::caught_up`].

@@ -16,8 +16,8 @@ use crate::ServerContext;
 
 /// A claim proves knowledge of at most this many token secrets, with one proof for each.
 const PROOFS_MAX: usize = 256;
-/// A `FederationStatus` reports at most this many recently deleted tokens. For older deletions, a copy
-/// relies on the lineage.
+/// A `FederationStatus` reports at most this many recently deleted tokens. For older deletions, a
+/// copy relies on the lineage.
 const REVOKED_MAX: usize = 64;
 
 /// What a datacenter reports about itself to the others: which primary it follows, and what it has
@@ -87,8 +87,8 @@ impl FederationStatus {
         self.revoked.contains(&digest(token))
     }
 
-    /// Returns true if the reporting datacenter shares a history with `context`, which means that the
-    /// two belong to the same federation.
+    /// Returns true if the reporting datacenter shares a history with `context`, which means that
+    /// the two belong to the same federation.
     pub fn is_related_to(&self, context: ServerContext<'_>) -> bool {
         self.lineage.is_related_to(&lineage(context))
     }

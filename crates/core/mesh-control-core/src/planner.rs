@@ -25,8 +25,8 @@ pub struct AgentFacts {
     pub memory_bytes: usize,
 }
 
-/// Computes plans from an updater's subscriptions. Its methods subscribe to the data that they need,
-/// and return `None` until all of it has been read.
+/// Computes plans from an updater's subscriptions. Its methods subscribe to the data that they
+/// need, and return `None` until all of it has been read.
 pub(crate) struct Planner<'a> {
     pub subscriptions: &'a mut Subscriptions,
     pub facts: &'a AgentFacts,

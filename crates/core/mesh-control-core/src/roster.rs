@@ -254,7 +254,8 @@ impl Roster {
         })
     }
 
-    /// Records the status of a connection's updater after a step, and returns what that has changed.
+    /// Records the status of a connection's updater after a step, and returns what that has
+    /// changed.
     pub fn update(
         &mut self,
         id: ConnectionId,

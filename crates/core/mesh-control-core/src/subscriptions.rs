@@ -1,8 +1,8 @@
 //! The topics that an updater follows in the cluster, and the newest reading of each.
 //!
-//! Subscriptions are managed by mark and sweep. While an updater computes its plan, it calls `want` for
-//! every topic that it needs, which starts the missing subscriptions. Afterwards, `sweep` stops the
-//! subscriptions that were not wanted.
+//! Subscriptions are managed by mark and sweep. While an updater computes its plan, it calls `want`
+//! for every topic that it needs, which starts the missing subscriptions. Afterwards, `sweep` stops
+//! the subscriptions that were not wanted.
 
 use std::sync::Arc;
 

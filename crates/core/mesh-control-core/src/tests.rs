@@ -1,4 +1,5 @@
-//! Who may connect, and what the roster says of a proxy. The simulator's world `mesh` tests updaters.
+//! Who may connect, and what the roster says of a proxy. The simulator's world `mesh` tests
+//! updaters.
 
 use serde_json::json;
 use tribune_api::service::NodeService;

@@ -21,11 +21,11 @@ use crate::subscriptions::{
 
 /// The fixed memory cost of an updater, which covers its task and its queues.
 const FEED_BYTES: usize = 8 << 10;
-/// How many copies of a plan are budgeted. The updater keeps two, a few more may be queued for a slow
-/// client, and the client has one too.
+/// How many copies of a plan are budgeted. The updater keeps two, a few more may be queued for a
+/// slow client, and the client has one too.
 const COPIES: usize = 8;
-/// The memory that the smallest updater needs once it has its plan. It is reserved before an updater
-/// starts.
+/// The memory that the smallest updater needs once it has its plan. It is reserved before an
+/// updater starts.
 pub const UPDATER_BYTES_MIN: usize = 40 << 10;
 /// An updater that ran out of memory tries its full plan again after this time.
 const SHORTAGE_S: u64 = 30;
@@ -49,7 +49,8 @@ pub struct ProxyUpdater {
     shortage: Option<Shortage>,
 }
 
-/// The state of an updater whose full plan, with its subscriptions, did not fit into the memory budget.
+/// The state of an updater whose full plan, with its subscriptions, did not fit into the memory
+/// budget.
 struct Shortage {
     error: OverBudget,
     /// When to try the full plan again, or `None` while that attempt is in progress.
@@ -86,8 +87,8 @@ pub enum Input {
     /// The proxy's new registration, or `None` if the proxy has been deregistered.
     Registration(Option<Box<Registration>>),
     Read(SubscriptionId, Result<Reading, ReadError>),
-    /// True while the agent no longer assigns the updater's token to this proxy. The token then counts
-    /// as revoked, whatever permissions it has.
+    /// True while the agent no longer assigns the updater's token to this proxy. The token then
+    /// counts as revoked, whatever permissions it has.
     TokenWithdrawn(bool),
     /// The updater begins, or the time of [`ProxyUpdater::deadline_s`] has come.
     Wake,
@@ -163,8 +164,8 @@ impl ProxyUpdater {
             .min()
     }
 
-    /// Returns true while the updater's token lacks a permission that the proxy needs. The agent must
-    /// not rely on cached permissions then, so that it soon notices when the token is fixed.
+    /// Returns true while the updater's token lacks a permission that the proxy needs. The agent
+    /// must not rely on cached permissions then, so that it soon notices when the token is fixed.
     pub fn lacks_permission(&self) -> bool {
         self.status.is_revoked || !self.status.forbidden.is_empty()
     }
@@ -176,7 +177,8 @@ impl ProxyUpdater {
         self.status.is_revoked && !has_had_certificate
     }
 
-    /// Returns when to try the full plan again, if the updater uses a partial plan for lack of memory.
+    /// Returns when to try the full plan again, if the updater uses a partial plan for lack of
+    /// memory.
     fn retry_s(&self) -> Option<u64> {
         self.shortage.as_ref()?.retry_s
     }

@@ -13,7 +13,8 @@ use crate::entry::{
 };
 
 objects! {
-/// Settings of a request for a chain. Each field that is set overrides the configuration entries.
+    /// Settings of a request for a chain. Each field that is set overrides the configuration
+    /// entries.
     pub struct ChainOverrides {
         pub protocol: Keyword<Protocol> = "OverrideProtocol",
         pub connect_timeout: GoDuration = "OverrideConnectTimeout",

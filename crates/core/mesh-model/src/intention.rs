@@ -9,8 +9,8 @@ use crate::codec::{self, Decoder, Keyword, Opaque, objects};
 use crate::entry::{Action, DecodeError, IntentionSource, Permission, SourceType, StringMap};
 
 objects! {
-/// An intention in the HTTP API. `id` is empty if the intention was created by its source and
-/// destination names.
+    /// An intention in the HTTP API. `id` is empty if the intention was created by its source and
+    /// destination names.
     pub struct ApiIntention {
         pub created_at: String = "CreatedAt",
         pub updated_at: String = "UpdatedAt",
@@ -27,7 +27,8 @@ objects! {
         pub source_type: Keyword<SourceType> = "SourceType",
         pub action: Keyword<Action> = "Action",
         pub permissions: Vec<Permission> = "Permissions",
-/// Consul accepts `DefaultAddr` and `DefaultPort` from old clients, but has never used them.
+        /// Consul accepts `DefaultAddr` and `DefaultPort` from old clients, but has never used
+        /// them.
         pub default_address: Opaque = "DefaultAddr",
         pub default_port: Opaque = "DefaultPort",
         pub meta: StringMap = "Meta",

@@ -26,10 +26,10 @@ objects! {
         pub bind_port: u16 = "bind_port",
         pub local_connect_timeout_ms: u64 = "local_connect_timeout_ms",
         pub local_request_timeout_ms: u64 = "local_request_timeout_ms",
-/// The idle timeout towards the local application. 0 disables Envoy's default timeout.
+        /// The idle timeout towards the local application. 0 disables Envoy's default timeout.
         pub local_idle_timeout_ms: Option<u64> = "local_idle_timeout_ms" [OnlyEnvoy],
         pub max_inbound_connections: u64 = "max_inbound_connections",
-/// The timeout for a gateway's connections to services.
+        /// The timeout for a gateway's connections to services.
         pub connect_timeout_ms: u64 = "connect_timeout_ms",
         pub trusted_proxies: Vec<String> = "trusted_proxies",
         pub gateway_bindings: BTreeMap<String, Binding> = "envoy_gateway_bind_addresses",
@@ -45,12 +45,12 @@ objects! {
         pub extra_stats_sinks_json: String = "envoy_extra_stats_sinks_json" [OnlyEnvoy],
         pub extra_clusters_json: String = "envoy_extra_static_clusters_json" [OnlyEnvoy],
         pub extra_listeners_json: String = "envoy_extra_static_listeners_json" [OnlyEnvoy],
-/// A custom Envoy listener may restrict access in ways that Tribune cannot enforce, so a proxy
-/// with this setting denies all callers.
+        /// A custom Envoy listener may restrict access in ways that Tribune cannot enforce, so a
+        /// proxy with this setting denies all callers.
         pub public_listener_json: Opaque = "envoy_public_listener_json" [NoEffect],
     }
 
-/// An additional address on which a gateway listens.
+    /// An additional address on which a gateway listens.
     pub struct Binding {
         pub address: String = "Address",
         pub port: u16 = "Port",

@@ -212,8 +212,8 @@ pub fn plan(
     Ok(Some(command))
 }
 
-/// Checks that `permissions` allow writing an entry, and returns the entry's key. Entry names are not
-/// case-sensitive, so the permission is needed both for `name` and for the stored spelling.
+/// Checks that `permissions` allow writing an entry, and returns the entry's key. Entry names are
+/// not case-sensitive, so the permission is needed both for `name` and for the stored spelling.
 fn authorize(
     entries: &EntryTables,
     permissions: &Permissions,

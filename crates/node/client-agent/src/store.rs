@@ -1,5 +1,5 @@
-//! Drives the [`ClientCache`] of a client agent: runs the streams of its views, wakes those who wait for
-//! them, renews permissions, and saves the views to a file, which is only a cache.
+//! Drives the [`ClientCache`] of a client agent: runs the streams of its views, wakes those who
+//! wait for them, renews permissions, and saves the views to a file, which is only a cache.
 //!
 //! Invariant: while the copies are locked, nobody builds an answer or locks the link.
 

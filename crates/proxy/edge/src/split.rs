@@ -57,7 +57,7 @@ pub(crate) fn choose(
 /// Counts the working instances of a split. A new split counts as having one while the catalog is
 /// being read, because clients would otherwise stick to whichever split was read first.
 fn working(selection: &Selection, age: Duration, now: Duration) -> usize {
-    // Instances that have left the catalog have no health checks, and may no longer exist.
+    // While the agents of all instances are away, nobody checks the instances, which may be gone.
     if selection.is_away() {
         return 0;
     }

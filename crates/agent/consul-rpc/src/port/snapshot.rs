@@ -102,9 +102,9 @@ async fn answer(
             let (sender, parts) = mpsc::channel(PARTS_WAITING_MAX);
             let request = RouteRequest::new(&context, Method::PUT, PATH);
             tokio::select! {
-                            response = request.body(RequestBody::Parts(parts)).send() => response,
-            never = forward_archive(reader, sender) => never,
-                        }
+                response = request.body(RequestBody::Parts(parts)).send() => response,
+                never = forward_archive(reader, sender) => never,
+            }
         }
         _ => return Err(RpcError::failed(format!("unrecognized snapshot op {op}"))),
     };

@@ -183,9 +183,9 @@ impl<S: Service> Server<S> {
                 // Wait for a request before starting hyper, which allocates its buffer at once.
                 if begun.is_empty() {
                     let has_bytes = tokio::select! {
-                    result = tokio::time::timeout(S::IDLE_TIME, stream.bytes_came()) => result,
-                                            () = self.shutdown.cancelled() => return,
-                                        };
+                        result = tokio::time::timeout(S::IDLE_TIME, stream.bytes_came()) => result,
+                        () = self.shutdown.cancelled() => return,
+                    };
                     if has_bytes != Ok(true) {
                         return;
                     }

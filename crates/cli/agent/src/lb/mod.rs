@@ -13,7 +13,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tribune_agent::load_balancers::{
-    ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, LoadBalancers, Owner, Place, listen, status,
+    ENDING_TIME_MAX, ENDING_TIME_OPTIONAL, LoadBalancers, Location, Owner, listen, status,
 };
 use tribune_api::catalog::Locality;
 use tribune_balancer::Instance;
@@ -60,7 +60,7 @@ struct Balancing {
     client: Client,
     configs: Vec<BalancerConfig>,
     /// The node and the datacenter of the agent, as far as they are known yet.
-    place: Place,
+    place: Location,
     running: LoadBalancers,
     /// The task that logs a warning before a certificate expires. The files are reloaded only on
     /// SIGHUP, so the operator has to act.
@@ -111,7 +111,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         loop {
             let configs = tokio::select! {
                 _ = reloads.recv() => settings::read(flags),
-                place = balancing.new_place() => {
+                place = balancing.new_location() => {
                     balancing.place = place;
                     Ok(balancing.configs.clone())
                 }
@@ -173,12 +173,12 @@ impl Balancing {
         let mut balancing = Balancing {
             client,
             configs: configs.clone(),
-            place: Place::default(),
+            place: Location::default(),
             running: LoadBalancers::new(agent, observers),
             expiry_warnings: JoinSet::new(),
             reporters: Vec::new(),
         };
-        balancing.place = balancing.read_place().await;
+        balancing.place = balancing.read_location().await;
         balancing.apply(configs, ENDING_TIME_MAX).await?;
         Ok(balancing)
     }
@@ -235,8 +235,8 @@ impl Balancing {
     }
 
     /// Asks the agent for its node and datacenter, if a balancer needs them and they are still
-    /// unknown. A value stays empty if the agent does not answer, and `new_place` then asks again.
-    async fn read_place(&self) -> Place {
+    /// unknown. A value stays empty if the agent does not answer, and `new_location` then asks again.
+    async fn read_location(&self) -> Location {
         let mut place = self.place.clone();
         // The node is requested only if needed, because that takes seconds while no server answers.
         if self.lacks_node() {
@@ -251,10 +251,10 @@ impl Balancing {
 
     /// Waits until the agent reports a missing node or datacenter. Never returns if neither is
     /// missing.
-    async fn new_place(&self) -> Place {
+    async fn new_location(&self) -> Location {
         while self.lacks_node() || self.lacks_datacenter() {
             sleep(Duration::from_secs(1)).await;
-            let place = self.read_place().await;
+            let place = self.read_location().await;
             if place != self.place {
                 return place;
             }

@@ -32,7 +32,8 @@ pub enum PermissionStep {
     Use(Permissions),
     /// Use these outdated permissions, and renew them from a server in the background.
     UseAndRenew(Permissions),
-    /// Ask a server. If none answers in time, pass `outdated` to [`PermissionCache::without_server`].
+    /// Ask a server. If none answers in time, pass `outdated` to
+    /// [`PermissionCache::without_server`].
     AskServer {
         wait_max: Option<Duration>,
         outdated: Option<Permissions>,

@@ -10,7 +10,8 @@ use super::decoder::join;
 use super::{Decoder, DurationForm, Expected, Field, Opaque, Shape, Visitor};
 
 /// Declares structs that are read from and written to JSON. The type of each field is followed by
-/// its JSON key, and optionally by its [`FieldFlag`]s. Fields are encoded in the order of declaration.
+/// its JSON key, and optionally by its [`FieldFlag`]s. Fields are encoded in the order of
+/// declaration.
 macro_rules! objects {
     ($(
         $(#[$attribute:meta])*

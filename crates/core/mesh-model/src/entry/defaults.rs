@@ -30,7 +30,8 @@ objects! {
     pub struct ProxyDefaults {
         pub kind: KindOf<ProxyDefaults> = "Kind",
         pub name: String = "Name",
-/// Free-form proxy settings, which the API returns as written. [`crate::settings`] decodes them.
+        /// Free-form proxy settings, which the API returns as written. [`crate::settings`] decodes
+        /// them.
         pub config: Option<OpaqueMap> = "Config" [Always],
         pub mode: Keyword<ProxyMode> = "Mode",
         pub transparent_proxy: TransparentProxy = "TransparentProxy" [NoEffect],

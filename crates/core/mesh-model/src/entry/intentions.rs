@@ -15,13 +15,13 @@ objects! {
         pub meta: StringMap = "Meta",
     }
 
-/// The intention for one calling service. A valid one has either an action or permissions.
+    /// The intention for one calling service. A valid one has either an action or permissions.
     pub struct IntentionSource {
         pub name: String = "Name" [Always],
         pub action: Keyword<Action> = "Action",
         pub permissions: Vec<Permission> = "Permissions",
-/// Of the intentions that match a call, the one with the highest precedence decides. The servers
-/// compute this value.
+        /// Of the intentions that match a call, the one with the highest precedence decides. The
+        /// servers compute this value.
         pub precedence: i64 = "Precedence" [Always],
         pub legacy_id: String = "LegacyID",
         pub source_type: Keyword<SourceType> = "Type" [Always],

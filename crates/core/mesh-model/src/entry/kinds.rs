@@ -29,7 +29,7 @@ macro_rules! entry_kinds {
                 }
             }
 
-/// Returns the entry's `Meta`, or `None` if entries of this kind have no such field.
+            /// Returns the entry's `Meta`, or `None` if entries of this kind have no such field.
             pub fn meta(&self) -> Option<&StringMap> {
                 match self {
                     $(Entry::$regular(entry) => Some(&entry.meta),)+
@@ -49,10 +49,10 @@ macro_rules! entry_kinds {
         impl Entry {
             pub const KINDS: &[&str] = &[$($kind),+];
 
-/// Returns an entry of this kind in which no field is set.
-///
-/// # Errors
-/// Fails if the kind is unknown.
+            /// Returns an entry of this kind in which no field is set.
+            ///
+            /// # Errors
+            /// Fails if the kind is unknown.
             pub fn empty(kind: &str) -> Result<Entry, DecodeError> {
                 $(if kind == $kind {
                     return Ok(Entry::$name(Box::default()));
@@ -113,7 +113,7 @@ entry_kinds! {
     JwtProvider = "jwt-provider",
     InferenceGateway = "inference-gateway",
     RateLimit = "rate-limit",;
-// These two kinds are special: `Mesh` has no `Name`, and `ExportResource` has no `Meta`.
+    // These two kinds are special: `Mesh` has no `Name`, and `ExportResource` has no `Meta`.
     Mesh = kind::MESH,
     ExportResource = kind::EXPORT_RESOURCE,
 }

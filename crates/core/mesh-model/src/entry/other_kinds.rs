@@ -18,7 +18,7 @@ objects! {
         pub consumers: Vec<Consumer> = "Consumers",
     }
 
-/// One item in the response of `/v1/exported-services`.
+    /// One item in the response of `/v1/exported-services`.
     pub struct ApiExport {
         pub service: String = "Service" [Always],
         pub consumers: ApiConsumers = "Consumers",
@@ -34,7 +34,7 @@ objects! {
         pub sameness_group: String = "SamenessGroup",
     }
 
-/// A list of exported services in the format of Consul's resource API.
+    /// A list of exported services in the format of Consul's resource API.
     pub struct ExportResource {
         pub kind: KindOf<ExportResource> = "Kind",
         pub name: String = "Name",
@@ -70,8 +70,8 @@ objects! {
         pub meta: StringMap = "Meta",
     }
 
-/// The virtual addresses that an operator has assigned to a service. They are stored as a
-/// configuration entry, but the API for entries does not accept this kind.
+    /// The virtual addresses that an operator has assigned to a service. They are stored as a
+    /// configuration entry, but the API for entries does not accept this kind.
     pub struct ManualAddresses {
         pub kind: KindOf<ManualAddresses> = "Kind",
         pub name: String = "Name",

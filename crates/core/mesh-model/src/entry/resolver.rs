@@ -16,7 +16,7 @@ objects! {
         pub default_subset: String = "DefaultSubset",
         pub subsets: BTreeMap<String, Subset> = "Subsets",
         pub redirect: Option<Redirect> = "Redirect",
-/// The failover settings by subset name. The key `*` applies to all other subsets.
+        /// The failover settings by subset name. The key `*` applies to all other subsets.
         pub failover: BTreeMap<String, Failover> = "Failover",
         pub prioritize_by_locality: Option<LocalityPolicy> = "PrioritizeByLocality" [NoEffect],
         pub load_balancer: Option<Balancing> = "LoadBalancer",
@@ -28,7 +28,8 @@ objects! {
         pub only_passing: bool = "OnlyPassing",
     }
 
-/// Where a resolver sends traffic instead. An empty field keeps the value of the original target.
+    /// Where a resolver sends traffic instead. An empty field keeps the value of the original
+    /// target.
     pub struct Redirect {
         pub service: String = "Service",
         pub subset: String = "ServiceSubset",
@@ -74,10 +75,10 @@ objects! {
         pub choice_count: u32 = "ChoiceCount",
     }
 
-/// Selects what a hash-based balancer hashes: a part of the request, or the client's address.
+    /// Selects what a hash-based balancer hashes: a part of the request, or the client's address.
     pub struct HashPolicy {
         pub field: Keyword<HashField> = "Field",
-/// The name of the header, cookie or query parameter whose value is hashed.
+        /// The name of the header, cookie or query parameter whose value is hashed.
         pub field_value: String = "FieldValue",
         pub cookie: Option<HashCookie> = "CookieConfig" [OnlyEnvoy],
         pub source_ip: bool = "SourceIP",

@@ -1,6 +1,7 @@
 //! The permissions of the sender of a request, and the denial that it gets if one is missing.
 //!
-//! Invariant: `Permissions` cannot be serialised, so an agent cannot tell a server what a caller may do.
+//! Invariant: `Permissions` cannot be serialised, so an agent cannot tell a server what a caller
+//! may do.
 
 use std::fmt;
 use std::sync::Arc;
@@ -110,7 +111,8 @@ impl Permissions {
         )
     }
 
-    /// Returns a 64-bit hash that is equal for equal permissions. It is 0 only for `Permissions::All`.
+    /// Returns a 64-bit hash that is equal for equal permissions. It is 0 only for
+    /// `Permissions::All`.
     pub fn fingerprint(&self) -> u64 {
         self.token().map_or(0, |token| {
             let hash = u64::from_be_bytes(token.digest.first_chunk().copied().unwrap_or_default());

@@ -1,5 +1,6 @@
-//! Stores the configuration entries of the mesh, which include its intentions. The `core/mesh-rules`
-//! crate interprets the entries, and validates them before they enter the log. See ADR 30.
+//! Stores the configuration entries of the mesh, which include its intentions. The
+//! `core/mesh-rules` crate interprets the entries, and validates them before they enter the log.
+//! See ADR 30.
 
 pub(crate) mod gateways;
 pub mod kind;

@@ -168,7 +168,7 @@ impl KeeperCredentials {
     fn admits(&self, certificate: &[u8], note: &Note, signature: &[u8], wall_ms: u64) -> bool {
         note.certificate == hash(certificate)
             && wall_ms < note.until_ms
-// Once access control is on, a note that was issued without it is no longer accepted.
+            // Once access control is on, a note that was issued without it is no longer accepted.
             && note.is_checked >= self.note.is_checked
             && self.servers.have_signed(note, signature)
     }

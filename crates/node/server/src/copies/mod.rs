@@ -103,7 +103,8 @@ pub fn run(server: Server, registry: &Registry) -> Task {
     boxed(reconcile::run(server))
 }
 
-/// This server's settings, state and role at one moment. It owns the data that a [`ServerContext`] borrows.
+/// This server's settings, state and role at one moment. It owns the data that a [`ServerContext`]
+/// borrows.
 pub(super) struct CurrentContext {
     settings: Arc<Settings>,
     view: Arc<View>,

@@ -1,5 +1,5 @@
-//! Runs the `OwnershipReconciler`, which decides which datacenter is the primary and what this one copies, and
-//! one follower task for each scope of rows that this server copies.
+//! Runs the `OwnershipReconciler`, which decides which datacenter is the primary and what this one
+//! copies, and one follower task for each scope of rows that this server copies.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
@@ -74,7 +74,8 @@ pub(super) async fn run(server: Server) {
     }
 }
 
-/// Carries out the reconciler's steps until it is idle or writes. Returns true if a write succeeded.
+/// Carries out the reconciler's steps until it is idle or writes. Returns true if a write
+/// succeeded.
 async fn carry_out(server: &Server, mut step: ReconcileStep) -> bool {
     let reconciler = &state(server).reconciler;
     loop {

@@ -1,6 +1,6 @@
 //! Simulates three datacenters with lost, slow and one-way links between them. Their servers run
-//! the followers and the reconciler of the crate `federation`, while clients write everywhere, and an
-//! operator promotes, restores, rolls back, wipes, settles and makes mistakes.
+//! the followers and the reconciler of the crate `federation`, while clients write everywhere, and
+//! an operator promotes, restores, rolls back, wipes, settles and makes mistakes.
 //!
 //! The log of each is always committed: the other worlds test consensus.
 

@@ -1,5 +1,5 @@
-//! The agent's shell: it admits proxies, carries out the effects of their updaters, and reads from the
-//! servers. Each subscription reads at its own pace, so readings arrive in any order.
+//! The agent's shell: it admits proxies, carries out the effects of their updaters, and reads from
+//! the servers. Each subscription reads at its own pace, so readings arrive in any order.
 
 use std::time::Duration;
 
