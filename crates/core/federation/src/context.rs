@@ -15,7 +15,8 @@ use tribune_state::{Caller, Command, Key, View};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     pub datacenter: String,
-    /// The value of `primary_datacenter`. A promotion overrides this setting.
+    /// The value of `primary_datacenter`. If an operator promotes another datacenter to primary,
+    /// that overrides this setting.
     pub primary: String,
     pub has_acl: bool,
     pub has_mesh: bool,
@@ -38,7 +39,7 @@ pub struct ServerContext<'a> {
     /// The time since the server started.
     pub now: Duration,
     pub wall_ms: u64,
-    /// A new random number for each step.
+    /// A random number, which is drawn anew for each `ServerContext`.
     pub random: u64,
 }
 
@@ -58,7 +59,7 @@ impl<'a> ServerContext<'a> {
         self.primary() == self.name()
     }
 
-    /// Returns the last promotion that this datacenter has heard of.
+    /// Returns the latest announcement known here that a datacenter was promoted to primary.
     pub fn claim(self) -> Option<&'a Claim> {
         self.view.copies().ownership()?.claim.as_ref()
     }
@@ -70,8 +71,11 @@ impl<'a> ServerContext<'a> {
             .is_some_and(|ownership| ownership.was_primary)
     }
 
-    /// Returns the replication token. A former primary usually has none configured, and then uses
-    /// the token that the promotion specifies. Without either, the result is the anonymous caller.
+    /// Returns the token with which this datacenter replicates from others.
+    ///
+    /// A datacenter that used to be the primary usually has none configured. It then uses the token
+    /// that the new primary named when it was promoted. Without either token, the result is the
+    /// anonymous caller.
     pub fn token(self) -> Caller {
         let fallback = self.token_from_claim().unwrap_or_default();
         self.settings.replication_token.or(&fallback)
@@ -83,8 +87,8 @@ impl<'a> ServerContext<'a> {
         Some(Caller::Token(row.token()?.secret.clone()))
     }
 
-    /// Returns true if token replication is off, so that this datacenter stores only the global
-    /// tokens that were used here.
+    /// Returns true if token replication is off. This datacenter then stores a global token only
+    /// after a client has used that token here.
     pub fn lacks_tokens(self) -> bool {
         let stream = self.view.copies().streams().get(&CopyScope::Access);
         stream.map_or(!self.settings.has_all_tokens, |stream| {
@@ -101,8 +105,9 @@ impl<'a> ServerContext<'a> {
         !self.was_primary() && self.view.copies().has_skipped_tokens()
     }
 
-    /// Returns a message for the operator if `primary_datacenter` names this datacenter but has no
-    /// effect, because the setting counts as an edit from before the last promotion.
+    /// Returns a warning for the operator if `primary_datacenter` names this datacenter, but is
+    /// ignored. That happens if the setting is taken to be older than the promotion of another
+    /// datacenter to primary.
     pub fn ignored_setting(self) -> Option<String> {
         let ownership = self.view.copies().ownership()?;
         let name = self.name();
@@ -132,8 +137,9 @@ impl<'a> ServerContext<'a> {
                 .contains_key(&CopyScope::Access)
     }
 
-    /// Returns the source datacenter of each scope that this server copies. A stream that is stored
-    /// in the state overrides the settings.
+    /// Returns each set of data that this datacenter replicates (ACLs, configuration entries or a
+    /// key prefix), with the datacenter that it comes from. The replication settings in the Raft
+    /// state override this server's configuration.
     pub fn sources(self) -> BTreeMap<CopyScope, String> {
         let mut sources = BTreeMap::new();
         if !self.is_primary() {
@@ -150,16 +156,16 @@ impl<'a> ServerContext<'a> {
         sources
     }
 
-    /// Returns the scopes that the primary owns: ACL rows if ACLs are enabled, and configuration
-    /// entries if the mesh is enabled.
+    /// Returns the kinds of data that secondary datacenters replicate from the primary: ACL data if
+    /// ACLs are enabled, and configuration entries if the mesh is enabled.
     pub fn owned_scopes(self) -> impl Iterator<Item = CopyScope> + use<> {
         let access = self.settings.has_acl.then_some(CopyScope::Access);
         let entries = self.settings.has_mesh.then_some(CopyScope::Entries);
         access.into_iter().chain(entries)
     }
 
-    /// Returns the stored ownership. If none is stored, returns the ownership of a datacenter that
-    /// has never followed another one.
+    /// Returns the stored record of which datacenter is the primary. If there is none, returns a
+    /// record that names this datacenter.
     pub fn ownership(self) -> Ownership {
         self.view
             .copies()
@@ -175,7 +181,9 @@ impl<'a> ServerContext<'a> {
             })
     }
 
-    /// Combines `ownership` with the streams that it and the settings require.
+    /// Builds the update that stores `ownership`, the record of which datacenter is the primary.
+    /// The update also lists what this datacenter must replicate, given that primary and the
+    /// server's settings.
     pub(crate) fn update(self, ownership: Option<Ownership>) -> OwnershipUpdate {
         let stream = |source: &String, lacks_tokens| StreamSettings {
             source: source.clone(),
@@ -192,7 +200,8 @@ impl<'a> ServerContext<'a> {
         }) = &ownership
             && primary != self.name()
         {
-            // A former primary has all tokens, and must not drop them.
+            // A former primary already has all tokens. It keeps replicating them all, even if token
+            // replication is off in its settings.
             let lacks_tokens = !self.settings.has_all_tokens && !was_primary;
             for scope in self.owned_scopes() {
                 let is_access = scope == CopyScope::Access;
@@ -208,7 +217,8 @@ impl<'a> ServerContext<'a> {
         }
     }
 
-    /// Returns the command that stores `ownership` and the streams that it requires.
+    /// Returns the command that records which datacenter is the primary, and updates what this
+    /// datacenter replicates to match.
     pub fn reconcile(self, ownership: Ownership) -> Command {
         command(CopyCommand::SetOwnership(self.update(Some(ownership))))
     }

@@ -21,7 +21,8 @@ const ROWS_MAX: usize = 1000;
 /// A list of differences shows at most this many characters of each row's content.
 const CONTENT_CHARS_MAX: usize = 1000;
 
-/// Summarizes all conflicts of a copy for its status. Returns `None` if the copy has no conflicts.
+/// Returns a status message about the rows in `scope` that differ between this datacenter and the
+/// one that it replicates from. Returns `None` if no difference is recorded.
 pub fn summary(view: &View, scope: &CopyScope, shows_names: bool) -> Option<String> {
     match (
         summary_to_settle(view, scope, shows_names),
@@ -32,8 +33,8 @@ pub fn summary(view: &View, scope: &CopyScope, shows_names: bool) -> Option<Stri
     }
 }
 
-/// Describes the token revocations that the source has not carried out yet. The operator does not
-/// have to settle these.
+/// Returns a status message about the tokens that were revoked here, but that the primary
+/// datacenter has not deleted yet. These need no action from the operator.
 pub fn summary_of_revocations(view: &View, scope: &CopyScope) -> Option<String> {
     let source = &view.copies().streams().get(scope)?.settings.source;
     let count = pending_revocations(view, scope).count();
@@ -50,7 +51,8 @@ pub fn summary_of_revocations(view: &View, scope: &CopyScope) -> Option<String> 
     ))
 }
 
-/// Describes the conflicts that an operator must settle.
+/// Returns a status message about the rows that differ between this datacenter and the one that it
+/// replicates from, and for which an operator must choose a version.
 pub fn summary_to_settle(view: &View, scope: &CopyScope, shows_names: bool) -> Option<String> {
     let stream = view.copies().streams().get(scope)?;
     let count = conflicts_to_settle(view, scope).count();
@@ -113,9 +115,12 @@ fn pending_revocations<'a>(
         .filter(move |(_, conflict)| awaits_primary(copies, conflict))
 }
 
-/// Returns true if this datacenter is a former primary, and its source looks foreign only because
-/// it may have been promoted after copying the rows without lineage. A source that is really a new
-/// cluster would have a different anonymous token, which would show as a conflict.
+/// Returns true if this datacenter used to be the primary, and the new primary may only appear to
+/// be an unrelated cluster.
+///
+/// That happens if the new primary replicated from here during an upgrade, before write history was
+/// recorded, and was then promoted. A cluster that really is unrelated would have a different
+/// anonymous token, which would be recorded as a conflict.
 pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
     let copies = view.copies();
     !matches!(scope, CopyScope::Keys(_))
@@ -132,7 +137,8 @@ pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
             .is_none()
 }
 
-/// Returns true if the caller may read all the rows that a status message would list by name.
+/// Returns true if the caller may read the first `NAMES_MAX` rows in `ids`. Those are the rows
+/// whose names appear in a message about the replication status.
 pub fn may_name<'a>(permissions: &Permissions, ids: impl Iterator<Item = &'a RowId>) -> bool {
     ids.take(NAMES_MAX)
         .all(|id| need(id, Access::Read).is_none_or(|need| permissions.allows(need)))
@@ -150,10 +156,12 @@ pub(crate) fn abbreviated_list(names: impl Iterator<Item = impl Display>) -> Str
     names.join(", ")
 }
 
-/// Lists the conflicts of all copies, for the rows that `is_wanted` selects.
+/// Lists the replicated rows that differ between this datacenter and the datacenters that they come
+/// from. Only the rows that `is_wanted` accepts are included.
 ///
-/// Pending revocations come last, and are counted only if they are shown. A client can therefore
-/// subtract the ones that it sees from the count to get the number of rows to settle.
+/// Revoked tokens that the primary has yet to delete come last, and need no action from the
+/// operator. The total count includes them only if they are listed. A client can thus subtract the
+/// listed ones from the total to learn how many rows do need action.
 pub fn list(
     view: &View,
     permissions: &Permissions,
@@ -205,7 +213,8 @@ fn is_shown(all: &Differences, permissions: &Permissions, id: &RowId) -> bool {
     all.rows.len() < ROWS_MAX && need(id, Access::Read).is_none_or(|need| permissions.allows(need))
 }
 
-/// The copy's and the source's version of one row, and a phrase that says how they differ.
+/// One row as this datacenter has it (`copy`) and as another datacenter has it (`source`), with a
+/// phrase that says how the two differ.
 pub(crate) struct Sides<'a> {
     pub id: &'a RowId,
     pub state: &'a str,
@@ -214,7 +223,8 @@ pub(crate) struct Sides<'a> {
     pub source: Option<&'a CopiedRow>,
 }
 
-/// Counts a difference, and adds it to the list if it may be shown to the caller.
+/// Counts a row that differs between two datacenters. Also lists the row in `all`, if there is
+/// space and the caller may read it.
 pub(crate) fn add(all: &mut Differences, view: &View, permissions: &Permissions, sides: Sides<'_>) {
     all.count += 1;
     if is_shown(all, permissions, sides.id) {
@@ -242,7 +252,8 @@ pub(crate) fn need(id: &RowId, access: Access) -> Option<Need<'_>> {
 pub(crate) fn kind_and_name(view: &View, id: &RowId, conflict: &Conflict) -> (String, String) {
     let held = view.copied_row(id);
     let other = conflict.other.as_ref();
-    // The list shows the name from the copy's version, even if that version was replaced.
+    // Prefer the name that the row had in this datacenter, even if replication has since
+    // overwritten the row.
     let shown = if conflict.kind == ConflictKind::Replaced {
         other.or(held.as_ref())
     } else {

@@ -21,11 +21,12 @@ use crate::status::{allows, allows_in};
 use crate::{EarlierRows, FederationStatus, ServerContext, logins, rolling_upgrade};
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// If the leader stores no pending changes for this long, another server stores them instead, or
-/// reports that the leader is idle.
+/// How long a server waits for its Raft leader to store changes from another datacenter. After
+/// that, the server fetches and submits the changes itself, or shows `CopyError::LeaderIdle` in its
+/// status.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Why a copy does not follow its source.
+/// Why replication from another datacenter (the source) is failing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CopyError {
     #[error("acl.tokens.replication is not set")]
@@ -39,7 +40,7 @@ pub enum CopyError {
     HiddenSecrets,
     #[error("the source datacenter refuses acl.tokens.replication: {0}")]
     Denied(String),
-    /// The source cannot be read, or this datacenter cannot write.
+    /// A read from the other datacenter has failed, or a write in this datacenter has.
     #[error("{0}")]
     Request(String),
     #[error(
@@ -84,58 +85,62 @@ impl CopyError {
     }
 }
 
-/// The status of a copy, as one server sees it.
+/// The status of replicating one set of data from another datacenter, as one server sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyStatus {
     pub source: String,
-    /// When the copy fell behind, or `None` while it has everything that the source has sent.
+    /// When replication fell behind, or `None` while it is up to date.
     pub behind_since: Option<Duration>,
     pub error: Option<CopyError>,
-    /// The source's index when the copy was last current.
+    /// The index that the source datacenter had when replication was last up to date.
     pub index: Index,
-    /// When the copy was last current, in milliseconds since 1970, or 0 if it never was.
+    /// When replication was last up to date, in milliseconds since 1970, or 0 if it never was.
     pub last_success_ms: u64,
     pub last_error: Option<(u64, CopyError)>,
 }
 
-/// The result of the previous `FollowStep`, which the driver passes back to the follower.
+/// The input to `Follower::step`, the state machine that replicates from another datacenter. It
+/// reports the result of the action that the previous call asked for.
 #[derive(Debug)]
 pub enum FollowInput {
-    /// The follower is new, its pause is over, or its step was interrupted because
-    /// [`Follower::is_outdated`] returned true.
+    /// There is no result to report. Either this is the first call, a pause has ended, or the
+    /// previous action was interrupted because [`Follower::is_outdated`] returned true.
     Woken,
-    /// The source's answer to `FollowStep::Ask`, or `None` if the source records no lineage.
+    /// The source datacenter's response to `FollowStep::Ask`. It is `None` if that datacenter still
+    /// runs an older version of Tribune, which records no write history.
     Changes(Option<Box<SourceChanges>>),
     Earlier(EarlierRows),
     FederationStatus(FederationStatus),
-    /// The result of `FollowStep::Store`: false if the precondition of a command did not hold.
+    /// The commands in a `FollowStep::Store` were submitted. The value is false if one of them was
+    /// rejected because its precondition did not hold.
     Stored(bool),
-    /// The token deletions were sent to the source. Only the source's next changes show whether it
-    /// has carried them out.
+    /// The token deletions in a `FollowStep::Revoke` were sent to the primary datacenter. Only the
+    /// changes that are next replicated from there show whether they succeeded.
     RevocationsSent,
     Failed(CopyError),
 }
 
-/// What the driver of a `Follower` must do next.
+/// The next action that the server must perform to replicate from another datacenter.
 #[derive(Debug)]
 pub enum FollowStep {
-    /// Send the query to the source with the replication token. If an index is given, block until
-    /// the source's index is higher.
+    /// Send the query to the datacenter that is being replicated, using the replication token. If
+    /// an index is given, make it a blocking query that waits for a higher index.
     Ask(CopyQuery, Option<Index>),
-    /// Read all rows with the queries that earlier versions of Tribune understand. If the flag is
-    /// true, wait for a change first.
+    /// Read all replicated rows from the other datacenter, with queries that older versions of
+    /// Tribune understand. If the `bool` is true, wait for a change there first.
     AskEarlier(bool),
     AskStatus,
     /// Write the commands in this datacenter, in order, and stop at the first one that fails.
     Store(Vec<Command>),
-    /// Send these token deletions to the source, all at once and with the replication token. Wait
-    /// at most [`logins::REVOCATION_WAIT_MAX`] for their outcomes.
+    /// Send these token deletions to the primary datacenter, all at once and with the replication
+    /// token. Wait at most [`logins::REVOCATION_WAIT_MAX`] for their outcomes.
     Revoke(Vec<Command>),
     Pause(Duration),
 }
 
-/// While revocations are pending, a follower cycles through three turns: it sends the deletions,
-/// reads changes, and pauses. Copying thus continues even if the source refuses the deletions.
+/// The phases that ACL replication cycles through while the primary datacenter has yet to delete
+/// tokens that were revoked here: send the deletions, read the primary's changes, and pause.
+/// Replication thus continues even if the primary refuses the deletions.
 #[derive(Clone, Copy)]
 enum RevocationTurn {
     Send,
@@ -144,7 +149,7 @@ enum RevocationTurn {
 }
 
 impl RevocationTurn {
-    /// Returns the turn that comes after the follower has received `input`.
+    /// Returns the next phase of the cycle, given the result of the previous action.
     fn after(input: &FollowInput) -> RevocationTurn {
         match input {
             FollowInput::RevocationsSent => RevocationTurn::Read,
@@ -154,36 +159,44 @@ impl RevocationTurn {
     }
 }
 
-/// The state machine that copies one scope from its source datacenter.
+/// The state machine that replicates one set of data (ACLs, configuration entries or a key prefix)
+/// from another datacenter. It has nothing to do with a Raft follower.
 #[derive(Debug)]
 pub struct Follower {
     scope: CopyScope,
     status: CopyStatus,
-    /// The state on which the current step is based. The step is outdated once that state changes.
+    /// The local state at the time of the last call to `step`. If that state changes, the action
+    /// that the call returned is outdated.
     basis: Option<StepInputs>,
-    /// The stream's cursor at the time of the last query to the source.
+    /// How far replication had got when the last query was sent to the source datacenter.
     queried_cursor: Option<EpochIndex>,
-    /// The position in the source that the stream must reach for the copy to be current.
+    /// The position in the source datacenter's log that replication must reach to count as up to
+    /// date.
     target_position: Option<EpochIndex>,
-    /// When this server began to wait for the leader to store changes, and the local revision at
-    /// that time.
+    /// When this server began to wait for its Raft leader to store replicated changes, and the
+    /// index at which the local rows had last changed by then.
     idle_since: Option<(Duration, Index)>,
-    /// The progress of copying without lineage, or `None` if the follower is not doing that.
+    /// The progress of replication in the mode for rolling upgrades, which compares all rows each
+    /// time. It is `None` outside that mode.
     earlier: Option<EarlierRound>,
 }
 
-/// The progress of one round of copying without lineage, as needed during a rolling upgrade.
+/// The progress of one round of replication during a rolling upgrade. Older versions of Tribune
+/// record no write history, so each round reads and compares all rows.
 #[derive(Debug)]
 enum EarlierRound {
-    /// The copy matched the rows that were last read from the source, and has not changed since.
+    /// The local rows matched those last read from the source datacenter, and have not changed
+    /// since.
     Equal,
-    /// All rows must be read again.
+    /// The local rows may be out of date, so all rows must be read from the source datacenter
+    /// again.
     Due,
-    /// The leader is storing the changes that make the copy equal to these rows.
+    /// The Raft leader is updating the local rows to match the enclosed ones, which were read from
+    /// the source datacenter.
     Storing(EarlierRows),
 }
 
-/// The local state that a follower's step depends on.
+/// The local state from which `Follower::step` chooses the next replication action.
 #[derive(Debug, PartialEq, Eq)]
 struct StepInputs {
     revision: Index,
@@ -217,15 +230,19 @@ impl Follower {
         &self.status
     }
 
-    /// Returns true if the driver must interrupt the current step once the follower is outdated.
-    /// A restore can replace the rows at any time, so a long step must not preserve a status which
-    /// says that the rows are current.
+    /// Returns true if the caller must cancel the running action as soon as `is_outdated` returns
+    /// true.
+    ///
+    /// This is the case while the status says that replication is up to date. A snapshot restore
+    /// can replace the local rows at any time, and the status would then stay wrong until a long
+    /// blocking query returns.
     pub fn is_interruptible(&self) -> bool {
         self.status.behind_since.is_none()
     }
 
-    /// Returns true if the local state has changed since the last step. The driver must then end a
-    /// pause or an interruptible step.
+    /// Returns true if the local state has changed since the last call to `step`. The caller must
+    /// then cut a pause short. If `is_interruptible` returns true, it must cancel any other action
+    /// too.
     pub fn is_outdated(&self, context: ServerContext<'_>) -> bool {
         self.basis.as_ref() != Some(&self.basis(context))
     }
@@ -280,9 +297,10 @@ impl Follower {
         }
     }
 
-    /// Updates the status, and returns the next query for the source.
+    /// Updates the replication status, and returns the next query to send to the source datacenter.
     fn ask(&mut self, context: ServerContext<'_>) -> Result<FollowStep, CopyError> {
-        // A former primary copies with the token that the promotion specifies.
+        // A former primary datacenter without its own replication token borrows the one that the
+        // new primary named when it was promoted. Report it if that token is gone.
         let has_borrowed_token =
             context.was_primary() && context.claim().is_some_and(|claim| claim.token.is_some());
         if has_borrowed_token
@@ -297,7 +315,8 @@ impl Follower {
         if !context.view.copies().has_begun() {
             return self.ask_earlier(context);
         }
-        // If the stream is missing, the leader is about to add it.
+        // If the Raft state has no record of this replication yet, the leader is about to create
+        // one.
         let Some(stream) = self.stream(context) else {
             return self.await_leader(context);
         };
@@ -318,7 +337,8 @@ impl Follower {
             CopyDetail::All
         };
         self.queried_cursor = stream.cursor;
-        // Only a copy that is current waits for the source's next change.
+        // Use a blocking query only if replication is up to date. Otherwise the response is needed
+        // at once.
         let wait_index = if self.status.behind_since.is_none() {
             stream.cursor.map(|cursor| cursor.index)
         } else {
@@ -346,7 +366,8 @@ impl Follower {
         let Some(stream) = self.stream(context) else {
             return self.ask(context);
         };
-        // The answer is useless if the cursor has moved since the query was sent.
+        // Discard the response if replication has moved to another position since the query was
+        // sent.
         if stream.cursor != self.queried_cursor {
             return self.ask(context);
         }
@@ -441,7 +462,8 @@ impl Follower {
         }
     }
 
-    /// Starts to time the wait for the leader, and starts again whenever the local rows change.
+    /// Starts a timer for how long the Raft leader takes to store the replicated changes. The timer
+    /// restarts if the replicated rows in this datacenter have changed since it was started.
     fn note_wait(&mut self, context: ServerContext<'_>) {
         let revision = self.basis(context).revision;
         if self.idle_since.is_none_or(|(_, known)| known != revision) {
@@ -455,9 +477,10 @@ impl Follower {
         })
     }
 
-    /// Decides what to do after the source has refused the replication token. The source cannot
-    /// send the revocation of the very token that reads from it, so the follower deletes its copy
-    /// of that token itself if the source's `source_status` shows that it was revoked.
+    /// Decides what to do after the primary datacenter has rejected the replication token.
+    ///
+    /// If that token was revoked, its deletion cannot be replicated, because replication needs the
+    /// token. So if `source_status` shows a revocation, this datacenter deletes the token itself.
     fn use_status(
         &self,
         context: ServerContext<'_>,
@@ -474,15 +497,17 @@ impl Follower {
         FollowStep::Store(parts.commands)
     }
 
-    /// Returns true if the source refuses a token because it has revoked it, and false if the
-    /// lineage shows that the source has merely lost the token.
+    /// Returns true if the primary datacenter rejects the token `id` because it was revoked there.
+    /// Returns false if the primary's write history shows that it has merely lost the token, for
+    /// example in a restore.
     fn is_revoked_at_source(
         &self,
         context: ServerContext<'_>,
         source_status: &FederationStatus,
         id: &RowId,
     ) -> bool {
-        // After a restore, the source may have deleted the token without having seen its version.
+        // Check the list of recent deletions first. After a restore, the primary may have deleted
+        // the token although its write history does not include the token's creation.
         if source_status.has_revoked(id) {
             return true;
         }
@@ -495,8 +520,10 @@ impl Follower {
         token.is_some_and(|token| source_status.lineage.knows(id, token.version.created))
     }
 
-    /// Returns the id of the local copy of the replication token. Returns `None` for a token that
-    /// could never have copied anything, because a refusal says nothing new about such a token.
+    /// Returns the id under which this datacenter stores the replication token.
+    ///
+    /// Returns `None` unless the token is global and has `acl:read`. The primary would reject any
+    /// other token anyway, so a rejection would not suggest that it was revoked.
     fn replication_token_id(&self, context: ServerContext<'_>) -> Option<RowId> {
         let row = context.view.acl().token(&context.token().expose().into())?;
         let is_copied = self.scope == CopyScope::Access && self.stream(context).is_some();
@@ -533,8 +560,8 @@ impl Follower {
     }
 }
 
-/// Returns the step that sends `query`, unless revocations are pending and it is the turn to send
-/// them or to pause.
+/// Returns the action that sends `query`. While the primary datacenter has yet to delete tokens
+/// that were revoked here, `turn` may instead select sending those deletions, or pausing.
 fn interleave_revocations(
     context: ServerContext<'_>,
     query: CopyQuery,
@@ -555,8 +582,8 @@ fn interleave_revocations(
     }
 }
 
-/// Returns true if the replication token may not read the secrets of tokens. Copying then works
-/// only until the next token is written in the source.
+/// Returns true if all tokens are replicated, but the replication token may not read their secrets.
+/// Replication then fails as soon as a token is written in the primary datacenter.
 fn cannot_read_secrets(context: ServerContext<'_>) -> bool {
     let row = context.view.acl().token(&context.token().expose().into());
     !context.lacks_tokens()
@@ -564,8 +591,10 @@ fn cannot_read_secrets(context: ServerContext<'_>) -> bool {
             .is_some_and(|row| !allows_in(context, context.primary(), row, Resource::Acl.write("")))
 }
 
-/// Returns the commands that store a plan. They turn off the history of keys before the rows
-/// arrive, and purge it after the rows, wherever the source has done the same.
+/// Returns the Raft commands that store the replicated changes in `plan`.
+///
+/// If the source datacenter has turned off or purged the history of some keys, the commands do that
+/// here too. History is turned off before the changes are stored, and purged afterwards.
 fn commands(
     context: ServerContext<'_>,
     scope: &CopyScope,

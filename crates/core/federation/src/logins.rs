@@ -20,8 +20,8 @@ use crate::ServerContext;
 
 /// A secondary asks the primary to delete at most this many tokens at a time.
 const REVOCATIONS_MAX: usize = 256;
-/// How long a secondary waits for the primary to delete revoked tokens. The wait is short, because
-/// copying pauses in the meantime.
+/// How long a secondary datacenter waits for the primary to delete revoked tokens. The wait is
+/// short, because ACL replication pauses in the meantime.
 pub const REVOCATION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Why tokens still work after their auth method was deleted.
@@ -41,7 +41,9 @@ pub enum RemainingTokens {
     EarlierVersion { count: usize },
 }
 
-/// Reports the global tokens that still work after this datacenter has deleted their auth method.
+/// Checks whether global tokens from the auth method `method` still work after this datacenter has
+/// deleted the method. They do if the primary datacenter has not deleted them yet, or if a server
+/// here runs an older version of Tribune.
 pub fn remaining_tokens(context: ServerContext<'_>, method: &str) -> Option<RemainingTokens> {
     let copies = context.view.copies();
     let primary = copies.guarded(&CopyScope::Access)?.settings.source.clone();
@@ -74,13 +76,14 @@ pub(crate) fn revocations(context: ServerContext<'_>) -> Vec<Command> {
     deletions.take(REVOCATIONS_MAX).map(Command::Acl).collect()
 }
 
-/// Returns true if a token comes from a login that this datacenter has revoked, directly or by
-/// deleting its auth method. No datacenter may accept such a token.
+/// Returns true if `token` was issued by a login, and this datacenter has since deleted the token
+/// or the auth method that issued it. No datacenter may accept the token then.
 pub(crate) fn was_revoked_here(copies: &CopyTables, token: &VersionedRow) -> bool {
     method_was_deleted_here(copies, token) || is_revoked_login(copies, token)
 }
 
-/// Returns true if a conflict stands for a revoked login token that the primary has yet to delete.
+/// Returns true if `conflict`, a recorded difference from the primary datacenter, is about a login
+/// token that was revoked here and that the primary has yet to delete.
 pub(crate) fn awaits_primary(copies: &CopyTables, conflict: &Conflict) -> bool {
     conflict.kind == ConflictKind::OnlyThere
         && conflict
@@ -95,8 +98,8 @@ fn pending_revocations(copies: &CopyTables) -> impl Iterator<Item = (&RowId, &Co
         .filter(|(_, conflict)| awaits_primary(copies, conflict))
 }
 
-/// Returns the local tokens that were issued by an auth method which the source has just deleted.
-/// `seen` is the lineage of the copy.
+/// Returns the tokens stored here whose auth method the primary datacenter has just deleted,
+/// according to `answer`. Deletions that are in `seen`, the writes already known here, are ignored.
 pub(crate) fn tokens_of_methods_deleted_there(
     context: ServerContext<'_>,
     seen: &Lineage,

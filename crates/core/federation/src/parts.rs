@@ -11,11 +11,13 @@ use crate::context::command;
 
 /// The approximate size limit of one log entry. A single row that is larger gets its own entry.
 const PART_BYTES: usize = 256 << 10;
-/// The limit for changes that take effect together. It is twice the limit of a push, because a push
-/// counts only its values, while these changes also contain keys and versions.
+/// The size limit for replicated changes that are applied atomically. It is twice the limit for one
+/// atomic write of many keys (`PUSH_BYTES_MAX`). That limit counts only values, while this one also
+/// counts keys and versions.
 const GROUP_BYTES_MAX: usize = 2 * PUSH_BYTES_MAX;
 
-/// The commands that store one plan. If one command fails, the remaining ones must be dropped.
+/// The sequence of Raft commands that stores one set of replicated changes. If one command fails,
+/// the remaining ones must be dropped.
 pub(crate) struct Parts {
     scope: CopyScope,
     revision: Index,
@@ -37,7 +39,8 @@ impl Parts {
         }
     }
 
-    /// Adds the commands that store `changes`. The last of these commands ends with `end`.
+    /// Splits `changes` into Raft commands, and appends those to `self.commands`. `end` says what
+    /// happens once the last of them is stored.
     pub fn add(&mut self, changes: Vec<RowChange>, end: PartEnd) {
         let mut batches = batches(changes).into_iter().peekable();
         let mut rows = 0;

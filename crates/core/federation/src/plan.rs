@@ -18,23 +18,28 @@ use tribune_state::secret::HIDDEN;
 use crate::verdict::{Comparison, RowPair, SourceRelation, SourceState, Verdict, conflict};
 use crate::{CopyError, ServerContext, logins, rolling_upgrade};
 
-/// The changes that a copy makes in response to one answer from its source.
+/// The changes that this datacenter must store after one response from the datacenter that it
+/// replicates from (the source).
 #[derive(Debug, Default)]
 pub(crate) struct CopyPlan {
     pub rows: Vec<RowChange>,
-    /// The conflicts to record or update. A value of `None` clears the conflict of that row.
+    /// The differences from the source datacenter that must be recorded for an operator to resolve.
+    /// `None` removes the record for that row.
     pub conflicts: BTreeMap<RowId, Option<Conflict>>,
-    /// True if the copy keeps one of its rows instead of taking a write that it has not seen.
+    /// True if this datacenter keeps its own version of some row, and so skips a new write from the
+    /// source datacenter.
     pub skips_writes: bool,
-    /// The lineage that the copy learns by storing this plan, or `None` if the source is foreign.
+    /// The source datacenter's writes that count as seen here once these changes are stored. It is
+    /// `None` if the two datacenters share no history.
     pub learned: Option<Lineage>,
 }
 
 impl CopyPlan {
-    /// Compares the source's answer with the local rows.
+    /// Compares the local rows with a response from the datacenter `source`, and works out what to
+    /// store.
     ///
     /// # Errors
-    /// Fails if the answer hides the secrets of tokens that the copy needs.
+    /// Fails if the response hides the secrets of tokens that must be replicated.
     pub fn new(
         context: ServerContext<'_>,
         scope: &CopyScope,
@@ -74,7 +79,8 @@ impl CopyPlan {
         plan.rename_displaced_rows(context);
         plan.rows.order_by_key(rank);
 
-        // A copy that holds only some of the tokens must not claim to have seen them all.
+        // Without token replication, this datacenter stores only some of the tokens. So it records
+        // only the writes of policies and roles as seen.
         let is_partial = *scope == CopyScope::Access && context.lacks_tokens();
         let learned_scope = if is_partial {
             &CopyScope::Policies
@@ -87,8 +93,11 @@ impl CopyPlan {
         Ok(plan)
     }
 
-    /// Returns the changes in the order in which they must be stored, and the stream's progress.
-    /// New conflicts come first, so that an interrupted plan has recorded every row it replaced.
+    /// Returns the changes in the order in which they must be stored, and the replication progress
+    /// to record afterwards.
+    ///
+    /// Conflict records come before the rows, because they preserve the local versions that get
+    /// overwritten. No local version is then lost if storing is interrupted.
     pub fn finish(self, head: &SourceHead) -> (Vec<RowChange>, CopyProgress) {
         let (recorded, cleared): (Vec<_>, Vec<_>) = self
             .conflicts
@@ -109,8 +118,8 @@ impl CopyPlan {
         (changes, progress)
     }
 
-    /// Removes the changes that would replace a version which the source never had. The deletion
-    /// of a token, policy or role stays in the plan regardless.
+    /// Drops the planned changes that would overwrite local edits which the source datacenter never
+    /// saw. Deletions of tokens, policies and roles are never dropped.
     pub fn spare_own_rows(&mut self, context: ServerContext<'_>) {
         let renamed = self.rows.iter().filter_map(|change| match change {
             RowChange::Merge(row, _) => Some(row.id()),
@@ -131,10 +140,12 @@ impl CopyPlan {
         self.skips_writes |= self.rows.len() < count;
     }
 
-    /// Handles the local ACL rows whose name or secret an incoming row takes over.
+    /// Handles local ACL rows that would be kept, but whose name or secret is taken by an incoming
+    /// replicated row.
     ///
-    /// A displaced token needs no conflict, because its secret keeps working. A displaced policy or
-    /// role that the copy keeps is renamed, so that its tokens lose no rule, including deny rules.
+    /// For a token, no conflict is reported to the operator, because its secret keeps working. A
+    /// policy or role is renamed, so that the tokens that use it lose none of their rules,
+    /// including deny rules.
     fn rename_displaced_rows(&mut self, context: ServerContext<'_>) {
         let mut displaced_rows = Vec::new();
         for change in &self.rows {
@@ -163,7 +174,8 @@ impl CopyPlan {
                 continue;
             }
 
-            // The rename replaces any planned confirmation of this row, and takes its version.
+            // A `RowChange::Confirm` may already be planned to give this row a new version. Remove
+            // that change, and store the renamed row with its version instead.
             let confirms_row = |change: &mut RowChange| match change {
                 RowChange::Confirm(confirmed_id, _) => *confirmed_id == id,
                 _ => false,
@@ -179,8 +191,9 @@ impl CopyPlan {
     }
 }
 
-/// Returns true if storing `row` would replace a version that the source never had, or would take
-/// the name or the secret of a row that the plan replaces or renames.
+/// Returns true if storing the replicated `row` would overwrite a local edit that the source
+/// datacenter never saw. Also returns true if `row` would take the name or secret of a local row
+/// that is marked `Replaced` in `conflicts`, or is in `renamed`.
 fn overwrites_local_row(
     context: ServerContext<'_>,
     conflicts: &BTreeMap<RowId, Option<Conflict>>,
@@ -217,8 +230,8 @@ pub(crate) fn with_kept_name(row: &AclRow) -> CopiedRow {
     }))
 }
 
-/// Returns the intentions that the source has deleted, except for the deletions that the copy has
-/// already seen and applied.
+/// Returns the intentions that the source datacenter has deleted, except for the deletions that
+/// this datacenter has already seen and applied.
 fn deleted_intentions<'a>(
     context: ServerContext<'_>,
     seen: &Lineage,
@@ -230,8 +243,9 @@ fn deleted_intentions<'a>(
     let copies = context.view.copies();
     let source_rows = rows_by_id(answer);
     let pending = answer.deleted_intentions.iter().filter(|(id, write)| {
-        // An entry that was kept instead of another version may lack a write that its lineage
-        // includes. So every deletion counts again if the source's side of a conflict has changed.
+        // If this datacenter kept its own version of an entry, a deletion can be marked as seen
+        // without having been applied. So whenever the source datacenter's version of a conflicting
+        // entry changes, consider all deletions from that entry again.
         let entry = RowId::Entry(id.entry.clone());
         let source_version = source_rows.get(&entry).map(|row| row.version);
         let has_conflict_changed = copies.conflict(&entry).is_some_and(|conflict| {
@@ -261,7 +275,8 @@ fn rank(change: &RowChange) -> (u8, Option<AclKind>) {
     }
 }
 
-/// Determines how the history of the source relates to the rows of this copy.
+/// Determines whether the datacenter `source` shares a history of writes with the rows stored here,
+/// or is an unrelated cluster.
 fn source_relation(
     context: ServerContext<'_>,
     scope: &CopyScope,
@@ -288,8 +303,9 @@ fn source_relation(
     }
 }
 
-/// Returns true if the source has every row that the copy has, apart from locked keys and expired
-/// tokens. Following the source then loses nothing, even if it is a new cluster.
+/// Returns true if `answer` contains every local row in `scope` with the same content, apart from
+/// locked keys and expired tokens. Replicating from the datacenter that sent it then loses nothing,
+/// even if that is a new cluster.
 fn has_all_rows(context: ServerContext<'_>, scope: &CopyScope, answer: &SourceChanges) -> bool {
     let source_rows = rows_by_id(answer);
     context.view.copied_rows(scope).all(|local| {
@@ -308,8 +324,9 @@ fn has_same_content(context: ServerContext<'_>, local: &CopiedRow, source_row: &
     }
 }
 
-/// Returns the source's state of each row that must be compared. A complete answer also covers the
-/// local rows that it does not mention: those are absent from the source.
+/// Returns the rows to compare, each with its state in the datacenter that sent `answer`. If
+/// `answer` lists all rows instead of only the changes, a local row that it does not mention is
+/// returned as `Absent`.
 fn pairs<'a>(
     context: ServerContext<'_>,
     scope: &CopyScope,
@@ -350,21 +367,23 @@ fn pairs<'a>(
     pairs
 }
 
-/// Builds a `CopyPlan`, one row at a time.
+/// Compares another datacenter's rows with the local ones, one at a time, and collects the changes
+/// that replication must store.
 struct Planner<'a> {
     context: ServerContext<'a>,
     comparison: Comparison<'a>,
-    /// True if the source has copied from this datacenter.
+    /// True if the roles were once reversed: the datacenter that we replicate from has seen writes
+    /// that were made here.
     was_owner: bool,
-    /// The local tokens whose auth method the source has deleted.
+    /// The tokens stored here whose auth method the primary datacenter has deleted.
     deleted_method_tokens: BTreeSet<RowId>,
     plan: CopyPlan,
 }
 
 impl Planner<'_> {
-    /// Adds the changes for one row to the plan. This function handles the rows that are not
-    /// copied as they are, such as revoked, local or expired tokens, and leaves the rest to
-    /// `decide`.
+    /// Compares one local row with its state in the source datacenter, and adds the needed changes
+    /// to `self.plan`. Special cases, such as revoked, local or expired tokens, are handled here.
+    /// The rest is left to `decide`.
     fn compare(&mut self, id: &RowId, source: SourceState<'_>) -> Result<(), CopyError> {
         let context = self.context;
         let copy = self.context.view.copied_row(id);
@@ -381,14 +400,16 @@ impl Planner<'_> {
             return Ok(());
         };
 
-        // Without token replication, a token is copied only once somebody uses it here.
+        // Without token replication, a token is fetched from the primary only when a client uses it
+        // in this datacenter.
         let is_unused =
             matches!(id, RowId::Acl(AclKind::Token, _)) && context.lacks_tokens() && copy.is_none();
-        // A local token is never replaced by a token from the source that has the same accessor.
+        // A token that is local to this datacenter is never overwritten by a replicated token with
+        // the same accessor.
         let is_local = matches!(id, RowId::Acl(kind, id)
             if copy.is_none() && context.view.acl().get(*kind, id).is_some());
-        // An unseen token is copied even if it looks expired: our clock may be ahead, and the
-        // source does not send it again.
+        // A token that arrives for the first time is stored even if it looks expired. Our clock may
+        // be ahead, and the primary datacenter will not send the token again.
         let has_expired_here = copy.is_none()
             && has_expired(context, &source_row.row)
             && !self.comparison.is_new(id, source_row);
@@ -405,8 +426,8 @@ impl Planner<'_> {
             let with_secret = VersionedRow { row, ..*source_row };
             self.decide(id, copy.as_ref(), SourceState::Present(&with_secret));
         } else {
-            // In the source, the accessor now belongs to a different token, so the old one counts
-            // as deleted. The new token is copied when somebody uses it.
+            // The primary datacenter has reused this accessor for a different token, so the token
+            // stored here counts as deleted. The new token is fetched when a client uses it.
             self.decide(
                 id,
                 copy.as_ref(),
@@ -416,8 +437,9 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Returns true for a login token that was revoked here, until the source reports its deletion.
-    /// It is not enough that the source lacks the token, because another copy may still have it.
+    /// Returns true for a login token that was revoked here, until the primary datacenter reports
+    /// that it has deleted the token. It is not enough that the primary lacks the token, because
+    /// another secondary may still have it.
     fn awaits_revocation(&self, id: &RowId, source: SourceState<'_>) -> bool {
         let copies = self.context.view.copies();
         match source {
@@ -429,7 +451,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Finds the verdict for one row, and adds the changes that carry it out to the plan.
+    /// Decides whether one row takes the source datacenter's version, keeps the local one, or
+    /// merges the two. Adds the resulting changes to `self.plan`.
     fn decide(&mut self, id: &RowId, copy: Option<&VersionedRow>, source: SourceState<'_>) {
         let source_row = if let SourceState::Present(source_row) = source {
             Some(source_row)
@@ -454,7 +477,8 @@ impl Planner<'_> {
                 }
                 return self.set_conflict(id, None);
             }
-            // A lock belongs to its datacenter. The key is compared again once it is unlocked.
+            // Replication leaves a key alone while a session in this datacenter has locked it. The
+            // key is compared with the source datacenter's again once it is unlocked.
             (Some(copy), _) if is_locked(&copy.row) => return self.set_conflict(id, None),
             _ if self.is_dispensable(id, copy, source_row) => Verdict::Follow,
             _ => self.comparison.verdict(&RowPair {
@@ -465,12 +489,15 @@ impl Planner<'_> {
             }),
         };
 
-        // A row that is lost gets a new conflict only if the operator has not been told about it.
+        // Two of the cases below discard the local row, and save `unreported` in a conflict record
+        // for the operator. It is `None` if the row already has a conflict, because the operator
+        // has then been told.
         let unreported = if open_conflict.is_some() { None } else { copy };
         match verdict {
             Verdict::Follow => self.follow(id, copy, source_row, None),
             Verdict::Overrule => self.follow(id, copy, source_row, copy.cloned()),
-            // The source never had this token, but has deleted its auth method, so the token goes.
+            // The primary datacenter never had this token, but has deleted the auth method that
+            // issued it. So delete the token too.
             Verdict::Keep if source_row.is_none() && self.deleted_method_tokens.contains(id) => {
                 self.follow(id, copy, None, unreported.cloned());
             }
@@ -495,8 +522,8 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns true for a harmless difference, where the copy follows its source without comparing
-    /// versions and without reporting a conflict.
+    /// Returns true if the local state of a row is not worth keeping. The source datacenter's state
+    /// then replaces it, without a comparison of versions and without a report to the operator.
     fn is_dispensable(
         &self,
         id: &RowId,
@@ -507,8 +534,8 @@ impl Planner<'_> {
         let is_foreign = self.comparison.relation == SourceRelation::Foreign;
 
         let Some(copy) = copy else {
-            // The source has just accepted the replication token, so that token is valid, whatever
-            // happened to it before.
+            // The primary datacenter has just accepted our replication token. So that token is
+            // valid and may be stored, even if it was deleted here earlier.
             let Some(CopiedRow::Acl(row)) = source_row.map(|source_row| &source_row.row) else {
                 return false;
             };
@@ -516,7 +543,8 @@ impl Planner<'_> {
         };
 
         if source_row.is_none() && has_expired(context, &copy.row) {
-            // From `LEVEL_EXPIRY` on, expired tokens are left to the `RemoveExpired` command.
+            // Once the cluster's format version has reached `LEVEL_EXPIRY`, the `RemoveExpired`
+            // command deletes expired tokens. Until then, replication deletes them.
             return context.view.system().level < LEVEL_EXPIRY;
         }
         let CopiedRow::Acl(row) = &copy.row else {
@@ -524,9 +552,10 @@ impl Planner<'_> {
         };
 
         if source_row.is_none() {
-            // Only the primary's `initial_management` token is valid, so a secondary drops its own
-            // in the first copy. If such a token has outlasted the first copy, it belongs to a
-            // former primary, even if the source has lost it.
+            // Only the primary's `initial_management` token is valid, so a secondary deletes its
+            // own when it replicates for the first time. One that is still here later came from a
+            // datacenter that was the primary. It is not dropped just because the current primary
+            // lacks it.
             let is_first_copy =
                 !context.was_primary() && !context.view.copies().has_learned(&CopyScope::Access);
             return is_first_copy
@@ -534,22 +563,24 @@ impl Planner<'_> {
                 && self.is_local_write(id, copy);
         }
 
-        // Every cluster starts with its own anonymous token. The source's token may replace one
-        // that grants nothing.
+        // Every cluster starts with its own anonymous token. If ours grants nothing, the primary
+        // datacenter's anonymous token may replace it.
         row.id == ANONYMOUS_ID
             && row.grants().is_empty()
             && self.is_local_write(id, copy)
             && !is_foreign
     }
 
-    /// Returns true if this datacenter wrote an ACL row itself, and the source has never copied
-    /// from this datacenter.
+    /// Returns true if the ACL row `copy` was last written in this datacenter, and the primary has
+    /// never replicated anything that was written here.
     fn is_local_write(&self, id: &RowId, copy: &VersionedRow) -> bool {
         let written = self.context.view.copies().written(&CopyScope::Access);
         !self.was_owner && written.knows(id, copy.version.changed)
     }
 
-    /// Makes the copy equal to the source. If `replaced` is given, it is recorded as a conflict.
+    /// Plans to overwrite or delete the local row so that it matches the source datacenter.
+    /// `replaced` is a local version to save in a conflict record, so that an operator can review
+    /// it.
     fn follow(
         &mut self,
         id: &RowId,
@@ -580,9 +611,12 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns the version for a row that the copy keeps instead of the source's row. The copy
-    /// learns a lineage that includes the source's write, so the kept row moves to a new branch.
-    /// Otherwise other datacenters would take it for a successor of that write.
+    /// Returns the version to store for a local row that is kept instead of the source datacenter's
+    /// row.
+    ///
+    /// This datacenter will mark the source's write as seen, although it has not applied it. Other
+    /// datacenters would then assume that the kept row supersedes that write. A new random `branch`
+    /// number in the version tells them that it does not.
     fn branch_off(&self, kept: &VersionedRow, source_row: Option<&VersionedRow>) -> RowVersion {
         let branch = kept.version.branch;
         let Comparison {
@@ -595,9 +629,11 @@ impl Planner<'_> {
             Some(source_row) if source_row.version.branch == branch => {
                 self.comparison.is_new(&kept.row.id(), source_row)
             }
-            // The source lacks the row, or has it on another branch. So its lineage may include
-            // writes of this row that neither side holds. A row that has already branched off must
-            // do so again only if the copy learns more: a third datacenter may have changed it.
+            // The source datacenter lacks the row, or its row has a different `branch`. It may then
+            // have seen writes to this row that neither datacenter still holds, so the kept row
+            // needs a nonzero `branch`. If it already has one, it needs another only if we are
+            // about to mark more writes as seen. One of those may be a third datacenter's change to
+            // the row.
             _ => {
                 let learns_writes = *relation != SourceRelation::Foreign
                     && seen_by_source.epochs_beyond(seen_by_copy).next().is_some();
@@ -622,8 +658,9 @@ impl Planner<'_> {
         self.set_conflict(id, Some(conflict(has_copy, source_row)));
     }
 
-    /// Plans to set or clear the conflict of a row. A `Replaced` conflict is never cleared here,
-    /// because it must remain until an operator has seen it.
+    /// Plans to store or remove the record that a row differs from the source datacenter's. A
+    /// record of an overwritten local version (`Replaced`) is never removed here, because an
+    /// operator must see it first.
     fn set_conflict(&mut self, id: &RowId, new: Option<Conflict>) {
         let old = self.context.view.copies().conflict(id);
         let stays = new.is_none() && old.is_some_and(|old| old.kind == ConflictKind::Replaced);
@@ -633,7 +670,8 @@ impl Planner<'_> {
     }
 }
 
-/// Returns true if a merged row has the same content as one side's row, or if neither row exists.
+/// Returns true if the result of merging two versions of a row has the same content as the version
+/// `side`. Two absent rows count as equal.
 fn equals_side(merged: Option<&CopiedRow>, side: Option<&VersionedRow>) -> bool {
     match (merged, side) {
         (Some(merged), Some(side)) => merged.has_content_of(&side.row),
@@ -662,8 +700,9 @@ pub(crate) fn has_hidden_secret(row: &CopiedRow) -> bool {
     has_secret(row, HIDDEN)
 }
 
-/// Fills in the hidden secret of a source's token from the local copy of that token. Returns `None`
-/// if the secret is not hidden, or if there is no local copy of the same token.
+/// Takes a token that the primary datacenter sent with its secret redacted, and fills in the secret
+/// from the same token stored here. Returns `None` if the secret is not redacted, or if the token
+/// is not stored here.
 pub(crate) fn with_secret(context: ServerContext<'_>, row: &CopiedRow) -> Option<CopiedRow> {
     if !has_hidden_secret(row) {
         return None;

@@ -19,9 +19,11 @@ use crate::plan::CopyPlan;
 use crate::status::{answered, new_claim, related_peers, supersedes};
 use crate::{CopyError, NoStatus, Peer, ServerContext, rolling_upgrade};
 
-/// Reports the obstacles to promoting this datacenter, based on what its peers say about
-/// themselves. [`compare`] adds the obstacles that their rows reveal. `copy_error` is the error
-/// that keeps this datacenter from copying from the primary, if there is one.
+/// Reports what prevents this datacenter from being promoted to primary, judging by the status that
+/// the other datacenters report. [`compare`] later adds the problems found by comparing their data
+/// with ours.
+///
+/// `copy_error` is the current error of replication from the primary, if there is one.
 pub fn check(
     context: ServerContext<'_>,
     peers: &[Peer],
@@ -103,8 +105,9 @@ pub fn check(
     report
 }
 
-/// Returns an obstacle if this datacenter has never copied some of the primary's rows together
-/// with their lineage.
+/// Returns a message that blocks promotion to primary if this datacenter has not finished its first
+/// replication of ACLs or configuration entries. Replication by older versions of Tribune does not
+/// count, because it records no write history.
 fn unfinished_first_copy(context: ServerContext<'_>, is_planned: bool) -> Option<String> {
     let name = context.name();
     let previous = context.primary();
@@ -157,13 +160,15 @@ pub fn is_outdated(context: ServerContext<'_>, report: &Promotion) -> bool {
     context.primary() != report.previous
 }
 
-/// Returns true if the promotion is a planned move: the primary answers, and can hand over.
+/// Returns true if the current primary datacenter is reachable and still acts as the primary. It
+/// can then hand its role to this datacenter without losing a write.
 pub fn is_planned(context: ServerContext<'_>, peers: &[Peer]) -> bool {
     answered(peers).any(|(name, status)| name == context.primary() && status.primary == name)
 }
 
-/// Returns the peers that may have newer rows than this datacenter. In a planned move there are
-/// none to check, because the primary that hands over has the newest rows.
+/// Returns the other datacenters that may have newer data than this one, which is about to become
+/// the primary. The list is empty if the current primary is reachable, because its last changes are
+/// fetched anyway and are the newest.
 pub fn peers_with_newer_rows(context: ServerContext<'_>, peers: &[Peer]) -> Vec<String> {
     if context.is_primary() || is_planned(context, peers) {
         return Vec::new();
@@ -190,10 +195,11 @@ pub fn query(context: ServerContext<'_>, scope: &CopyScope, peer: &str) -> CopyQ
     }
 }
 
-/// Adds to `report` the changes that a peer has copied and this datacenter has not.
+/// Adds to `report` the changes that the datacenter `peer` has and this datacenter lacks. `answer`
+/// is the list of changes that `peer` sent.
 ///
 /// # Errors
-/// Fails if the answer hides the secrets of tokens.
+/// Fails if `answer` hides the secrets of tokens.
 pub fn compare(
     context: ServerContext<'_>,
     permissions: &Permissions,
@@ -205,8 +211,8 @@ pub fn compare(
     let changes = CopyPlan::new(context, scope, peer, answer)?.rows;
     for change in &changes {
         let (id, state, source) = match change {
-            // Rows that a secondary wrote itself never belonged to the primary, so they are
-            // skipped.
+            // A row that another secondary wrote itself never came from the primary, so it is not
+            // reported as missing here.
             RowChange::Put(row, version)
                 if !answer.head.is_own(version.changed) || peer == context.primary() =>
             {
@@ -236,10 +242,11 @@ pub fn compare(
     Ok(())
 }
 
-/// Returns the writes that store the changes from a peer's answer to [`query`].
+/// Returns the commands that bring this datacenter up to date with the datacenter `peer`, given its
+/// response to [`query`].
 ///
 /// # Errors
-/// Fails if the answer hides the secrets of tokens.
+/// Fails if the secrets of tokens are redacted in the response.
 pub fn catch_up(
     context: ServerContext<'_>,
     (peer, query): (&str, &CopyQuery),
@@ -262,11 +269,12 @@ pub fn catch_up(
     if plan.learned.is_none() {
         return Ok(Vec::new());
     }
-    // A primary has no conflicts, so this datacenter keeps its own rows. The peer reports the
-    // differences once it follows the new primary.
+    // This datacenter is becoming the primary, and a primary cannot record differences from other
+    // datacenters. So it keeps its own edits. `peer` reports the differences once it replicates
+    // from here.
     plan.spare_own_rows(context);
-    // The peer must keep any row that is skipped here. So if there is one, this datacenter must
-    // not claim to have seen the peer's writes.
+    // If any write from `peer` was skipped, mark none of its writes as seen. Otherwise `peer` would
+    // later treat the skipped write as superseded, and drop it.
     let learned = if plan.skips_writes {
         Some(Lineage::default())
     } else {
@@ -282,17 +290,20 @@ pub fn catch_up(
     Ok(parts.commands)
 }
 
-/// Returns true if a stream's cursor has reached `target`, the position of the answer to `query`.
+/// Returns true if replication, which stands at `cursor`, already includes everything up to
+/// `target`. `target` is the other datacenter's log position in its response to `query`.
 fn has_reached(cursor: EpochIndex, query: &CopyQuery, target: EpochIndex) -> bool {
-    // The stream may have passed an election of the peer since the query. A cursor that has not
-    // moved proves nothing, because it may be in an epoch that a rollback has lost.
+    // The other datacenter may have elected a new leader since the query, so `cursor` can be in a
+    // later epoch (a leader's stretch of the log) than `target`. Indexes from different epochs are
+    // compared only if `cursor` has moved since the query. An unmoved cursor may point at writes
+    // that the other datacenter has lost in a rollback.
     let has_moved_within_era = Some(cursor) != query.after && cursor.era() == target.era();
     let is_comparable = cursor.epoch == target.epoch || has_moved_within_era;
     is_comparable && cursor.index >= target.index
 }
 
-/// Returns the claim that promotes this datacenter. Returns `None` if it is already the primary,
-/// and all related peers that have answered follow it.
+/// Returns the announcement that makes this datacenter the primary. Returns `None` if it already is
+/// the primary, and every reachable datacenter in the federation agrees.
 pub fn claim(context: ServerContext<'_>, peers: &[Peer]) -> Option<Claim> {
     let is_followed = context.is_primary()
         && related_peers(context, peers).all(|(_, status)| status.primary == context.name());
@@ -302,9 +313,11 @@ pub fn claim(context: ServerContext<'_>, peers: &[Peer]) -> Option<Claim> {
     Some(new_claim(context, peers))
 }
 
-/// Returns the write with which this datacenter follows a promotion, or `None` if the claim does
-/// not supersede what it knows. The promoted datacenter itself first collects the last changes,
-/// unless it already owns the rows.
+/// Returns the command that records `claim`, the announcement of a new primary datacenter. Returns
+/// `None` if the announcement is outdated, or does not concern our primary.
+///
+/// If this datacenter is the one being promoted, the command does not make it the primary yet. It
+/// must first fetch the last changes from the other datacenters.
 pub fn follow(context: ServerContext<'_>, claim: &Claim) -> Option<Command> {
     if !supersedes(context, claim) {
         return None;
@@ -323,8 +336,8 @@ pub fn follow(context: ServerContext<'_>, claim: &Claim) -> Option<Command> {
         ..context.ownership()
     };
     ownership.was_primary |= context.is_primary();
-    // If `primary_datacenter` already names the promoted datacenter, the setting was made after
-    // this promotion.
+    // This is the first promotion that we hear of, yet `primary_datacenter` already names the new
+    // primary. So the operator must have changed the setting after the promotion.
     if context.claim().is_none() && claim.primary == ownership.configured {
         ownership.configured_in = claim.term;
     }

@@ -17,9 +17,10 @@ use crate::context::command;
 use crate::status::{answered, newer_claim, rank, related_peers, supersedes};
 use crate::{Peer, ServerContext, promotion};
 
-/// The shortest pause between two surveys of the other datacenters. The pause doubles up to
-/// `SURVEY_PAUSE_MAX`, because the reason to survey can last: it may be a promotion in another
-/// federation, which this datacenter never follows.
+/// The shortest pause between two rounds of asking the other datacenters who the primary is. The
+/// pause doubles up to `SURVEY_PAUSE_MAX`, because the reason to ask may never go away. For
+/// example, an unrelated cluster in the WAN pool may keep advertising a new primary that this
+/// datacenter never accepts.
 const SURVEY_PAUSE_MIN: Duration = Duration::from_millis(500);
 const SURVEY_PAUSE_MAX: Duration = Duration::from_secs(8);
 /// How long a datacenter that is becoming the primary tries to fetch the others' last changes.
@@ -27,7 +28,8 @@ const CATCH_UP_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long a server that has restarted with new settings needs to find the other datacenters.
 const REJOIN_TIME: Duration = Duration::from_secs(3);
 
-/// What the driver of an `OwnershipReconciler` must do next.
+/// The next action that the server must perform to keep its record of the primary datacenter up to
+/// date.
 #[derive(Debug)]
 pub enum ReconcileStep {
     Idle,
@@ -40,14 +42,16 @@ pub enum ReconcileStep {
     CatchUp(Vec<String>),
 }
 
-/// The state machine that decides when a datacenter follows another primary, or becomes one.
+/// The state machine that decides when this datacenter accepts another datacenter as the new
+/// primary, or becomes the primary itself.
 #[derive(Debug, Default)]
 pub struct OwnershipReconciler {
-    /// When this server last surveyed the other datacenters, or `None` if it has not done so since
-    /// it started.
+    /// When this server last asked the other datacenters who the primary is, or `None` if it has
+    /// not asked since it started.
     surveyed_at: Option<Duration>,
     survey_pause: Duration,
-    /// The newer promotion that the last survey found, if any.
+    /// The announcement of a new primary, if the other datacenters reported one when they were last
+    /// asked.
     found_claim: Option<Claim>,
     /// When this datacenter began its current attempt to become the primary.
     taking_over_since: Option<Duration>,
@@ -56,9 +60,11 @@ pub struct OwnershipReconciler {
 }
 
 impl OwnershipReconciler {
-    /// Decides what to do next. `announced` is the term and the primary of the newest promotion
-    /// that a running server in the WAN pool advertises. `is_pool_new` is true if a server has
-    /// joined or rejoined that pool since the last step.
+    /// Decides what to do next.
+    ///
+    /// `announced` is the newest change of primary datacenter that a running server in the WAN pool
+    /// advertises: its sequence number, and the name of the new primary. `is_pool_new` is true if a
+    /// server has joined or rejoined that pool since the last call.
     pub fn step(
         &mut self,
         context: ServerContext<'_>,
@@ -96,7 +102,8 @@ impl OwnershipReconciler {
         }
     }
 
-    /// Decides what to do with the answers that a survey of the other datacenters has collected.
+    /// Chooses the next action once the other datacenters have reported who they think the primary
+    /// is.
     pub fn surveyed(&mut self, context: ServerContext<'_>, peers: &[Peer]) -> ReconcileStep {
         self.surveyed_at = Some(context.now);
         self.survey_pause = (2 * self.survey_pause).clamp(SURVEY_PAUSE_MIN, SURVEY_PAUSE_MAX);
@@ -104,8 +111,9 @@ impl OwnershipReconciler {
         self.found_claim = claim.cloned();
 
         if let Some(claim) = claim {
-            // A secondary must store its ownership before it follows a promotion. Otherwise its
-            // `primary_datacenter` would later look like a change, and would undo the promotion.
+            // A secondary must first record its `primary_datacenter` setting in the Raft state, and
+            // only then accept a new primary. Otherwise the old setting would later look like a
+            // fresh edit, and would switch back to the old primary.
             let is_ready = context.view.copies().ownership().is_some() || context.is_primary();
             if !is_ready {
                 return ReconcileStep::Idle;
@@ -130,8 +138,8 @@ impl OwnershipReconciler {
         }
     }
 
-    /// Returns true while the primary may be about to change. A write to rows that the primary
-    /// owns should wait until their owner is known.
+    /// Returns true while another datacenter, or this one, may be about to become the primary.
+    /// Writes that must go to the primary should wait until that is decided.
     pub fn is_moving(&self, context: ServerContext<'_>) -> bool {
         if !context.view.copies().has_begun() {
             return false;
@@ -168,12 +176,13 @@ impl OwnershipReconciler {
     /// datacenters whose last changes it must fetch first.
     fn take_over(&mut self, context: ServerContext<'_>, peers: &[Peer]) -> ReconcileStep {
         self.obstacle = missing_tokens(context, peers).or_else(|| unsettled_rows(context));
-        // The time limits of a takeover start only once nothing blocks it.
+        // The timeouts for becoming the primary start to run only once nothing blocks the change.
         if self.obstacle.is_some() || self.taking_over_since.is_none() {
             self.taking_over_since = Some(context.now);
         }
 
-        // A primary that handed over a moment ago has the last writes, so it is worth waiting for.
+        // The old primary may have stepped down only a moment ago, and has the latest writes. If it
+        // has not answered, wait a while so that those writes can be fetched.
         let is_promoted = is_promoted(context);
         let is_primary_silent = answered(peers).all(|(name, _)| name != context.primary());
         let wait_max = if is_promoted {
@@ -191,8 +200,9 @@ impl OwnershipReconciler {
             .filter(|(name, _)| *name == context.primary())
             .map(|(name, _)| name.to_owned())
             .collect();
-        // After a promotion, the old primary's changes are enough if it answers. A secondary has
-        // nothing that its primary lacks, except for the rows that it reports as conflicts.
+        // After `operator promote`, only the old primary's changes need to be fetched, provided
+        // that it answers. A secondary has nothing that its primary lacks, except for rows that it
+        // already reports as conflicts.
         if !is_promoted || is_primary_silent {
             for (name, status) in related_peers(context, peers) {
                 if name != context.primary() && status.is_in_step {
@@ -203,7 +213,8 @@ impl OwnershipReconciler {
         ReconcileStep::CatchUp(sources)
     }
 
-    /// Returns true if the last survey found a promotion that is not stored in the state yet.
+    /// Returns true if the other datacenters have reported a new primary that is not recorded in
+    /// our Raft state yet.
     fn knows_promotion(&self, context: ServerContext<'_>) -> bool {
         self.found_claim
             .as_ref()
@@ -222,8 +233,8 @@ fn is_promoted(context: ServerContext<'_>) -> bool {
         .is_some_and(|claim| claim.primary == context.name())
 }
 
-/// Returns a message for the operator if this datacenter has only some of the tokens, while
-/// another datacenter has all of them and would make a better primary.
+/// Returns a message for the operator if this datacenter should not become the primary, because it
+/// has not replicated all global tokens and another datacenter has.
 fn missing_tokens(context: ServerContext<'_>, peers: &[Peer]) -> Option<String> {
     let lacks_tokens = context.settings.has_acl && context.has_only_some_tokens();
     if !lacks_tokens || is_promoted(context) {
@@ -238,11 +249,12 @@ fn missing_tokens(context: ServerContext<'_>, peers: &[Peer]) -> Option<String> 
     ))
 }
 
-/// Returns a message for the operator if becoming the primary would lose a replaced row.
+/// Returns a message for the operator if becoming the primary would lose a local edit that
+/// replication has overwritten.
 ///
-/// A takeover clears all conflicts. The other datacenters then report the rows in which they
-/// differ, but none of them has a version that was replaced here. An explicit promotion is exempt,
-/// because `operator promote` makes this check itself.
+/// The overwritten version survives only in a conflict record here, and becoming the primary
+/// deletes all those records. The check is skipped after `operator promote`, because that command
+/// makes it itself.
 fn unsettled_rows(context: ServerContext<'_>) -> Option<String> {
     let has_replaced_rows = |scope: CopyScope| {
         let mut conflicts = context.view.copies().conflicts(&scope);
@@ -264,8 +276,8 @@ fn keeps_own_tokens(context: ServerContext<'_>) -> bool {
     context.settings.has_acl && !context.is_primary() && context.has_own_tokens()
 }
 
-/// Returns the write that tells the other servers about this server's `primary_datacenter`, unless
-/// the state already has that value.
+/// Returns the command that records this server's `primary_datacenter` setting in the Raft state,
+/// where the other servers can see it. Returns `None` if that value is already recorded.
 fn report_setting(context: ServerContext<'_>) -> Option<Command> {
     let obeyed = context.ownership().configured;
     let primary = &context.settings.primary;
@@ -300,7 +312,8 @@ fn new_setting(context: ServerContext<'_>) -> Option<&str> {
         .map(|(name, _)| name)
 }
 
-/// Returns the write with which the leader stores settings that are not in the state yet.
+/// On the leader, returns the command that puts changed settings into effect: a new
+/// `primary_datacenter` that a majority of the servers have, or a change in what to replicate.
 fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
     if !context.is_leader {
         return None;
@@ -321,10 +334,11 @@ fn obey_settings(context: ServerContext<'_>) -> Option<Command> {
     Some(command(CopyCommand::SetOwnership(wanted)))
 }
 
-/// Returns the ownership that results from changing `primary_datacenter` to `configured`.
+/// Returns the new record of which datacenter is the primary, after `primary_datacenter` has
+/// changed to `configured`.
 ///
-/// A configuration file that was updated after one promotion, but is read only after the next
-/// promotion, must not undo that later promotion.
+/// An operator may promote A, edit the setting to name A, and then promote B before the servers
+/// read the edit. That late edit does not make A the primary again.
 pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &str) -> Ownership {
     let mut ownership = context.ownership();
     let is_late = context.claim().is_some_and(|claim| {
@@ -342,9 +356,11 @@ pub fn ownership_after_config_change(context: ServerContext<'_>, configured: &st
     ownership
 }
 
-/// Returns the write that makes a secondary with its own tokens start to copy tokens, if its
-/// primary has copied them from it. A former primary without a replication token must not keep
-/// changing the tokens that the new primary has taken over.
+/// Returns the command that starts ACL replication in a secondary that still manages its own
+/// tokens, if the primary has replicated ACL data from this datacenter in the past.
+///
+/// This applies to a former primary without a replication token. It must not keep changing tokens
+/// that belong to the new primary.
 fn join_own_federation(context: ServerContext<'_>, peers: &[Peer]) -> Option<Command> {
     let (_, primary) = answered(peers).find(|(name, _)| *name == context.primary())?;
     let ownership = context.view.copies().ownership()?;

@@ -18,28 +18,32 @@ use crate::parts::batches;
 use crate::plan::{has_expired, has_hidden_secret, is_locked, with_secret};
 use crate::{CopyError, ServerContext};
 
-/// All rows of a source that records no lineage.
+/// All replicated rows of another datacenter, read with the queries that older versions of Tribune
+/// understand. The rows come without any write history.
 #[derive(Clone, Debug, Default)]
 pub struct EarlierRows {
     pub rows: Vec<CopiedRow>,
-    /// The values that identify the source's cluster: the creation time of its anonymous token, the
-    /// ids of its CA roots, or its cluster id, depending on the scope. Empty if they are unknown.
+    /// The values that identify the cluster which sent the rows, or none if they are unknown. For
+    /// ACLs this is the creation time of its anonymous token, for configuration entries the ids of
+    /// its CA roots, and for keys its cluster id.
     pub origins: Vec<String>,
-    /// True if the rows are keys from a cluster that was restored, and so may have a new id.
+    /// True if `rows` are KV entries, and the cluster that sent them was restored from a snapshot.
+    /// A restore may have changed the cluster's id.
     pub is_restored: bool,
     pub index: Index,
 }
 
-/// Returns true if the rows of a scope were copied without lineage from a cluster that one of the
-/// values in `origins` identifies.
+/// Returns true if one of the identifiers in `origins` matches the cluster from which the rows in
+/// `scope` were replicated before write history was recorded.
 pub(crate) fn is_origin(view: &View, scope: &CopyScope, source: &str, origins: &[String]) -> bool {
     self::origins(view, scope, source)
         .iter()
         .any(|origin| origins.contains(origin))
 }
 
-/// Returns the values that identify the cluster from which the rows of a scope were copied without
-/// lineage. The list is empty if no such copy was made.
+/// Returns the identifiers of the cluster from which the rows in `scope` were replicated by the
+/// method of older Tribune versions, which records no write history. The list is empty if that
+/// never happened.
 pub(crate) fn origins(view: &View, scope: &CopyScope, source: &str) -> Vec<String> {
     match scope {
         CopyScope::Access | CopyScope::Policies => match view.acl().origin() {
@@ -61,17 +65,18 @@ fn origin_key(source: &str, prefix: &Key) -> Key {
     Key::from(format!("{KEY_ORIGINS}{source}/{prefix}origin").as_str())
 }
 
-/// A row that differs from the source: `old` is the local row, and `new` is what it must become.
+/// A row that replication must change: `old` is the local row, and `new` is what it must become.
 struct Change {
     id: RowId,
     old: Option<CopiedRow>,
     new: Option<CopiedRow>,
 }
 
-/// Returns the next commands that make the copy equal to the source, or none if it is equal.
+/// Returns the next commands that make the local rows equal to `answer`, the rows read from the
+/// datacenter `source`. The list is empty if they are already equal.
 ///
 /// # Errors
-/// Fails if the commands would replace rows that did not come from this source, or if the answer
+/// Fails if the commands would replace rows that did not come from that datacenter, or if `answer`
 /// hides the secrets of tokens.
 pub fn plan(
     context: ServerContext<'_>,
@@ -123,7 +128,8 @@ fn record_origin(context: ServerContext<'_>, source: &str, prefix: &Key, origin:
     Command::Kv(KvCommand::Cas(set, index))
 }
 
-/// Compares all local rows of a scope with the source's rows, and returns those that differ.
+/// Compares all local rows in `scope` with the other datacenter's rows in `answer`, and returns
+/// those that differ.
 fn changes(
     context: ServerContext<'_>,
     scope: &CopyScope,
@@ -171,8 +177,9 @@ fn must_apply(context: ServerContext<'_>, change: &Change) -> bool {
     }
     match (old, new) {
         (Some(old), Some(new)) => !old.has_content_of(new),
-        // A leader that runs an earlier version keeps the local `initial_management` token. So that
-        // token is not deleted here, but in the first copy with lineage.
+        // Do not delete this datacenter's `initial_management` token yet, because a leader that
+        // runs an older version of Tribune would keep it anyway. Normal replication deletes it
+        // after the upgrade.
         (Some(CopiedRow::Acl(old)), None) => {
             let initial = context.settings.initial_management.expose();
             old.token()
@@ -182,8 +189,8 @@ fn must_apply(context: ServerContext<'_>, change: &Change) -> bool {
     }
 }
 
-/// Returns true if a change would lose a row of this datacenter. Replacing an ACL row does not
-/// count, because both sides have the built-in ACL rows.
+/// Returns true if `change` deletes or overwrites an existing local row. Overwriting an ACL row
+/// does not count, because every datacenter starts with its own version of the built-in ACL rows.
 fn loses_local_row(change: &Change) -> bool {
     match &change.old {
         Some(CopiedRow::Acl(_)) => change.new.is_none(),
@@ -202,8 +209,9 @@ fn access_commands(context: ServerContext<'_>, changes: Vec<Change>) -> Vec<Comm
             _ => None,
         });
     let mut changes: Vec<_> = changes.collect();
-    // The anonymous token comes first, because it identifies the source. Every other row comes
-    // after the rows that it links to, and deletions come last.
+    // The anonymous token comes first, because its creation time is how we later recognize the
+    // cluster that these rows came from. Every other row comes after the rows that it links to, and
+    // deletions come last.
     changes.order_by_key(|change| match change {
         CopyChange::Put(row) => (false, row.id != ANONYMOUS_ID, Some(row.kind())),
         CopyChange::Delete(..) => (true, true, None),
@@ -218,8 +226,9 @@ fn access_commands(context: ServerContext<'_>, changes: Vec<Change>) -> Vec<Comm
         .collect()
 }
 
-/// Returns the command for the first batch of changed configuration entries. Later batches cannot
-/// be planned yet, because each command needs the index that the previous one leaves.
+/// Returns the command for the first batch of changed configuration entries. Each command contains
+/// the current index of the entries table as a precondition, so the next one can be built only
+/// after this one is applied.
 fn entry_commands(context: ServerContext<'_>, changes: Vec<Change>) -> Vec<Command> {
     let batches = batches(changes.into_iter().map(|change| (change.id, change.new)));
     let Some(first_batch) = batches.into_iter().next() else {

@@ -25,10 +25,12 @@ pub enum Route {
     PrimaryAndHere,
 }
 
-/// Decides where `command` goes. `is_own` returns true for a row that its source never had.
+/// Decides whether `command` is applied in this datacenter, sent to the primary, or refused.
+/// `is_own` returns true for a row that exists here but never existed in the datacenter that we
+/// replicate from.
 ///
-/// If a server of a secondary creates a token, for a login or a new node, this function changes
-/// the command so that the token is local.
+/// If a server of a secondary creates a token, for a login or a new node, this function changes the
+/// command so that the token is local.
 pub fn route(
     context: ServerContext<'_>,
     command: &mut Command,
@@ -54,8 +56,9 @@ pub fn route(
                 context.primary()
             ))
         }
-        // Operators expect a secondary to get its tokens from the primary, so they never bootstrap
-        // it. If bootstrapping were allowed, the first anonymous caller could do it.
+        // Operators do not bootstrap ACLs in a secondary, because it gets its tokens from the
+        // primary. If it were allowed, any anonymous caller could therefore do it and get a
+        // management token.
         AclCommand::Bootstrap { .. } => refuse(format!(
             "cannot bootstrap while primary_datacenter is {:?}: bootstrap that datacenter, and set \
              acl.tokens.replication here",
@@ -77,8 +80,9 @@ pub fn route(
     }
 }
 
-/// Returns true if the datacenter `from` may forward a write to `target`, which the last refusal
-/// gave as the owner. `hops` is the number of datacenters that the write has been sent to.
+/// Returns true if the datacenter `from` may retry a forwarded write at `target`. It is called when
+/// another datacenter has refused the write and named `target` as the primary. `hops` is the number
+/// of datacenters that have been tried so far.
 pub fn may_send_on(from: &str, hops: usize, target: &str) -> bool {
     hops < HOPS_MAX && target != from
 }
@@ -95,16 +99,17 @@ pub fn earlier_outcome(view: &View, origin: &Origin) -> Option<Outcome> {
 pub enum EntryRoute {
     Here,
     Primary,
-    /// The write deletes from an entry that the primary never had. The primary is told about the
-    /// deletion if it is reachable.
+    /// The write deletes all or part of a configuration entry that only this datacenter has. It is
+    /// applied here, and is also sent to the primary if that is reachable.
     PrimaryAndHere,
-    /// The write deletes from an entry of which this datacenter keeps its own version. The primary
-    /// must answer first, even if it has nothing to delete.
+    /// The write deletes all or part of a configuration entry whose local version differs from the
+    /// primary's. It goes to the primary first. It is applied here only after the primary has
+    /// responded, even if the primary had nothing to delete.
     PrimaryThenHere,
 }
 
-/// Decides where a write of configuration entries goes. `is_own` returns true for an entry that
-/// the primary never had.
+/// Decides which datacenters apply a write of configuration entries. `is_own` returns true for an
+/// entry that exists here but never existed in the primary datacenter.
 pub fn entry_route(
     context: ServerContext<'_>,
     write: &EntryWrite,
@@ -125,7 +130,8 @@ pub fn entry_route(
     }
 }
 
-/// For a write that only deletes, returns the local entry that it would shrink or remove.
+/// If `write` only deletes, returns the id of the local configuration entry that it would remove,
+/// or remove an intention from.
 fn entry_deleted_from(context: ServerContext<'_>, write: &EntryWrite) -> Option<RowId> {
     if !write.only_deletes() {
         return None;
@@ -144,8 +150,9 @@ fn entry_deleted_from(context: ServerContext<'_>, write: &EntryWrite) -> Option<
     Some(RowId::Entry(key))
 }
 
-/// Returns a command that records a deletion which changes nothing in the primary. A secondary may
-/// still have the entry or intention, if the primary has lost it in a restore.
+/// If `write` deletes a configuration entry or intention that the primary does not have, returns a
+/// command that records the deletion anyway. The primary may have lost the item in a restore, and
+/// secondaries that still have it must learn of the deletion.
 pub fn absent_deletion(write: &EntryWrite, planned: &EntryCommand) -> Option<Command> {
     if !planned.put.is_empty() || !planned.delete.is_empty() {
         return None;

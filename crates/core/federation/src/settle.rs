@@ -24,10 +24,10 @@ use crate::logins::awaits_primary;
 use crate::parts::{Parts, batches};
 use crate::plan::with_kept_name;
 
-/// The name that selects every conflicting row in a settlement.
+/// The wildcard with which an operator selects all rows when resolving replication conflicts.
 const ALL_ROWS: &str = "*";
 
-/// Why a settlement is refused.
+/// Why an operator's request to resolve replication conflicts is refused.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub enum SettleError {
     #[error("no difference has the name {0:?}: see `tribune operator copies`")]
@@ -73,13 +73,14 @@ pub enum SettleError {
     Denied(#[from] Denial),
 }
 
-/// Returns the rows that a settlement selects. If the source's side is kept, pending revocations
-/// are skipped.
+/// Returns the rows that an operator has selected in a request to resolve replication conflicts.
+/// With `-keep=source`, tokens that were revoked here are skipped, because taking the primary's
+/// version would bring them back.
 ///
 /// # Errors
 /// Fails if a name matches no conflict, if the caller may not write one of the rows, or if a
-/// deleted row would return without being named. Also fails if a skipped revocation was named
-/// explicitly, or if nothing but skipped revocations was selected.
+/// deleted row would return without being named. Also fails if a skipped token was named
+/// explicitly, or if only skipped tokens were selected.
 pub fn choose(
     context: ServerContext<'_>,
     permissions: &Permissions,
@@ -98,7 +99,8 @@ pub fn choose(
     for (scope, stream) in copies.streams() {
         let is_unrelated = takes_unnamed && may_be_promoted_early(context.view, scope);
         for (id, conflict) in copies.conflicts(scope) {
-            // The operator may refer to a row as `kind/name`, or by its name alone.
+            // In `settlement.names`, the operator may identify a conflicting row as `kind/name`, or
+            // by its name alone.
             let row_label = label(context, id, conflict);
             let (_, row_name) = kind_and_name(context.view, id, conflict);
             let is_named = names.contains(&row_label) || names.contains(&row_name);
@@ -139,11 +141,12 @@ pub fn choose(
     }
 }
 
-/// Checks that the source also gets the policies and roles that the chosen rows link to. Those may
-/// contain deny rules, so a token could have more permissions without them.
+/// Before the ACL rows in `chosen` are written to the primary datacenter, checks that it also gets
+/// the policies and roles that they link to. Those may contain deny rules, so a token could have
+/// more permissions without them.
 ///
 /// # Errors
-/// Fails if a linked policy or role differs from the source, and is not chosen.
+/// Fails if a linked policy or role differs between the two datacenters, and is not in `chosen`.
 pub fn check_links(
     context: ServerContext<'_>,
     chosen: &BTreeSet<RowId>,
@@ -164,8 +167,9 @@ pub fn check_links(
     Ok(())
 }
 
-/// Returns the labels of the policies and roles that differ from the source but are not chosen,
-/// among those that `grants` link to directly or through another such row.
+/// Returns, as `kind/name`, the linked policies and roles that differ from the primary datacenter's
+/// and are not in `chosen`. The search starts at `grants`, and also follows the links of each row
+/// that it finds.
 fn unchosen_links(
     context: ServerContext<'_>,
     grants: &[Grant],
@@ -192,10 +196,11 @@ fn unchosen_links(
     labels
 }
 
-/// Checks that a peer has not seen more of the source's lost writes than this datacenter has.
+/// Guards against restoring outdated rows to a source datacenter that has lost writes. Checks that
+/// `peer`, a third datacenter, has not replicated more of the lost writes than this one has.
 ///
 /// # Errors
-/// Fails if the peer has seen more, because one of those writes may have replaced a chosen row.
+/// Fails if it has, because one of those writes may be newer than our version of a row in `chosen`.
 pub fn check_peer(
     context: ServerContext<'_>,
     (scope, chosen): (&CopyScope, &BTreeSet<RowId>),
@@ -213,11 +218,13 @@ pub fn check_peer(
         .map(|cursor| cursor.epoch);
 
     for epoch in head.lineage.epochs_beyond(&seen) {
-        // Writes in the source's current epoch are not lost: this copy has yet to receive them.
+        // Writes from the part of the source datacenter's log that we are still replicating are not
+        // lost. They just have not arrived here yet.
         if Some(epoch) == current_epoch {
             continue;
         }
-        // The peer's own writes count only if the peer was the owner of a chosen row.
+        // Writes that `peer` made itself are harmless, unless a row in `chosen` was also written
+        // there between the same two restores.
         let era = Era::of(epoch);
         if !head.has_era(era) || has_row_from_era(context, scope, chosen, era) {
             return Err(SettleError::Behind(peer.to_owned()));
@@ -226,7 +233,8 @@ pub fn check_peer(
     Ok(())
 }
 
-/// Returns true if the copy's version of any chosen row was written in `era`.
+/// Returns true if this datacenter's version of any row in `chosen` was written in `era`, one
+/// cluster's lifetime between two restores or recoveries.
 fn has_row_from_era(
     context: ServerContext<'_>,
     scope: &CopyScope,
@@ -238,11 +246,11 @@ fn has_row_from_era(
         .any(|row| row.version.changed.era() == era)
 }
 
-/// Checks that the source has never seen the chosen versions. A source that used to be a copy
-/// itself, and was then promoted, may have seen them.
+/// Before our versions of the rows in `chosen` are written to the datacenter `source`, checks that
+/// it has never seen them. It may have replicated them while it was still a secondary.
 ///
 /// # Errors
-/// Fails if the source has seen one, because the source or an operator has since replaced that row.
+/// Fails if it has seen one. That version was then deliberately replaced there, and is outdated.
 pub fn check_source(
     context: ServerContext<'_>,
     (scope, chosen): (&CopyScope, &BTreeSet<RowId>),
@@ -252,8 +260,8 @@ pub fn check_source(
         let Some(write) = kept(context, id, conflict).map(|row| row.version.changed) else {
             continue;
         };
-        // A restore can add permissions to a token without changing its version. The two sides
-        // then differ, although neither has replaced the other.
+        // A restore can add permissions to a token without changing its version number. The token
+        // then differs between the two datacenters, but ours is not outdated.
         let is_same = conflict.kind != ConflictKind::Replaced
             && conflict
                 .other
@@ -269,10 +277,12 @@ pub fn check_source(
     Ok(())
 }
 
-/// Checks that the copy does not drop a policy or role while it keeps a row that links to it.
+/// Before the rows in `chosen` are reset to the primary datacenter's state, checks that this
+/// deletes no policy or role that a remaining row links to.
 ///
 /// # Errors
-/// Fails if a chosen row exists only here, and a conflicting row that is not chosen links to it.
+/// Fails if a row in `chosen` exists only here, and is linked from a row that also differs from the
+/// primary but is not in `chosen`.
 pub fn check_users(
     context: ServerContext<'_>,
     chosen: &BTreeSet<RowId>,
@@ -305,7 +315,8 @@ pub fn check_users(
     Ok(())
 }
 
-/// Returns the copy's version of a conflicting row, or `None` if the copy has deleted the row.
+/// Returns this datacenter's side of a replication conflict: its own version of the row, even if
+/// that was since overwritten. Returns `None` if this datacenter deleted the row.
 fn kept(context: ServerContext<'_>, id: &RowId, conflict: &Conflict) -> Option<VersionedRow> {
     match conflict.kind {
         ConflictKind::Replaced => conflict.other.clone(),
@@ -318,8 +329,8 @@ fn label(context: ServerContext<'_>, id: &RowId, conflict: &Conflict) -> String 
     format!("{kind}/{name}")
 }
 
-/// Returns the writes that make the source of a scope adopt the copy's version of the chosen rows.
-/// The caller sends them with the operator's token.
+/// Returns the commands that write this datacenter's version of the rows in `chosen` to the
+/// datacenter that it replicates them from. The caller sends them with the operator's token.
 pub fn for_source(
     context: ServerContext<'_>,
     scope: &CopyScope,
@@ -332,8 +343,9 @@ pub fn for_source(
             (id.clone(), row)
         })
         .collect();
-    // Deletions come first, because a name must be free before another row takes it. Tokens are
-    // deleted last, because the operator's own token must work until the end.
+    // Policies and other rows are deleted before anything is stored, because a name must be free
+    // before another row takes it. Only tokens are deleted last, because the operator's token may
+    // be among them and must authorize every batch.
     rows.order_by_key(|(id, row)| match (id, row) {
         (RowId::Acl(AclKind::Token, _), None) => 2,
         (_, None) => 0,
@@ -342,7 +354,8 @@ pub fn for_source(
     batches(rows).into_iter().map(adopt_command).collect()
 }
 
-/// Returns the command that stores the given rows in the source, and deletes those that are `None`.
+/// Returns a command for the datacenter that we replicate from. It stores the rows in `batch`
+/// there, and deletes those that are `None`.
 fn adopt_command(batch: Vec<(RowId, Option<CopiedRow>)>) -> Command {
     let mut put = Vec::new();
     let mut delete = Vec::new();
@@ -355,8 +368,9 @@ fn adopt_command(batch: Vec<(RowId, Option<CopiedRow>)>) -> Command {
     command(CopyCommand::Adopt { put, delete })
 }
 
-/// Renames a policy or role if another row has taken its name, so that it can be stored again and
-/// its tokens work. Any other row is returned unchanged.
+/// Prepares a local row to be written back to the primary datacenter. If it is a policy or role
+/// whose name another row has taken, it is renamed, so that the write succeeds and its tokens keep
+/// working. Any other row is returned unchanged.
 fn with_free_name(
     context: ServerContext<'_>,
     row: &CopiedRow,
@@ -375,10 +389,11 @@ fn with_free_name(
     with_kept_name(lost)
 }
 
-/// Validates the configuration entries as the source will have them after adopting the chosen rows.
+/// Checks that the primary datacenter's configuration entries will still be valid after it takes
+/// our version of the entries in `chosen`.
 ///
 /// # Errors
-/// Fails if the source would refuse an ordinary write of one of the chosen entries.
+/// Fails if the primary would refuse an ordinary write of one of those entries.
 pub fn check_entries(
     context: ServerContext<'_>,
     chosen: &BTreeSet<RowId>,
@@ -387,8 +402,9 @@ pub fn check_entries(
     let mut adopted = Vec::new();
     for (id, conflict) in context.view.copies().conflicts(&CopyScope::Entries) {
         let RowId::Entry(key) = id else { continue };
-        // The source ends up with the copy's version of a chosen row, and with its own version of
-        // any other row. `conflict.other` is the copy's version only in a `Replaced` conflict.
+        // Turn `entries` into what the primary will have: our version of each entry in `chosen`,
+        // and its own version of the rest. `conflict.other` is the version that is not in effect
+        // here, which is ours in a `Replaced` conflict and the primary's otherwise.
         let is_chosen = chosen.contains(id);
         let is_other_kept = is_chosen == (conflict.kind == ConflictKind::Replaced);
         if is_other_kept {
@@ -409,9 +425,11 @@ pub fn check_entries(
     Ok(())
 }
 
-/// Returns the writes that settle the chosen rows in the copy. If the copy's rows are kept, these
-/// writes come after those for the source, and most conflicts are only cleared when the source's
-/// changes arrive.
+/// Returns the commands that resolve the replication conflicts of the rows in `chosen` in this
+/// datacenter.
+///
+/// If the operator keeps the local versions, the commands from `for_source` must run first. Most
+/// conflicts then disappear only when those writes are replicated back here.
 pub fn for_copy(
     context: ServerContext<'_>,
     scope: &CopyScope,
@@ -420,7 +438,8 @@ pub fn for_copy(
 ) -> Vec<Command> {
     let mut changes = Vec::new();
     for (id, conflict) in conflicts(context, scope, chosen) {
-        // A token may have been revoked since it was chosen.
+        // A token may have been revoked here since the operator selected it, and must not be
+        // brought back.
         if awaits_primary(context.view.copies(), conflict) {
             continue;
         }

@@ -14,10 +14,11 @@ use tribune_state::copies::{Claim, CopyScope, Lineage, RowId};
 
 use crate::ServerContext;
 
-/// A claim proves knowledge of at most this many token secrets, with one proof for each.
+/// A datacenter that announces itself as the new primary proves that it knows the secrets of some
+/// tokens. This is the maximum number of those proofs, one for each token.
 const PROOFS_MAX: usize = 256;
-/// A `FederationStatus` reports at most this many recently deleted tokens. For older deletions, a
-/// copy relies on the lineage.
+/// A `FederationStatus` reports at most this many recently deleted tokens. A secondary infers older
+/// deletions from the `lineage` field, which shows whether the primary ever had a token.
 const REVOKED_MAX: usize = 64;
 
 /// What a datacenter reports about itself to the others: which primary it follows, and what it has
@@ -26,13 +27,16 @@ const REVOKED_MAX: usize = 64;
 pub struct FederationStatus {
     pub primary: String,
     pub claim: Option<Claim>,
-    /// The writes of tokens, policies and configuration entries that the datacenter has seen.
+    /// Version vectors that show which writes of tokens, policies and configuration entries the
+    /// datacenter has made or replicated.
     pub lineage: Lineage,
     pub has_all_tokens: bool,
-    /// The scopes that the datacenter's settings enable. A primary also lists configuration entries
-    /// if it has any, even when the mesh is off.
+    /// The kinds of replicated data that the datacenter uses: ACLs if they are enabled, and
+    /// configuration entries if the mesh is. A primary that has configuration entries lists them
+    /// even when the mesh is off.
     pub scopes: Vec<CopyScope>,
-    /// True if the datacenter has copied from its primary, and has no conflicts.
+    /// True if the datacenter has finished its first replication from the primary, and no row is
+    /// recorded as differing from the primary's.
     pub is_in_step: bool,
     /// Digests of the accessors of the tokens that the datacenter has deleted most recently.
     pub revoked: Vec<[u8; 32]>,
@@ -49,12 +53,14 @@ pub struct Peer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoStatus {
     Unanswered,
-    /// Some servers of the peer run an earlier version, which records no lineage.
+    /// Some servers in that datacenter run an older version of Tribune, which cannot report this
+    /// status.
     EarlierVersion,
 }
 
 impl FederationStatus {
-    /// Returns the status of this datacenter, or `None` until all its servers record lineage.
+    /// Returns the status of this datacenter. Returns `None` until all its servers are upgraded to
+    /// a version of Tribune that records write history for replication.
     pub fn of(context: ServerContext<'_>) -> Option<FederationStatus> {
         let copies = context.view.copies();
         if !copies.has_begun() {
@@ -62,7 +68,8 @@ impl FederationStatus {
         }
 
         let mut scopes: Vec<_> = context.owned_scopes().collect();
-        // Entries can be written while the mesh is off, although they are not copied then.
+        // Configuration entries can be written while the mesh is off, but are not replicated then.
+        // List them anyway, so that a datacenter without them is not promoted to primary unnoticed.
         if context.is_primary() && context.view.entries().count() > 0 {
             scopes.push(CopyScope::Entries);
         }
@@ -87,8 +94,8 @@ impl FederationStatus {
         self.revoked.contains(&digest(token))
     }
 
-    /// Returns true if the reporting datacenter shares a history with `context`, which means that
-    /// the two belong to the same federation.
+    /// Returns true if the datacenter that sent this status has write history in common with our
+    /// own datacenter. That means that the two belong to the same federation.
     pub fn is_related_to(&self, context: ServerContext<'_>) -> bool {
         self.lineage.is_related_to(&lineage(context))
     }
@@ -104,7 +111,7 @@ fn lineage(context: ServerContext<'_>) -> Lineage {
     lineage
 }
 
-/// Returns the name and the status of each peer that has answered.
+/// Returns the name and the status of each datacenter in `peers` that has reported its status.
 pub(crate) fn answered(peers: &[Peer]) -> impl Iterator<Item = (&str, &FederationStatus)> {
     peers
         .iter()
@@ -119,13 +126,14 @@ pub(crate) fn related_peers<'a>(
     answered(peers).filter(move |(_, status)| status.is_related_to(context))
 }
 
-/// Returns the newest credible promotion that concerns this datacenter, and that it has not heard
-/// of before.
+/// Returns the newest announcement of a new primary that `peers` have reported, if it is news to
+/// this datacenter and concerns its primary. An announcement is trusted only if our current primary
+/// reports it, or if its author proves that it knows the secret of a privileged token.
 pub fn newer_claim<'a>(context: ServerContext<'_>, peers: &'a [Peer]) -> Option<&'a Claim> {
     let claims = answered(peers).filter_map(|(name, status)| {
         let claim = status.claim.as_ref()?;
-        // If the peer follows a different primary than its claim says, a later change of its
-        // configuration has overridden the promotion.
+        // If a datacenter reports another primary than the one in its stored announcement, a later
+        // change of `primary_datacenter` has made that announcement obsolete.
         if claim.primary != status.primary || !supersedes(context, claim) {
             return None;
         }
@@ -135,8 +143,8 @@ pub fn newer_claim<'a>(context: ServerContext<'_>, peers: &'a [Peer]) -> Option<
     claims.max_by_key(|claim| rank(claim))
 }
 
-/// Returns true if `claim` is newer than the last promotion that this datacenter knows, and
-/// concerns this datacenter's primary.
+/// Returns true if `claim`, the announcement of a new primary datacenter, is newer than the last
+/// one known here and concerns our current primary.
 pub(crate) fn supersedes(context: ServerContext<'_>, claim: &Claim) -> bool {
     let known = context.claim();
     if known.is_some_and(|known| rank(claim) <= rank(known)) {
@@ -145,20 +153,24 @@ pub(crate) fn supersedes(context: ServerContext<'_>, claim: &Claim) -> bool {
     if claim.primary == context.primary() || claim.former.contains(context.primary()) {
         return true;
     }
-    // Two promotions that knew nothing of each other may have replaced the same former primary.
+    // Two datacenters may have been promoted to replace the same primary, unaware of each other. If
+    // we accepted one of them, the higher-ranked `claim` wins, even though it does not mention our
+    // current primary.
     known.is_some_and(|known| {
         known.primary == context.primary() && !known.former.is_disjoint(&claim.former)
     })
 }
 
-/// Returns the key by which promotions are ordered. The name breaks a tie between equal terms, so
-/// that all datacenters choose the same one of two concurrent promotions.
+/// Returns the key that orders announcements of a new primary datacenter. `term` counts the changes
+/// of primary, and is not a Raft term. The new primary's name breaks a tie, so that all datacenters
+/// pick the same winner of two concurrent announcements.
 pub(crate) fn rank(claim: &Claim) -> (u64, &str) {
     (claim.term, &claim.primary)
 }
 
-/// Returns true if the author of a claim knows this datacenter's replication token, or a token with
-/// `acl:write`. If ACLs are disabled, every claim is accepted.
+/// Returns true if `claim`, the announcement of a new primary, proves that its author knows our
+/// replication token or a token with `acl:write`. If ACLs are disabled, every announcement is
+/// accepted.
 fn proves_a_secret(context: ServerContext<'_>, claim: &Claim) -> bool {
     if !context.settings.has_acl || has_proof(claim, context.settings.replication_token.expose()) {
         return true;
@@ -174,8 +186,8 @@ fn has_proof(claim: &Claim, secret: &str) -> bool {
     !secret.is_empty() && claim.proofs.contains(&claim.proof(secret))
 }
 
-/// Builds the claim that promotes this datacenter. The claim supersedes every promotion that this
-/// datacenter or its peers know about.
+/// Builds the announcement that this datacenter is the new primary. It outranks every earlier
+/// announcement known here or to the other datacenters of the federation.
 pub(crate) fn new_claim(context: ServerContext<'_>, peers: &[Peer]) -> Claim {
     let mut former = BTreeSet::new();
     let mut known_claims: Vec<&Claim> = context.claim().into_iter().collect();
@@ -203,8 +215,9 @@ pub(crate) fn new_claim(context: ServerContext<'_>, peers: &[Peer]) -> Claim {
         proofs: BTreeSet::new(),
     };
 
-    // A datacenter without token replication knows no secret except its own replication token. So
-    // the claim vouches with every token that could be one, starting with the most likely ones.
+    // Other datacenters check the announcement against token secrets that they know. One without
+    // token replication may know only its own replication token. So include a proof for every token
+    // that could serve as a replication token, the most likely ones first.
     let tokens = context.view.acl().list(AclKind::Token).map(|row| &**row);
     let mut readers: Vec<_> = tokens
         .filter(|row| {
@@ -234,8 +247,11 @@ pub(crate) fn allows(context: ServerContext<'_>, token: &AclRow, need: Need<'_>)
     allows_in(context, context.name(), token, need)
 }
 
-/// Returns true if `token` grants an ACL permission in `datacenter`. Only policies with rules about
-/// ACLs are compiled, because a promotion runs this check for every token.
+/// Returns true if `token` has the permission `need` in `datacenter`. `need` must be `acl:read` or
+/// `acl:write`.
+///
+/// Only policies with an `acl` rule are compiled. That saves time when a change of primary
+/// datacenter runs this check for every token.
 pub(crate) fn allows_in(
     context: ServerContext<'_>,
     datacenter: &str,

@@ -40,7 +40,11 @@ impl SavedViews {
     }
 }
 
-/// Copies the views that may be saved. `live_age` is the age to record for streams that are live.
+/// Collects the cached query data and token permissions that the agent may save across a restart.
+/// KV entries are left out.
+///
+/// Each item is saved with its age. An item that a server is still keeping up to date has no age of
+/// its own, and is saved with `live_age`.
 pub(super) fn save(all: &Views, now: Duration, wall_ms: u64, live_age: Duration) -> SavedViews {
     let mut tokens = Vec::new();
     for (id, token) in all.tokens.iter() {
@@ -84,7 +88,9 @@ pub(super) fn save(all: &Views, now: Duration, wall_ms: u64, live_age: Duration)
     }
 }
 
-/// True if a token's access to the view of a topic may be carried over a restart.
+/// True if the agent may remember across a restart that `token` can read the cached data for
+/// `topic`. That is never the case for KV entries, or for data that arrived when the token may
+/// already have been revoked.
 fn may_save_access(all: &Views, token: &Token, topic: &FeedTopic) -> bool {
     if topic.has_keys() {
         return false;
@@ -97,7 +103,8 @@ fn may_save_access(all: &Views, token: &Token, topic: &FeedTopic) -> bool {
 }
 
 pub(super) fn restore(saved: SavedViews, wall_ms: u64, age_max: Duration) -> Views {
-    // If the clock was set back, nobody knows how old the views and their tokens' permissions are.
+    // If the clock was set back since the save, the age of the saved data and permissions is
+    // unknown, so none of them are restored.
     let Some(since_ms) = wall_ms.checked_sub(saved.wall_ms) else {
         return Views::default();
     };
@@ -154,7 +161,8 @@ pub(super) fn restore(saved: SavedViews, wall_ms: u64, age_max: Duration) -> Vie
     all
 }
 
-/// A stream that is not running yet, and whose data has aged by the agent's downtime.
+/// Returns the update state for cached data that was loaded from disk. No server is sending updates
+/// yet, and the data's age is its saved age plus the time that the agent was down.
 fn restored_stream(saved_age: Duration, downtime: Duration) -> Stream {
     Stream {
         confirmed: Confirmation {

@@ -12,15 +12,15 @@ use tribune_state::acl::RowFilter;
 use tribune_state::feed::{Batch, Position, Seal, TopicIndex, TopicRows};
 use tribune_state::{Answer, Index, LogIndex, Permissions, Query};
 
-/// The rows of a topic.
+/// A client agent's local copy of the data behind a query, such as the instances of one service.
 #[derive(Clone, Debug, Default, Serialize, DeserializePositional)]
 pub struct Content {
     pub rows: TopicRows,
     pub index: TopicIndex,
     pub position: Position,
-    /// The index of the Raft log entry that corresponds to `position`.
+    /// The index of the Raft log entry as of which `rows` are current.
     pub at: LogIndex,
-    /// The index of the Raft log entry at which the rows or their index last changed.
+    /// The index of the Raft log entry at which `rows` or the `index` field last changed.
     pub changed_at: LogIndex,
 }
 
@@ -39,17 +39,19 @@ impl Content {
     }
 }
 
-/// The instances of a service as a keeper hands them out.
+/// All instances of a service, signed by a server. A client agent stores them so that it can hand
+/// them to other agents while no server is reachable.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct SealedRows {
     pub seal: Seal,
-    /// A server's signature of the seal.
+    /// A server's signature of `seal`, which contains a hash of `rows`.
     pub signature: Bytes,
     pub rows: TopicRows,
 }
 
 impl SealedRows {
-    /// A sort key for lists of the same service. The list with the highest value is the newest.
+    /// Returns a key that orders signed instance lists of one service by age. The newest list has
+    /// the highest key.
     pub fn recency(&self) -> (Index, u64) {
         (self.seal.index, self.seal.at_ms)
     }
@@ -72,11 +74,11 @@ impl SealedRows {
     }
 }
 
-/// When a server last confirmed something.
+/// The moment at which a server last confirmed that data in the agent's cache was current.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Confirmation {
     pub at: Duration,
-    /// How stale the server's own data was at that time.
+    /// How stale the server's own data was when it gave the confirmation.
     pub age: Duration,
 }
 
@@ -86,21 +88,24 @@ impl Confirmation {
     }
 }
 
-/// How a batch has reached a view.
+/// How a batch of changes reached the agent: on a long-lived stream from a server, or as the
+/// response to a single request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BatchSender {
     Stream,
     SingleRead,
 }
 
-/// The state of a stream from a server.
+/// The state of a stream on which a server sends the agent updates to cached data, or to a token's
+/// permissions.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Stream {
-    /// True if the driver has been told to run the stream.
+    /// True if the agent's networking code has been told to open this stream and keep it open.
     pub is_started: bool,
-    /// True while a server sends each change.
+    /// True while the stream is connected, so that the server sends the agent every update.
     pub is_live: bool,
-    /// True from when a server had no capacity for the stream until its next batch arrives.
+    /// True if a server was too busy to serve this stream. It is reset when the next update
+    /// arrives.
     pub is_delayed: bool,
     pub confirmed: Confirmation,
 }
@@ -114,7 +119,7 @@ impl Stream {
         Some(self.confirmed.age(now))
     }
 
-    /// True if the stream will deliver changes whenever a server is reachable.
+    /// True if the agent can count on this stream for updates whenever a server is reachable.
     pub fn is_followed(self) -> bool {
         self.is_started && !self.is_delayed
     }
@@ -122,18 +127,20 @@ impl Stream {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct TopicView {
-    /// The view's rows, or `None` until the first snapshot arrives.
+    /// The cached data, or `None` until a server has sent the first full snapshot of it.
     pub content: Option<Content>,
     pub sealed: Option<SealedRows>,
     pub stream: Stream,
-    /// A number that changes with the view's content, and that no other view shares.
+    /// A number that changes whenever the cached data does. No two `TopicView`s with data have the
+    /// same number.
     pub version: u64,
-    /// When the view last changed, or `None` if it has not changed in this process.
+    /// When the cached data last changed, or `None` if it has not changed since the agent started.
     pub changed_at: Option<Duration>,
     pub used_at: Duration,
 }
 
-/// The memory that is counted for a view and its stream, in addition to its rows.
+/// The fixed overhead that each `TopicView` adds to the cache's memory use, on top of the size of
+/// its data.
 const VIEW_FIXED_BYTES: usize = 4 << 10;
 
 impl TopicView {
@@ -149,12 +156,16 @@ impl TopicView {
         self.content.as_ref().map(|content| content.position)
     }
 
-    /// Applies a batch, which must belong to the view's scope and leave no gap after its position.
-    /// Returns true if answers from the view may have changed.
+    /// Applies a batch of changes from a server to the cached data. Returns true if the results of
+    /// queries may have changed.
+    ///
+    /// The batch must come from the same cluster as the cached data, and have been read with the
+    /// same permissions. No change may be missing between the cached data and the batch.
     pub fn apply(&mut self, batch: &Batch, at: LogIndex, sender: BatchSender) -> bool {
         if let Some(position) = self.position() {
-            // Only the stream may move the view backwards. The answer to a single read may arrive
-            // late, and the stream would not resend the changes that it undid.
+            // Only the stream may reset the cached data to an older index. A response to a single
+            // request may simply be late. Applying it would undo newer changes, and the stream
+            // would not send those again.
             if sender == BatchSender::Stream && batch.rewinds(position) {
                 self.sealed = None;
             } else if batch.end.index <= position.index {
@@ -194,11 +205,12 @@ impl TopicView {
         has_changed
     }
 
-    /// Stores a seal if it covers exactly the current rows. Otherwise the view waits for the next
-    /// one.
+    /// Stores a server's signed hash of a service's instances, if the cached instances have the
+    /// same index and ACLs have hidden none of them. Otherwise the call does nothing.
     pub fn seal(&mut self, seal: Seal, signature: Bytes) {
-        // A lagging server may not know yet that some rows are hidden from the token, so the view
-        // checks for itself that its rows are unfiltered.
+        // The signature is for all instances of the service. A lagging server may send it without
+        // knowing that ACLs hide some instances from our token, so check here that none were
+        // hidden.
         let complete = TopicIndex {
             index: seal.index,
             is_filtered: false,
