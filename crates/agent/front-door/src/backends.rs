@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tribune_api::health::CheckServiceNode;
 use tribune_base::task::boxed;
-use tribune_edge::{Edge, Feed};
+use tribune_edge::{CatalogWatch, Edge};
 
 use crate::agent_api::AgentApi;
 use crate::identity::Identity;
@@ -21,28 +21,28 @@ type Identities = watch::Receiver<Option<Arc<Identity>>>;
 pub(crate) async fn follow_all(edge: Edge, api: Arc<dyn AgentApi>, identities: Identities) {
     let mut followers = JoinSet::new();
     loop {
-        let feed = edge.next_feed().await;
+        let catalog_watch = edge.next_catalog_watch().await;
         let api = api.clone();
         let identities = identities.clone();
         // Discard the results of finished tasks, so that they do not pile up.
         while followers.try_join_next().is_some() {}
         followers.spawn(boxed(async move {
             tokio::select! {
-                () = feed.unused() => {}
-                () = follow(&feed, &*api, identities) => {}
+                () = catalog_watch.unused() => {}
+                () = follow(&catalog_watch, &*api, identities) => {}
             }
         }));
     }
 }
 
-async fn follow(feed: &Feed, api: &dyn AgentApi, identities: Identities) {
-    let source = feed.source();
+async fn follow(catalog_watch: &CatalogWatch, api: &dyn AgentApi, identities: Identities) {
+    let source = catalog_watch.source();
     if source.is_mesh {
         // Without a certificate the handshake would fail, and a healthy instance would be ejected.
         wait_for_certificate(identities).await;
-        mesh_instances::follow(source, api, feed).await;
+        mesh_instances::follow(source, api, catalog_watch).await;
     } else {
-        instances::follow(source, api, feed).await;
+        instances::follow(source, api, catalog_watch).await;
     }
 }
 
@@ -58,16 +58,16 @@ async fn wait_for_certificate(mut identities: Identities) {
     }
 }
 
-impl InstanceSink for Feed {
+impl InstanceSink for CatalogWatch {
     fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
-        Feed::missing_nodes(self, rows)
+        CatalogWatch::missing_nodes(self, rows)
     }
 
     fn set_rows(&self, rows: Vec<CheckServiceNode>, left: &BTreeSet<String>) -> bool {
-        Feed::set_rows(self, rows, left)
+        CatalogWatch::set_rows(self, rows, left)
     }
 
     fn hide(&self) -> bool {
-        Feed::hide(self)
+        CatalogWatch::hide(self)
     }
 }

@@ -373,8 +373,11 @@ mod tests {
         let expected = "503, because the authentication service login has no instance";
         assert_eq!(ask(&observer, "http://a/").obstacle, expected);
         for _ in ["web", "login"] {
-            let feed = observer.edge.next_feed().await;
-            feed.set_rows(vec![row(&feed.source().service, "v1")], &BTreeSet::new());
+            let catalog_watch = observer.edge.next_catalog_watch().await;
+            catalog_watch.set_rows(
+                vec![row(&catalog_watch.source().service, "v1")],
+                &BTreeSet::new(),
+            );
         }
         assert_eq!(ask(&observer, "http://a/").obstacle, "");
     }

@@ -17,7 +17,7 @@ use tribune_routes::model::{BackendKey, Effect, Warning};
 use tribune_routes::settings::Listener;
 use tribune_routes::table::{Changes, Table};
 
-use crate::backends::{Backends, Feed, Rows, SharedRow, status};
+use crate::backends::{Backends, CatalogWatch, Rows, SharedRow, status};
 use crate::config::Config;
 use crate::lock;
 use crate::plan::Plan;
@@ -153,10 +153,10 @@ impl Edge {
 
     /// Waits until a backend needs instances that [`Edge::set_service`] does not supply, and
     /// returns the catalog query that the caller must run. Only one task may wait.
-    pub async fn next_feed(&self) -> Feed {
+    pub async fn next_catalog_watch(&self) -> CatalogWatch {
         let request =
-            poll_fn(|context| lock(&self.state).backends.poll_feed_request(context)).await;
-        Feed::new(request, Arc::downgrade(&self.state))
+            poll_fn(|context| lock(&self.state).backends.poll_watch_request(context)).await;
+        CatalogWatch::new(request, Arc::downgrade(&self.state))
     }
 
     /// Returns true if the address is listed in the setting `trusted_proxies`.

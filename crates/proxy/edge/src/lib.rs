@@ -28,7 +28,7 @@ mod trailers;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use self::backends::{Feed, SharedRow, Source};
+pub use self::backends::{CatalogWatch, SharedRow, Source};
 pub use self::config::{Config, ConfigError, MeshTls};
 pub use self::edge::Edge;
 pub use self::shared::Challenges;

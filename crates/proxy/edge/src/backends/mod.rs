@@ -3,8 +3,8 @@
 //! Invariant: a backend lasts as long as any route uses its key. What has been learned about an
 //! instance carries over to the next backend that connects to it in the same way.
 
+mod catalog_watch;
 mod families;
-mod feed;
 mod rows;
 mod source;
 pub(crate) mod status;
@@ -29,12 +29,12 @@ use tribune_routes::model::{BackendKey, Subset};
 use tribune_routes::table::Table;
 use tribune_sorted::{SortedMap, SortedSet};
 
+pub use self::catalog_watch::CatalogWatch;
 use self::families::Families;
-pub use self::feed::Feed;
 pub(crate) use self::rows::Rows;
 pub use self::rows::SharedRow;
 use self::rows::{LeftOutRow, TaggedInstances};
-use self::source::FeedRequest;
+use self::source::CatalogWatchRequest;
 pub use self::source::Source;
 use crate::config::Config;
 
@@ -49,9 +49,9 @@ pub(crate) struct Backends {
     /// The instances whose tags declare routes, by service.
     declared: SortedMap<String, Rows>,
     followed: SortedMap<Source, Followed>,
-    /// The catalog queries that are needed, but have not been handed out as a `Feed` yet.
+    /// The queries that are needed, but have not been handed out as a `CatalogWatch` yet.
     new_sources: VecDeque<Source>,
-    /// Wakes the task that waits for the next `Feed`.
+    /// Wakes the task that waits for the next `CatalogWatch`.
     owner: Option<Waker>,
     /// The services whose backends need their instances updated. Each comes with its slots that
     /// were just removed, so that their knowledge about instances can carry over.
@@ -69,7 +69,7 @@ pub(crate) struct Slot {
 struct Followed {
     /// The latest result of the catalog query, or `None` until the first one has arrived.
     rows: Option<Rows>,
-    /// Dropping this sender tells the query's `Feed` that it is no longer needed.
+    /// Dropping this sender tells the query's `CatalogWatch` that it is no longer needed.
     needed: watch::Sender<()>,
 }
 
@@ -235,12 +235,12 @@ impl Backends {
     }
 
     /// Returns the next catalog query that a backend needs and that is not running yet.
-    pub fn poll_feed_request(&mut self, context: &mut Context<'_>) -> Poll<FeedRequest> {
+    pub fn poll_watch_request(&mut self, context: &mut Context<'_>) -> Poll<CatalogWatchRequest> {
         while let Some(source) = self.new_sources.pop_front() {
             if let Some(followed) = self.followed.get(&source)
                 && followed.needed.is_closed()
             {
-                return FeedRequest::Backends {
+                return CatalogWatchRequest::Backends {
                     source,
                     needed: followed.needed.subscribe(),
                 }
@@ -250,7 +250,8 @@ impl Backends {
         if let Some(named) = &mut self.named_by_host
             && let Poll::Ready(Some(instances)) = named.poll_recv(context)
         {
-            return FeedRequest::of_host(instances, &self.families.config().balancer).into();
+            return CatalogWatchRequest::of_host(instances, &self.families.config().balancer)
+                .into();
         }
         self.owner = Some(context.waker().clone());
         Poll::Pending
@@ -339,7 +340,7 @@ impl Backends {
                 Some(source) => self
                     .followed
                     .get(&source)
-                    .and_then(|feed| feed.rows.as_ref()),
+                    .and_then(|followed| followed.rows.as_ref()),
                 None => declared,
             };
             let Some((backend, rows)) = slot.backend.load_full().zip(rows) else {

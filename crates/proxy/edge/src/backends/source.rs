@@ -50,8 +50,8 @@ impl Source {
     }
 }
 
-/// A catalog query that is needed, but for which no `Feed` has been created yet.
-pub(crate) enum FeedRequest {
+/// A catalog query that is needed, but for which no `CatalogWatch` has been created yet.
+pub(crate) enum CatalogWatchRequest {
     Backends {
         source: Source,
         needed: watch::Receiver<()>,
@@ -62,10 +62,10 @@ pub(crate) enum FeedRequest {
     },
 }
 
-impl FeedRequest {
-    /// Asks for a feed of the service that an HTTP request's host selects, with `service = "*"`.
-    pub(super) fn of_host(instances: Instances, balancer: &LoadBalancer) -> FeedRequest {
-        FeedRequest::Host {
+impl CatalogWatchRequest {
+    /// Asks for a watch of the service that an HTTP request's host selects, with `service = "*"`.
+    pub(super) fn of_host(instances: Instances, balancer: &LoadBalancer) -> CatalogWatchRequest {
+        CatalogWatchRequest::Host {
             source: Source::of_service(instances.service(), balancer),
             instances,
         }

@@ -162,12 +162,12 @@ async fn a_service_can_authenticate_and_gets_only_the_listed_headers() {
     let front =
         Front::start(json!({ "routes": [{ "forward_auth": auth, "respond": { "status": 204 } }] }));
     let server = Echo::start("auth-1").await;
-    let feeds = front.feed(&[server.row("auth", &[])]).await;
+    let watches = front.answer_watches(&[server.row("auth", &[])]).await;
     let denied = front.get("a/", "cookie: session=bad\nx-other: 1").await;
     let received = ["host", "cookie", "x-other"].map(|name| denied.received(name));
     assert_eq!(received, [Some("auth"), Some("session=bad"), None]);
     assert_eq!(front.get("a/", "cookie: session=good").await.status, 204);
-    answer(feeds.first().unwrap(), &[]).unwrap();
+    answer(watches.first().unwrap(), &[]).unwrap();
     assert_eq!(front.get("a/", "cookie: session=good").await.status, 503);
 }
 
@@ -231,7 +231,7 @@ async fn no_trailer_stands_in_for_a_header_that_the_front_door_decides_on() {
         "request_headers": { "set": { "X-Tenant": "a" }, "remove": ["X-Debug"] },
     });
     let front = Front::start(json!({ "routes": [route], "request_id": true }));
-    front.feed(&[web.row("web", &[])]).await;
+    front.answer_watches(&[web.row("web", &[])]).await;
     let names = "x-client-subject,x-name,x_groups,x-tenant,x.debug,x-request-id,x-sum";
     let headers = format!(
         "{}\ncookie: session=good\ntransfer-encoding: chunked\ntrailer: {names}",

@@ -31,11 +31,11 @@ async fn a_split_without_instances_leaves_its_share_to_those_that_have_one() {
     let new = Echo::start("new").await;
     let catalog = [old.row("web", &["stable"]), new.row("web", &["canary"])];
     let front = Front::start(canary_block(50));
-    let feeds = front.feed(&catalog).await;
+    let watches = front.answer_watches(&catalog).await;
     let set = |catalog: &[CheckServiceNode]| {
-        feeds
+        watches
             .iter()
-            .for_each(|feed| assert!(answer(feed, catalog).is_some()))
+            .for_each(|watch| assert!(answer(watch, catalog).is_some()))
     };
     assert_eq!(front.instances("a/", "", 40).await, ["new", "old"]);
     set(&[old.row("web", &["stable"])]);
@@ -61,8 +61,8 @@ async fn a_cookie_keeps_its_instance_on_every_balancer_for_as_long_as_that_works
     ];
     let first = Front::start(canary_block(100));
     let second = Front::start(canary_block(1));
-    first.feed(&[new.row("web", &["canary"])]).await;
-    second.feed(&catalog).await;
+    first.answer_watches(&[new.row("web", &["canary"])]).await;
+    second.answer_watches(&catalog).await;
     let reply = first.get("a/", "cookie: seat=nonsense").await;
     assert!(
         reply
@@ -231,7 +231,7 @@ async fn routes_share_a_connection_and_may_name_another_port() {
     let rows = [web.row("web", &["urlprefix-/a", "urlprefix-/b strip=/b"])];
     front.register("web", &rows);
     front.register("api", &[web.row("api", &["urlprefix-/c"])]);
-    front.feed(&rows).await;
+    front.answer_watches(&rows).await;
     for (url, instance) in [
         ("h/a", "web"),
         ("h/b", "web"),
@@ -244,25 +244,31 @@ async fn routes_share_a_connection_and_may_name_another_port() {
 }
 
 #[tokio::test]
-async fn a_feed_lasts_as_long_as_a_route_needs_its_instances() {
+async fn a_catalog_watch_lasts_as_long_as_a_route_needs_its_instances() {
     let web = Echo::start("web-1").await;
     let catalog = [web.row("web", &[])];
     let front = Front::start(json!({ "service": "web" }));
-    let feed = front.feed(&catalog).await.pop().unwrap();
+    let watch = front.answer_watches(&catalog).await.pop().unwrap();
     front
         .edge
         .change(load(json!({ "service": "web", "policy": "least_requests" })).unwrap());
-    assert!(front.feed(&[]).await.is_empty());
+    assert!(front.answer_watches(&[]).await.is_empty());
     assert_eq!(front.get("a/", "").await.instance(), "web-1");
     front
         .edge
         .change(load(json!({ "service": "web", "datacenter": "dc2" })).unwrap());
-    timeout(TIME_MAX, feed.unused()).await.unwrap();
+    timeout(TIME_MAX, watch.unused()).await.unwrap();
     assert_eq!(
-        front.feed(&[]).await.pop().unwrap().source().datacenter,
+        front
+            .answer_watches(&[])
+            .await
+            .pop()
+            .unwrap()
+            .source()
+            .datacenter,
         "dc2"
     );
-    assert_eq!(answer(&feed, &catalog), None);
+    assert_eq!(answer(&watch, &catalog), None);
     assert_eq!(front.get("a/", "").await.status, 503);
 }
 

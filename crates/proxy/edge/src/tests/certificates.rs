@@ -23,7 +23,7 @@ async fn each_name_gets_its_certificate_and_a_session_outlasts_a_reload() {
     let web = Echo::start("web-1").await;
     let block = json!({ "certificate_dir": ca.directory(), "service": "web" });
     let front = Front::start(block.clone());
-    let _feeds = front.feed(&[web.row("web", &[])]).await;
+    let _watches = front.answer_watches(&[web.row("web", &[])]).await;
     let client = ca.client(None);
     let address = front.proxy.address();
     for (name, kind) in [
@@ -74,7 +74,7 @@ async fn a_route_checks_the_client_certificate_for_each_request() {
     };
     let front = Front::start(block(&clients));
     let web = Echo::start("web-1").await;
-    let _feeds = front.feed(&[web.row("web", &[])]).await;
+    let _watches = front.answer_watches(&[web.row("web", &[])]).await;
     let address = front.proxy.address();
     let forged = "x-client-subject: CN=root\r\nx_client_subject: CN=root\r\n";
 
@@ -130,7 +130,7 @@ async fn a_listener_asks_every_client_or_refuses_those_without_a_certificate() {
             "listen_https": "127.0.0.1:0", "certificate_dir": ca.directory(), "service": "web",
             "client_ca_file": ca.file(), "client_certificates": mode,
         }));
-        let _feeds = front.feed(&[web.row("web", &[])]).await;
+        let _watches = front.answer_watches(&[web.row("web", &[])]).await;
         let https = front.open("https");
         let ada = ca.client(Some(ca.key("ada")));
         let mut known = shake(&ada, https.address(), "a.test").await.unwrap();
@@ -213,8 +213,8 @@ async fn a_call_into_the_mesh_has_the_configuration_and_the_name_for_its_service
     let rules = edge.rules(edge.table().settings().listeners.first().unwrap());
     let proxy = Proxy::start(rules, &TcpListener::bind("127.0.0.1:0").unwrap(), 1).unwrap();
     let front = Front { edge, proxy };
-    let _feeds = front
-        .feed(&[sidecar.row("api", &[]), sidecar.row("bank", &[])])
+    let _watches = front
+        .answer_watches(&[sidecar.row("api", &[]), sidecar.row("bank", &[])])
         .await;
     assert_eq!(front.get("api/", "").await.instance(), "api-proxy");
     assert_eq!(front.get("bank/", "").await.status, 503);

@@ -82,8 +82,8 @@ async fn the_server_name_decides_between_passthrough_termination_and_requests() 
             },
         ],
     }));
-    let _feeds = front
-        .feed(&[vault.row("vault", &[]), web.row("web", &[])])
+    let _watches = front
+        .answer_watches(&[vault.row("vault", &[]), web.row("web", &[])])
         .await;
     let https = front.open("https");
     let public = ca.client(None);
@@ -126,7 +126,7 @@ async fn a_tcp_listener_serves_clients_with_tls_without_it_and_silent_ones() {
             { "protocol": "tcp", "listeners": ["both"], "service": "db" },
         ],
     }));
-    let _feeds = front.feed(&[web.row("web", &[]), db]).await;
+    let _watches = front.answer_watches(&[web.row("web", &[]), db]).await;
     let both = front.open("both");
     let only_tls = front.open("tls");
     let client = ca.client(None);
@@ -167,7 +167,7 @@ async fn a_client_of_postgres_asks_for_tls_before_its_handshake() {
             { "protocol": "passthrough", "host": "b.test", "service": "web" },
         ],
     }));
-    let _feeds = front.feed(&[web.row("web", &[])]).await;
+    let _watches = front.answer_watches(&[web.row("web", &[])]).await;
     let db = front.open("db");
     let connect = async |name: &'static str, questions: &[(u8, u8)]| {
         let mut stream = TcpStream::connect(db.address()).await.unwrap();
@@ -207,7 +207,7 @@ async fn only_a_listed_proxy_names_a_client_and_it_must() {
         })
     };
     let front = Front::start(block("127.0.0.0/8"));
-    let _feeds = front.feed(&[web.row("web", &[])]).await;
+    let _watches = front.answer_watches(&[web.row("web", &[])]).await;
     let https = front.open("https");
     for (header, client) in [(HEADER, "192.0.2.7"), (b"PROXY UNKNOWN\r\n", "127.0.0.1")] {
         // The header arrives together with the client's first bytes.
@@ -245,7 +245,7 @@ async fn a_connection_that_names_a_client_serves_only_that_client_and_ends_with_
             { "service": "web" },
         ],
     }));
-    let _feeds = front.feed(std::slice::from_ref(&web.row)).await;
+    let _watches = front.answer_watches(std::slice::from_ref(&web.row)).await;
     let raw = front.open("raw");
     let mut clients = Vec::new();
     for address in [front.proxy.address(), front.proxy.address(), raw.address()] {

@@ -47,7 +47,7 @@ async fn websockets_and_tcp_connections_end_when_the_client_certificate_expires(
             { "host": "open.a.test", "service": "web" },
         ],
     }));
-    let _feeds = front.feed(&[web.row("web", &[])]).await;
+    let _watches = front.answer_watches(&[web.row("web", &[])]).await;
     let client = ca.client(Some(ca.short_lived_key("ada", CERTIFICATE_LIFE)));
     let mut streams = Vec::new();
     for host in ["www.a.test", "db.a.test", "open.a.test"] {
@@ -76,7 +76,7 @@ async fn a_connection_ends_when_the_verified_certificate_of_its_instance_expires
             { "host": "unverified", "service": "web", "instance_skip_verify": true },
         ],
     }));
-    let _feeds = front.feed(&[web.row("web", &[])]).await;
+    let _watches = front.answer_watches(&[web.row("web", &[])]).await;
     let mut verified = TcpStream::connect(front.proxy.address()).await.unwrap();
     open_websocket(&mut verified, "verified/").await;
     let mut unverified = TcpStream::connect(front.proxy.address()).await.unwrap();

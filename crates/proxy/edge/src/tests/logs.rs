@@ -18,7 +18,7 @@ async fn each_request_is_logged_as_its_client_sent_it() {
     });
     let front = Front::start(block.clone());
     let web = Echo::start("web-1").await;
-    front.feed(&[web.row("web", &[])]).await;
+    front.answer_watches(&[web.row("web", &[])]).await;
     let headers = "content-length: 3\nx-request-id: forged";
     let reply = front
         .send("POST", "a.example/api/x?token=s3cret", headers, "abc")
@@ -68,7 +68,7 @@ async fn a_trusted_proxy_keeps_its_request_id() {
     let block = json!({ "request_id": true, "service": "web", "trusted_proxies": ["127.0.0.1"] });
     let front = Front::start(block);
     let web = Echo::start("web-1").await;
-    front.feed(&[web.row("web", &[])]).await;
+    front.answer_watches(&[web.row("web", &[])]).await;
     let reply = front.get("a.example/", "x-request-id: first-hop").await;
     assert_eq!(reply.received("x-request-id"), Some("first-hop"));
 }

@@ -26,7 +26,7 @@ use tribune_balancer::{Instance, LoadBalancer};
 use tribune_routes::settings::Settings;
 
 use self::instance::Echo;
-use crate::{Config, ConfigError, Edge, Feed, SharedRow};
+use crate::{CatalogWatch, Config, ConfigError, Edge, SharedRow};
 
 struct Front {
     edge: Edge,
@@ -57,18 +57,18 @@ impl Front {
             .insert("service".to_owned(), "web".into());
         let front = Front::start(json!({ "routes": [route] }));
         let web = Echo::start("web-1").await;
-        front.feed(&[web.row("web", &[])]).await;
+        front.answer_watches(&[web.row("web", &[])]).await;
         (front, web)
     }
 
-    /// Answers the new feeds from this catalog.
-    async fn feed(&self, catalog: &[CheckServiceNode]) -> Vec<Feed> {
-        let mut feeds = Vec::new();
-        while let Ok(feed) = timeout(Duration::ZERO, self.edge.next_feed()).await {
-            answer(&feed, catalog);
-            feeds.push(feed);
+    /// Answers the new watches from this catalog.
+    async fn answer_watches(&self, catalog: &[CheckServiceNode]) -> Vec<CatalogWatch> {
+        let mut watches = Vec::new();
+        while let Ok(watch) = timeout(Duration::ZERO, self.edge.next_catalog_watch()).await {
+            answer(&watch, catalog);
+            watches.push(watch);
         }
-        feeds
+        watches
     }
 
     fn register(&self, service: &str, rows: &[CheckServiceNode]) {
@@ -176,9 +176,9 @@ fn load(mut block: Value) -> Result<Config, ConfigError> {
     Config::load(split.front_door.unwrap(), balancer, Instance::default())
 }
 
-/// None if no backend needs the feed.
-fn answer(feed: &Feed, catalog: &[CheckServiceNode]) -> Option<()> {
-    let source = feed.source();
+/// None if no backend needs the watch.
+fn answer(watch: &CatalogWatch, catalog: &[CheckServiceNode]) -> Option<()> {
+    let source = watch.source();
     let rows: Vec<_> = catalog
         .iter()
         .filter(|row| {
@@ -192,7 +192,8 @@ fn answer(feed: &Feed, catalog: &[CheckServiceNode]) -> Option<()> {
             row.service.service == source.service && source.tags.iter().all(has)
         })
         .collect();
-    feed.set_rows(rows.into_iter().cloned().collect(), &BTreeSet::new())
+    watch
+        .set_rows(rows.into_iter().cloned().collect(), &BTreeSet::new())
         .then_some(())
 }
 

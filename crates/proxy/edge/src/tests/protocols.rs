@@ -18,7 +18,11 @@ async fn requests_get_via_and_a_loop_ends() {
     let front = Front::start(json!({ "service": "web" }));
     let web = Echo::start("web-1").await;
     let mut row = web.row("web", &[]);
-    let feed = front.feed(std::slice::from_ref(&row)).await.pop().unwrap();
+    let watch = front
+        .answer_watches(std::slice::from_ref(&row))
+        .await
+        .pop()
+        .unwrap();
     let reply = front.get("a/", "").await;
     assert!(reply.received("via").unwrap().starts_with("1.1 tribune-"));
     assert_eq!(
@@ -29,7 +33,7 @@ async fn requests_get_via_and_a_loop_ends() {
     assert_eq!((last.status, last.header("x-instance")), (200, None));
     assert_eq!(front.get("a b/", "").await.status, 400);
     row.service.port = front.proxy.address().port().into();
-    answer(&feed, &[row]).unwrap();
+    answer(&watch, &[row]).unwrap();
     assert_eq!(front.get("a/", "").await.status, 508);
 }
 
@@ -40,11 +44,11 @@ async fn the_host_names_the_service_for_a_star() {
     let hidden = Echo::start("hidden").await;
     let catalog = [open.row("web", &["public"]), hidden.row("web", &[])];
     let follow = async {
-        let feed = front.edge.next_feed().await;
-        answer(&feed, &catalog).unwrap();
-        feed
+        let watch = front.edge.next_catalog_watch().await;
+        answer(&watch, &catalog).unwrap();
+        watch
     };
-    let (names, _feed) = tokio::join!(front.instances("web.service.consul/", "", 3), follow);
+    let (names, _watch) = tokio::join!(front.instances("web.service.consul/", "", 3), follow);
     assert_eq!(names, ["open"]);
     assert_eq!(front.get("example.org/", "").await.status, 404);
     let status = front.edge.status(front.proxy.address());
@@ -65,7 +69,7 @@ async fn a_question_about_a_star_reads_the_instances_before_any_request() {
             .map(|instances| instances.len())
     };
     assert_eq!(count("web"), None);
-    let _feeds = front.feed(&[web.row("web", &[])]).await;
+    let _watches = front.answer_watches(&[web.row("web", &[])]).await;
     assert_eq!(count("web"), Some(1));
 }
 
@@ -76,7 +80,7 @@ async fn the_policy_to_hash_chooses_the_instance() {
     let one = Echo::start("one").await;
     let two = Echo::start("two").await;
     front
-        .feed(&[one.row("web", &[]), two.row("web", &[])])
+        .answer_watches(&[one.row("web", &[]), two.row("web", &[])])
         .await;
     let mut all = BTreeSet::new();
     for id in 0..8 {
@@ -108,7 +112,7 @@ async fn grpc_and_h2c_reach_the_instance_with_http2() {
     ]);
     let front = Front::start(json!({ "routes": routes }));
     let web = Echo::speaking("web-1", Speaks::Http2).await;
-    front.feed(&[web.row("web", &[])]).await;
+    front.answer_watches(&[web.row("web", &[])]).await;
     assert_eq!(
         front.get("a/h2c", "").await.line(),
         format!("GET http://{}/h2c", web.address)
@@ -150,7 +154,7 @@ async fn a_route_that_skips_verification_shares_no_connection_with_one_that_veri
         })
     };
     let front = Front::start(block("web.test"));
-    front.feed(&[web.row("web", &[])]).await;
+    front.answer_watches(&[web.row("web", &[])]).await;
     assert_eq!(front.get("a/", "").await.status, 200);
     front.edge.change(load(block("other.test")).unwrap());
     assert_eq!(

@@ -212,7 +212,7 @@ async fn limits_keep_their_counts_when_their_routes_move() {
     let busy = json!({ "host": "b", "max_in_flight": 1, "service": "web" });
     let front = Front::start(json!({ "routes": [limited("a"), busy] }));
     let web = Echo::start("web-1").await;
-    let _feeds = front.feed(&[web.row("web", &[])]).await;
+    let _watches = front.answer_watches(&[web.row("web", &[])]).await;
     assert_eq!(front.get("a/", "").await.status, 200);
     let mut open = front
         .begin("POST", "b/", "content-length: 1\nexpect: 100-continue")

@@ -1,4 +1,4 @@
-//! A feed is one catalog query that the caller of this crate runs on behalf of the backends.
+//! A catalog watch is one query that the caller of this crate runs on behalf of the backends.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, Weak};
@@ -7,13 +7,13 @@ use tokio::sync::watch;
 use tribune_api::health::CheckServiceNode;
 use tribune_balancer::proxy::Instances;
 
-use super::source::{FeedRequest, Source};
+use super::source::{CatalogWatchRequest, Source};
 use super::{Backends, Rows, SharedRow};
 use crate::edge::State;
 use crate::lock;
 
 /// Passes the results of one catalog query to the backends that need them.
-pub struct Feed {
+pub struct CatalogWatch {
     source: Source,
     receiver: Receiver,
 }
@@ -27,14 +27,14 @@ enum Receiver {
     Host(Instances),
 }
 
-impl Feed {
-    pub(crate) fn new(request: FeedRequest, state: Weak<Mutex<State>>) -> Feed {
+impl CatalogWatch {
+    pub(crate) fn new(request: CatalogWatchRequest, state: Weak<Mutex<State>>) -> CatalogWatch {
         match request {
-            FeedRequest::Backends { source, needed } => Feed {
+            CatalogWatchRequest::Backends { source, needed } => CatalogWatch {
                 source,
                 receiver: Receiver::Backends { needed, state },
             },
-            FeedRequest::Host { source, instances } => Feed {
+            CatalogWatchRequest::Host { source, instances } => CatalogWatch {
                 source,
                 receiver: Receiver::Host(instances),
             },
@@ -45,7 +45,7 @@ impl Feed {
         &self.source
     }
 
-    /// Waits until no backend needs this feed anymore.
+    /// Waits until no backend needs this watch anymore.
     pub async fn unused(&self) {
         match &self.receiver {
             Receiver::Backends { needed, .. } => drop(needed.clone().changed().await),
@@ -53,7 +53,7 @@ impl Feed {
         }
     }
 
-    /// Returns the nodes whose instances are missing from `rows`. Before [`Feed::set_rows`], the
+    /// Returns the nodes whose instances are missing from `rows`. Before [`Self::set_rows`], the
     /// caller looks these nodes up in the catalog to learn whether they have left the cluster.
     pub fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
         match &self.receiver {
@@ -65,7 +65,7 @@ impl Feed {
     }
 
     /// Passes on a query result. `left` contains the nodes that have left the cluster. Returns
-    /// false if no backend needs this feed anymore.
+    /// false if no backend needs this watch anymore.
     pub fn set_rows(&self, rows: Vec<CheckServiceNode>, left: &BTreeSet<String>) -> bool {
         match &self.receiver {
             Receiver::Backends { .. } => self.set(Rows::new(
@@ -77,7 +77,7 @@ impl Feed {
     }
 
     /// Removes all instances, because the agent does not let the balancer read any. Returns false
-    /// if no backend needs this feed anymore.
+    /// if no backend needs this watch anymore.
     pub fn hide(&self) -> bool {
         match &self.receiver {
             Receiver::Backends { .. } => self.set(Rows::hidden()),
@@ -90,8 +90,8 @@ impl Feed {
             .is_some()
     }
 
-    /// Applies `update` to the backends, or returns `None` if this feed is no longer needed. An
-    /// outdated feed must change nothing, because a newer feed may have the same source.
+    /// Applies `update` to the backends, or returns `None` if this watch is no longer needed. An
+    /// outdated watch must change nothing, because a newer watch may have the same source.
     fn update<T>(&self, update: impl FnOnce(&mut Backends) -> T) -> Option<T> {
         let Receiver::Backends { needed, state } = &self.receiver else {
             return None;
