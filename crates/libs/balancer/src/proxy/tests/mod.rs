@@ -222,6 +222,16 @@ fn the_last_hop_of_a_request_with_a_body_keeps_the_connection() {
 }
 
 #[test]
+fn the_last_hop_of_a_request_with_a_withheld_body_ends_the_connection() {
+    let world = World::start(LoadBalancer::default(), &[answers]);
+    let headers = "Host: web\r\nMax-Forwards: 0\r\nExpect: 100-continue\r\nContent-Length: 1\r\n";
+    let response = world.request(&format!("OPTIONS / HTTP/1.1\r\n{headers}\r\n"));
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    let response = response.to_lowercase();
+    assert!(response.contains("connection: close\r\n"), "{response}");
+}
+
+#[test]
 fn a_request_that_may_be_repeated_survives_every_bad_instance() {
     let bad: [Behaviour; 3] = [breaks_off, sends_endless_headers, sends_garbage];
     for behaviour in bad {
