@@ -21,6 +21,7 @@ use crate::certificates::{CertificateWork, SharedAcme};
 use crate::health::HealthInspector;
 use crate::identity::Identity;
 use crate::observer::Observer;
+use crate::proxy::start_proxy;
 use crate::tags::{CatalogScope, Progress};
 use crate::{backends, check, tags};
 
@@ -253,7 +254,6 @@ impl FrontDoor {
         }
         self.edge.set_challenges(challenges);
 
-        let threads = std::thread::available_parallelism().map_or(1, usize::from);
         let mut earlier = std::mem::take(&mut self.ports);
         let mut result = Ok(());
         for (listener, socket) in settings.listeners.iter().zip(sockets) {
@@ -267,7 +267,7 @@ impl FrontDoor {
                 self.ports.push(port);
                 continue;
             }
-            match Proxy::start(rules, socket, threads) {
+            match start_proxy(rules, socket) {
                 Ok(proxy) => self.ports.push(Port {
                     listener: listener.clone(),
                     proxy,

@@ -21,6 +21,7 @@ mod identity;
 pub mod instances;
 mod mesh_instances;
 mod observer;
+mod proxy;
 mod queries;
 mod tags;
 
@@ -32,4 +33,5 @@ pub use self::certificates::CertificateWork;
 pub use self::check::{check, files};
 pub use self::door::{FrontDoor, Location, Ready};
 pub use self::observer::Observer;
+pub use self::proxy::start_proxy;
 pub use self::queries::QueryLimit;

@@ -3,7 +3,10 @@
 //! Invariants: a reload keeps a port open if the new configuration also has it, even for another
 //! balancer. A balancer that is stopped first completes the requests in progress.
 
+mod draining;
+mod front_door;
 mod in_process;
+mod lifecycle;
 mod observers;
 pub(crate) mod plain;
 pub(crate) mod ports;
@@ -12,25 +15,22 @@ pub mod status;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tribune_balancer::Instance;
 use tribune_base::Failure;
 pub use tribune_base::listeners::{ENDING_TIME_MAX, ENDING_TIME_OPTIONAL};
-use tribune_base::task::{spawn_blocking, spawn_thread};
-use tribune_certificates::expiry::{FRONT_DOOR, warn_of_store};
 use tribune_config::RuntimeConfig;
 use tribune_config::runtime::BalancerConfig;
+use tribune_front_door::AgentApi;
 pub use tribune_front_door::Location;
-use tribune_front_door::{AgentApi, FrontDoor};
 use tribune_http_api::ApiHandle;
 use tribune_http_api::api::balancers::{Observer, Observers};
 use tribune_ordering::Order as _;
 
+use self::draining::Draining;
 use self::in_process::InProcess;
-use self::observers::{FrontDoorObserver, PlainObserver};
-use self::plain::Plain;
+use self::lifecycle::{Balancer, Description, PreparedSettings, route_source};
 pub use self::ports::listen;
 use crate::data_dir::persistent_path;
 
@@ -39,8 +39,7 @@ pub struct LoadBalancers {
     api: Arc<dyn AgentApi>,
     observers: Observers,
     running: Vec<Running>,
-    /// The threads on which stopped balancers are completing their last requests.
-    ending: Vec<JoinHandle<()>>,
+    draining: Draining,
 }
 
 /// The program that runs the balancers.
@@ -58,7 +57,7 @@ pub struct Prepared(Vec<Next>);
 
 struct Running {
     setup: Setup,
-    balancer: Balancer,
+    balancer: Box<dyn Balancer>,
 }
 
 struct Setup {
@@ -68,24 +67,13 @@ struct Setup {
     sockets: Vec<TcpListener>,
 }
 
-enum Balancer {
-    Plain(Plain),
-    FrontDoor(Box<FrontDoor>),
-}
-
 /// A balancer that is prepared to run once the new configuration is applied.
 struct Next {
     setup: Setup,
     /// The position in `LoadBalancers::running` of the balancer that this one continues, if any.
     earlier: Option<usize>,
     /// The new settings, or `None` if the running balancer stays unchanged.
-    ready: Option<Ready>,
-}
-
-/// The settings of a balancer, with all files read, so that they can be applied.
-enum Ready {
-    Plain(Box<plain::Ready>),
-    FrontDoor(Box<tribune_front_door::Ready>),
+    settings: Option<Box<dyn PreparedSettings>>,
 }
 
 impl LoadBalancers {
@@ -94,7 +82,7 @@ impl LoadBalancers {
             api,
             observers,
             running: Vec::new(),
-            ending: Vec::new(),
+            draining: Draining::default(),
         }
     }
 
@@ -147,20 +135,13 @@ impl LoadBalancers {
             running.is_continued_by(&config)
                 && others.iter().all(|other| other.earlier != Some(*position))
         });
-        let ready = match &config {
-            _ if earlier.is_some_and(|(_, running)| running.is_current(&config, &location)) => None,
-            BalancerConfig::Plain(settings) => {
-                let ready =
-                    plain::Ready::new(settings, location.instance.clone(), self.api.clone())?;
-                Some(Ready::Plain(Box::new(ready)))
-            }
-            BalancerConfig::FrontDoor(front_door) => {
-                let running = earlier.and_then(|(_, running)| running.balancer.front_door());
-                let ready =
-                    tribune_front_door::Ready::new(front_door, &location, &self.api, running)
-                        .await?;
-                Some(Ready::FrontDoor(Box::new(ready)))
-            }
+        let running = earlier.map(|(_, running)| running);
+        let settings = if running.is_some_and(|running| running.is_current(&config, &location)) {
+            None
+        } else {
+            let source = route_source(&config);
+            let balancer = running.map(|running| running.balancer.as_ref());
+            Some(source.prepare(&location, &self.api, balancer).await?)
         };
 
         let mut sockets = Vec::new();
@@ -186,7 +167,7 @@ impl LoadBalancers {
                 sockets,
             },
             earlier,
-            ready,
+            settings,
         })
     }
 
@@ -214,10 +195,11 @@ impl LoadBalancers {
         owner: Owner<'_>,
         time_max: Duration,
     ) -> Result<TcpListener, Failure> {
+        let description = route_source(config).description();
         let Owner::Agent(agent) = owner else {
-            let shown = match config {
-                BalancerConfig::Plain(settings) => settings.listen.clone(),
-                BalancerConfig::FrontDoor(_) => address.to_string(),
+            let shown = match description.written_address {
+                Some(written) => written.to_owned(),
+                None => address.to_string(),
             };
             let failed = |error| format!("cannot listen on {shown}: {error}").into();
             return listen(&address, time_max).await.map_err(failed);
@@ -228,10 +210,7 @@ impl LoadBalancers {
                 let own_addresses = self.addresses().into_iter().map(|(_, address)| address);
                 ports::cannot_listen(address, &error, own_addresses)
             })?;
-        let service = match config {
-            BalancerConfig::Plain(settings) => Some(settings.service.as_str()),
-            BalancerConfig::FrontDoor(_) => None,
-        };
+        let service = description.service;
         tracing::info!(service, %address, "a load balancer is accepting requests");
         Ok(socket)
     }
@@ -247,13 +226,13 @@ impl LoadBalancers {
         for Next {
             setup,
             earlier,
-            ready,
+            settings,
         } in prepared.0
         {
             let earlier = earlier.and_then(|position| earlier_ones.get_mut(position)?.take());
             let mut balancer = earlier.map(|running| running.balancer);
-            if let Some(ready) = ready
-                && let Err(error) = self.apply(ready, &mut balancer, &setup.sockets)
+            if let Some(settings) = settings
+                && let Err(error) = self.apply(settings, &mut balancer, &setup.sockets)
             {
                 failures.push(format!("{}: {error}", setup.name()));
             }
@@ -263,12 +242,12 @@ impl LoadBalancers {
         }
 
         self.observers.replace(self.running_observers());
-        self.ending.retain(|ending| !ending.is_finished());
-        for Running { mut balancer, .. } in earlier_ones.into_iter().flatten() {
-            if let Balancer::FrontDoor(front_door) = &mut balancer {
-                drop(front_door.take_certificate_work());
-            }
-            self.end(balancer);
+        self.draining.forget_finished();
+        for running in earlier_ones.into_iter().flatten() {
+            let stopping = running.balancer.stop();
+            // A reload does not wait for the cluster, so the balancer's locks are left to expire.
+            drop(stopping.release_locks);
+            self.draining.add(stopping.listeners);
         }
         if failures.is_empty() {
             Ok(())
@@ -277,49 +256,27 @@ impl LoadBalancers {
         }
     }
 
-    /// An observer for each running balancer. The plain ones come first.
+    /// An observer for each running balancer. Those without a route table come first.
     fn running_observers(&self) -> Vec<Box<dyn Observer>> {
-        let mut plain: Vec<Box<dyn Observer>> = Vec::new();
-        let mut front_doors: Vec<Box<dyn Observer>> = Vec::new();
-        for running in &self.running {
-            match &running.balancer {
-                Balancer::Plain(balancer) => {
-                    plain.push(Box::new(PlainObserver(balancer.observer())));
-                }
-                Balancer::FrontDoor(front_door) => {
-                    front_doors.push(Box::new(FrontDoorObserver(front_door.observer())));
-                }
-            }
-        }
-        plain.into_iter().chain(front_doors).collect()
+        let mut in_status_order: Vec<_> = self.running.iter().collect();
+        in_status_order.order_by_key(|running| running.setup.description().has_route_table);
+        in_status_order
+            .iter()
+            .map(|running| running.balancer.observer())
+            .collect()
     }
 
     /// Changes a running balancer, or starts one.
     fn apply(
         &mut self,
-        ready: Ready,
-        balancer: &mut Option<Balancer>,
+        settings: Box<dyn PreparedSettings>,
+        balancer: &mut Option<Box<dyn Balancer>>,
         sockets: &[TcpListener],
     ) -> Result<(), Failure> {
-        match (ready, balancer) {
-            (Ready::Plain(ready), Some(Balancer::Plain(running))) => running.change(*ready),
-            (Ready::Plain(ready), balancer) => {
-                let socket = sockets.first().ok_or("a load balancer has no address")?;
-                *balancer = Some(Balancer::Plain(Plain::start(*ready, socket)?));
-            }
-            (Ready::FrontDoor(ready), Some(Balancer::FrontDoor(running))) => {
-                let changed = running.change(*ready, sockets);
-                for proxy in running.take_replaced() {
-                    self.end(proxy);
-                }
-                changed?;
-            }
-            (Ready::FrontDoor(ready), balancer) => {
-                let mut front_door = FrontDoor::start(*ready, self.api.clone(), sockets)?;
-                front_door.watch_certificates(|store| warn_of_store(store, FRONT_DOOR));
-                *balancer = Some(Balancer::FrontDoor(Box::new(front_door)));
-            }
+        if let Some(running) = balancer {
+            return running.change(settings, sockets, &mut self.draining);
         }
+        *balancer = Some(settings.start(sockets)?);
         Ok(())
     }
 
@@ -327,20 +284,12 @@ impl LoadBalancers {
     pub fn addresses(&self) -> Vec<(String, SocketAddr)> {
         let mut all = Vec::new();
         for Running { setup, .. } in &self.running {
-            let names = match &setup.config {
-                BalancerConfig::Plain(settings) => vec![&settings.service],
-                BalancerConfig::FrontDoor(front_door) => front_door
-                    .settings
-                    .listeners
-                    .iter()
-                    .map(|listener| &listener.name)
-                    .collect(),
-            };
+            let names = setup.description().listener_names;
             for (name, (mut address, socket)) in names.into_iter().zip(setup.ports()) {
                 // Take only the port from the socket: for a configured `0.0.0.0`, the socket may
                 // be bound to `::`.
                 address.set_port(socket.local_addr().unwrap_or(address).port());
-                all.push((name.clone(), address));
+                all.push((name.to_owned(), address));
             }
         }
         all
@@ -348,29 +297,14 @@ impl LoadBalancers {
 
     /// Stops all balancers, and waits until their requests are complete.
     pub async fn stop(mut self) {
-        let mut work = Vec::new();
-        for Running { mut balancer, .. } in std::mem::take(&mut self.running) {
-            if let Balancer::FrontDoor(front_door) = &mut balancer {
-                work.push(front_door.take_certificate_work().stop());
-            }
-            self.end(balancer);
+        let mut releases = Vec::new();
+        for running in std::mem::take(&mut self.running) {
+            let stopping = running.balancer.stop();
+            releases.push(stopping.release_locks);
+            self.draining.add(stopping.listeners);
         }
-        futures_util::future::join_all(work).await;
-        let wait = move || {
-            for thread in self.ending {
-                let _ = thread.join();
-            }
-        };
-        // The blocking task fails only if the runtime is shutting down.
-        let _ = spawn_blocking(wait).await;
-    }
-
-    /// Drops a balancer on a separate thread, because the drop waits for its requests to complete.
-    fn end(&mut self, balancer: impl Send + 'static) {
-        // If no thread can be started, the balancer is dropped here, and the caller has to wait.
-        if let Ok(thread) = spawn_thread("balancer end", move || drop(balancer)) {
-            self.ending.push(thread);
-        }
+        futures_util::future::join_all(releases).await;
+        self.draining.wait().await;
     }
 }
 
@@ -418,19 +352,19 @@ impl Running {
             .any(|address| addresses.contains(address))
     }
 
-    /// Whether this balancer already runs with these settings. That is never true for a front door,
-    /// which rereads its files and reopens its log on every reload.
+    /// Whether this balancer already runs with these settings, so that a reload can skip it.
     fn is_current(&self, config: &BalancerConfig, location: &Location) -> bool {
-        let Balancer::Plain(plain) = &self.balancer else {
-            return false;
-        };
         self.setup.config == *config
             && self.setup.location == *location
-            && plain.has_current_files(config.balancer())
+            && !self.balancer.needs_reload(config.balancer())
     }
 }
 
 impl Setup {
+    fn description(&self) -> Description<'_> {
+        route_source(&self.config).description()
+    }
+
     /// Describes the balancer by its addresses, for error messages.
     fn name(&self) -> String {
         let addresses: Vec<_> = self
@@ -448,21 +382,66 @@ impl Setup {
     }
 }
 
-impl Balancer {
-    fn front_door(&self) -> Option<&FrontDoor> {
-        match self {
-            Balancer::Plain(_) => None,
-            Balancer::FrontDoor(front_door) => Some(front_door),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
     use tribune_balancer::LoadBalancer;
     use tribune_front_door::RemoteAgent;
 
     use super::*;
+
+    async fn reload(balancers: &mut LoadBalancers, configs: &[BalancerConfig]) {
+        let owner = Owner::Command {
+            balancers: configs,
+            place: &Location::default(),
+        };
+        let prepared = balancers.prepare(owner, Duration::ZERO).await.unwrap();
+        balancers.replace(prepared).unwrap();
+    }
+
+    fn ports(balancers: &LoadBalancers) -> Vec<u16> {
+        let addresses = balancers.addresses();
+        addresses
+            .iter()
+            .map(|(_, address)| address.port())
+            .collect()
+    }
+
+    /// The service of each listener in the status. It is empty for a front door.
+    fn listed_services(balancers: &LoadBalancers) -> Vec<String> {
+        let listeners = balancers.observers.listeners();
+        listeners.into_iter().map(|row| row.service).collect()
+    }
+
+    #[tokio::test]
+    async fn a_balancer_keeps_its_port_when_it_gains_or_loses_a_route_table() {
+        let silent_agent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let client_config = tribune_client::Config {
+            address: silent_agent.local_addr().unwrap().to_string(),
+            ..tribune_client::Config::default()
+        };
+        let client = tribune_client::Client::new(client_config).unwrap();
+        let api = Arc::new(RemoteAgent::new(client));
+        let mut balancers = LoadBalancers::new(api, Observers::default());
+        let plain = json!({ "listen": "127.0.0.1:0", "service": "web" });
+        let plain = BalancerConfig::parse(&plain).unwrap();
+        let routed = json!({ "listen": "127.0.0.1:0", "routes_from_tags": true });
+        let routed = BalancerConfig::parse(&routed).unwrap();
+        assert!(matches!(routed, BalancerConfig::FrontDoor(_)));
+
+        reload(&mut balancers, std::slice::from_ref(&plain)).await;
+        let first_ports = ports(&balancers);
+        for (config, service) in [(&routed, ""), (&routed, ""), (&plain, "web")] {
+            reload(&mut balancers, std::slice::from_ref(config)).await;
+            assert_eq!(ports(&balancers), first_ports);
+            assert_eq!(listed_services(&balancers), [service]);
+        }
+
+        // The status lists a front door last, even if it is configured first.
+        reload(&mut balancers, &[routed, plain]).await;
+        assert_eq!(listed_services(&balancers), ["web", ""]);
+        balancers.stop().await;
+    }
 
     #[tokio::test]
     async fn the_error_names_each_balancer_that_does_not_start() {
@@ -487,7 +466,7 @@ mod tests {
             Next {
                 setup,
                 earlier: None,
-                ready: Some(Ready::Plain(Box::new(ready))),
+                settings: Some(Box::new(ready)),
             }
         };
         let prepared = Prepared(vec![next("127.0.0.1:81"), next("127.0.0.1:82")]);

@@ -7,16 +7,21 @@ use std::sync::Arc;
 use rustls::client::Resumption;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tribune_balancer::proxy::{Instances, Observer, Proxy, Rules, TlsConfigs};
+use tribune_balancer::proxy::{Instances, Proxy, Rules, TlsConfigs};
 use tribune_balancer::{Instance, LoadBalancer};
 use tribune_base::Failure;
-use tribune_base::task::boxed;
+use tribune_base::task::{BoxFuture, boxed};
 use tribune_client::tls::{Credentials, TlsFiles};
 use tribune_config::TlsListener;
 use tribune_front_door::instances::{self, Source};
-use tribune_front_door::{AgentApi, lifetime_until_expiry};
+use tribune_front_door::{AgentApi, Location, lifetime_until_expiry, start_proxy};
+use tribune_http_api::api::balancers::Observer;
 
-pub struct Plain {
+use super::draining::Draining;
+use super::lifecycle::{Balancer, Description, PreparedSettings, RouteSource, Stopping, downcast};
+use super::observers::PlainObserver;
+
+struct Plain {
     /// The contents of the TLS files, kept so that a reload can tell whether they have changed.
     files: Vec<Vec<u8>>,
     proxy: Proxy,
@@ -26,10 +31,34 @@ pub struct Plain {
 }
 
 /// The settings of a balancer, with all files read, so that they can be applied.
-pub struct Ready {
+pub(super) struct Ready {
     files: Vec<Vec<u8>>,
     rules: Rules,
     follower: JoinSet<()>,
+}
+
+impl RouteSource for LoadBalancer {
+    fn description(&self) -> Description<'_> {
+        Description {
+            service: Some(&self.service),
+            listener_names: vec![&self.service],
+            written_address: Some(&self.listen),
+            has_route_table: false,
+        }
+    }
+
+    fn prepare<'a>(
+        &'a self,
+        location: &'a Location,
+        api: &'a Arc<dyn AgentApi>,
+        _earlier: Option<&'a dyn Balancer>,
+    ) -> BoxFuture<'a, Result<Box<dyn PreparedSettings>, Failure>> {
+        Box::pin(async move {
+            let ready = Ready::new(self, location.instance.clone(), api.clone())?;
+            let prepared: Box<dyn PreparedSettings> = Box::new(ready);
+            Ok(prepared)
+        })
+    }
 }
 
 impl Ready {
@@ -58,44 +87,53 @@ impl Ready {
     }
 }
 
-impl Plain {
-    /// Starts balancing requests. Dropping the result stops that, and waits for the requests in
-    /// progress.
-    ///
-    /// # Errors
-    /// If the system has no thread left.
-    pub fn start(ready: Ready, listener: &TcpListener) -> Result<Plain, Failure> {
-        let Ready {
-            files,
-            rules,
-            follower,
-        } = ready;
-        let threads = std::thread::available_parallelism().map_or(1, usize::from);
-        Ok(Plain {
-            files,
-            proxy: Proxy::start(rules, listener, threads)?,
-            follower,
-        })
+impl PreparedSettings for Ready {
+    fn start(self: Box<Self>, sockets: &[TcpListener]) -> Result<Box<dyn Balancer>, Failure> {
+        let socket = sockets.first().ok_or("a load balancer has no address")?;
+        Ok(Box::new(Plain {
+            files: self.files,
+            proxy: start_proxy(self.rules, socket)?,
+            follower: self.follower,
+        }))
+    }
+}
+
+impl Balancer for Plain {
+    /// True if a certificate has changed. A file that cannot be read counts as a change, so that
+    /// the reload reports it.
+    fn needs_reload(&self, settings: &LoadBalancer) -> bool {
+        match read_files(settings) {
+            Ok(files) => files != self.files,
+            Err(_) => true,
+        }
     }
 
     /// Changes the settings. All connections stay open.
-    pub fn change(&mut self, ready: Ready) {
+    fn change(
+        &mut self,
+        settings: Box<dyn PreparedSettings>,
+        _sockets: &[TcpListener],
+        _draining: &mut Draining,
+    ) -> Result<(), Failure> {
+        let ready = downcast::<Ready>(settings)?;
         self.files = ready.files;
         self.proxy.change(ready.rules);
         // The old follower is detached instead of aborted, because requests that started under
         // the old rules still need it. It ends with the last of them.
         let mut old_follower = std::mem::replace(&mut self.follower, ready.follower);
         old_follower.detach_all();
+        Ok(())
     }
 
-    /// True if no certificate has changed. A file that cannot be read counts as a change, so that
-    /// the next start reports it.
-    pub fn has_current_files(&self, settings: &LoadBalancer) -> bool {
-        read_files(settings).is_ok_and(|files| files == self.files)
+    fn observer(&self) -> Box<dyn Observer> {
+        Box::new(PlainObserver(self.proxy.observer()))
     }
 
-    pub fn observer(&self) -> Observer {
-        self.proxy.observer()
+    fn stop(self: Box<Self>) -> Stopping {
+        Stopping {
+            release_locks: boxed(std::future::ready(())),
+            listeners: self,
+        }
     }
 }
 

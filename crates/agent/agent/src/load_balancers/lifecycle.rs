@@ -1,0 +1,97 @@
+//! The lifecycle of every load balancer: it is prepared, started, changed by reloads, and stopped.
+//! Balancers differ only in their [`RouteSource`], which [`route_source`] chooses.
+//!
+//! Invariant: preparing never affects a running balancer, so a reload can still be abandoned.
+
+use std::any::Any;
+use std::net::TcpListener;
+use std::sync::Arc;
+
+use tribune_balancer::LoadBalancer;
+use tribune_base::Failure;
+use tribune_base::task::{BoxFuture, Task};
+use tribune_config::runtime::BalancerConfig;
+use tribune_front_door::{AgentApi, Location};
+use tribune_http_api::api::balancers::Observer;
+
+use super::draining::Draining;
+
+/// Chooses where a balancer gets its routes and instances. Plain settings are not converted into a
+/// route table, because requests would cost more. See ADR 39.
+pub(super) fn route_source(config: &BalancerConfig) -> &dyn RouteSource {
+    match config {
+        BalancerConfig::Plain(settings) => settings,
+        BalancerConfig::FrontDoor(front_door) => front_door,
+    }
+}
+
+/// The settings that tell a balancer where its routes and instances come from.
+pub(super) trait RouteSource: Sync {
+    fn description(&self) -> Description<'_>;
+
+    /// Reads the files that the settings name. On a reload, `earlier` is the running balancer that
+    /// these settings will change.
+    fn prepare<'a>(
+        &'a self,
+        location: &'a Location,
+        api: &'a Arc<dyn AgentApi>,
+        earlier: Option<&'a dyn Balancer>,
+    ) -> BoxFuture<'a, Result<Box<dyn PreparedSettings>, Failure>>;
+}
+
+/// How a balancer appears in logs, errors and the status.
+pub(super) struct Description<'a> {
+    /// The value of the field `service` in log lines.
+    pub service: Option<&'a str>,
+    /// One name for each address of the configuration, in the same order.
+    pub listener_names: Vec<&'a str>,
+    /// The address as the user wrote it, if the settings keep that text.
+    pub written_address: Option<&'a str>,
+    /// The status lists the balancers that have a route table last.
+    pub has_route_table: bool,
+}
+
+/// Settings with all their files read. They start a new balancer, or change a running one.
+pub(super) trait PreparedSettings: Any + Send + Sync {
+    /// Starts a balancer. `sockets` contains one socket for each address of the configuration.
+    fn start(self: Box<Self>, sockets: &[TcpListener]) -> Result<Box<dyn Balancer>, Failure>;
+}
+
+/// A running load balancer.
+pub(super) trait Balancer: Any + Send + Sync {
+    /// Whether a reload has work to do even though the balancer's `settings` are unchanged.
+    fn needs_reload(&self, settings: &LoadBalancer) -> bool;
+
+    /// Applies settings from the same type of [`RouteSource`] that started this balancer. Listeners
+    /// that they replace complete their requests in `draining`.
+    fn change(
+        &mut self,
+        settings: Box<dyn PreparedSettings>,
+        sockets: &[TcpListener],
+        draining: &mut Draining,
+    ) -> Result<(), Failure>;
+
+    fn observer(&self) -> Box<dyn Observer>;
+
+    /// Splits the balancer into the parts that the caller must end. This does not block.
+    fn stop(self: Box<Self>) -> Stopping;
+}
+
+/// What remains to be done to stop a balancer.
+pub(super) struct Stopping {
+    /// Releases the balancer's locks in the cluster. If this task is dropped instead of awaited,
+    /// they are left to expire. It must be dropped on a thread that has an async runtime.
+    pub release_locks: Task<()>,
+    /// Serves until it is dropped. The drop blocks until the requests in progress are complete.
+    pub listeners: Box<dyn Send>,
+}
+
+/// Recovers the concrete type of the settings that [`Balancer::change`] receives.
+pub(super) fn downcast<T: PreparedSettings>(
+    settings: Box<dyn PreparedSettings>,
+) -> Result<Box<T>, Failure> {
+    let settings: Box<dyn Any> = settings;
+    settings
+        .downcast()
+        .map_err(|_| "the new settings are for another kind of load balancer".into())
+}
