@@ -167,6 +167,8 @@ impl Worker {
 
         let exchange = exchange.into_inner();
         let is_body_withheld = interim.awaits_continue() && !body.has_begun();
+        // If the proxy responds by itself, nothing reads the rest of a body or of a tunnel.
+        let has_unread_input = is_connect || !body.is_complete();
         let (mut answer, problem) = match forwarded {
             Ok(Outcome::Instance(response)) => {
                 let answer = Answer {
@@ -177,14 +179,8 @@ impl Worker {
                 (answer, String::new())
             }
             Ok(Outcome::Proxy(reply)) => {
-                // The listener's rules reply only to `Max-Forwards: 0`. That reply stands in for an
-                // instance's, so an unread body does not end the connection.
-                let ends_connection = match client.handler {
-                    Some(_) => is_connect || !body.is_complete(),
-                    None => is_body_withheld,
-                };
                 let answer = Answer {
-                    ends_connection,
+                    ends_connection: has_unread_input,
                     ..Answer::new(reply.0.map(ResponseBody::text))
                 };
                 (answer, String::new())
@@ -199,9 +195,8 @@ impl Worker {
                     exchange.fail(failure);
                 }
                 let problem = refusal.problem().to_owned();
-                let ends_connection = is_connect || !body.is_complete();
                 let answer = Answer {
-                    ends_connection,
+                    ends_connection: has_unread_input,
                     ..Answer::of(refusal)
                 };
                 (answer, problem)

@@ -212,13 +212,13 @@ fn requests_go_to_all_instances_in_turn() {
 }
 
 #[test]
-fn the_last_hop_of_a_request_with_a_body_keeps_the_connection() {
+fn the_last_hop_of_a_request_with_an_unread_body_ends_the_connection() {
     let world = World::start(LoadBalancer::default(), &[answers]);
     let options =
         "OPTIONS / HTTP/1.1\r\nHost: web\r\nMax-Forwards: 0\r\nContent-Length: 1\r\n\r\nx";
     let get = "GET / HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n";
     let responses = world.request(&format!("{options}{get}"));
-    assert_eq!(responses.matches("HTTP/1.1 200").count(), 2, "{responses}");
+    assert_eq!(responses.matches("HTTP/1.1 200").count(), 1, "{responses}");
 }
 
 #[test]
