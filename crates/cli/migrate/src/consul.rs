@@ -275,8 +275,8 @@ pub(crate) async fn change_key(
 /// Sends a keyring request, and retries it after a 500. The agent asks all members by gossip, and
 /// fails if one reply happens to get lost. Every keyring operation is safe to repeat.
 async fn keyring(client: &Client, method: &'static str, body: &Value) -> Result<Value, Error> {
-    // Skip the WAN pool, which takes a long time to notice that the old servers have stopped. Only
-    // the request that lists the keys accepts this parameter.
+    // When listing the gossip keys, do not query the WAN pool, because it takes a long time to
+    // notice servers that the migration has stopped. Only the `GET` request accepts `local-only`.
     let mut params = Vec::new();
     if method == "GET" {
         params.push(("local-only", "true"));

@@ -12,30 +12,32 @@ use tribune_client::{Client, Error};
 
 use crate::consul;
 
-/// How often a roll call is tried. One attempt is not enough, because a packet can get lost, and an
-/// agent may not have heard of the server yet.
+/// How many times a server is asked to query all pool members for their gossip keys. One attempt is
+/// not enough, because a packet can get lost, and a member may not have heard of that server yet.
 const ATTEMPTS_MAX: usize = 3;
-/// A pool without encryption needs more attempts, because members that run an earlier version of
-/// Tribune do not forward the query there. In a small pool, a roll call then misses each member
-/// about one time in three.
+/// How many times the keyring query is tried if gossip is not encrypted. Without encryption,
+/// members that run older versions of Tribune do not forward the query. In a small pool, one
+/// attempt therefore misses each member about one time in three.
 const UNENCRYPTED_ATTEMPTS_MAX: usize = 8;
-/// The timeout of one roll call. If an agent does not reply, the server waits for a time that grows
-/// with the size of the pool before it answers.
+/// The timeout of one HTTP request to list the gossip keys. If a pool member does not reply, the
+/// server delays its response by a time that grows with the size of the pool.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(60);
 const PATH: &str = "/v1/operator/keyring?local-only=true";
 /// In a keyring error of Consul or Tribune, this follows the name of a member without gossip keys.
 const EMPTY_KEYRING: &str = ": Keyring is empty";
 /// A keyring error of Consul or Tribune has a summary such as `2/4 nodes reported failure`.
 const NODES_REPORTED: &str = " nodes reported ";
-/// The last word of a keyring error's summary if it counts failures instead of successes.
+/// The last word of a keyring error's summary, as in `2/4 nodes reported failure`. It shows that
+/// the summary counts failures, not successes.
 const FAILURE: &str = "failure";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replies {
-    /// The number of members that have replied with a list of their keys.
+    /// The number of pool members that answered the keyring query with a list of their gossip keys.
     WithKeys(usize),
-    /// The number of members that have replied with a failure, as all do in a pool without
-    /// encryption. In such a pool, a Tribune server asks only itself.
+    /// The number of pool members that answered the keyring query with an error. If gossip is not
+    /// encrypted, every reply is an error, because there are no keys to list. A Tribune server
+    /// without encryption does not send the query to other members, and reports only its own error.
     Failures(usize),
 }
 
@@ -53,15 +55,17 @@ impl Replies {
     }
 }
 
-/// The result of one roll call.
+/// The result of asking all pool members once for their gossip keys.
 #[derive(Debug)]
 struct Answer {
     replies: Replies,
-    /// The members that have replied with a failure. The server does not report other names.
+    /// The names of the pool members that answered the keyring query with an error. The server does
+    /// not name the members that answered successfully.
     names: Vec<String>,
 }
 
-/// Adds up roll calls, each of which may have missed different members.
+/// Combines the results of several keyring queries, each of which may have missed different pool
+/// members.
 #[derive(Default)]
 struct Tally {
     count_max: usize,
@@ -69,7 +73,8 @@ struct Tally {
 }
 
 impl Tally {
-    /// Adds one roll call, and returns how many members are known to have replied at least once.
+    /// Adds the result of one keyring query to the tally. Returns how many pool members are known
+    /// to have answered at least one query.
     fn add(&mut self, answer: Answer) -> Replies {
         self.names.extend(answer.names);
         self.count_max = self.count_max.max(answer.replies.count());
@@ -81,7 +86,8 @@ impl Tally {
     }
 }
 
-/// Repeats the roll call until `is_enough` accepts the replies so far, or the attempts are used up.
+/// Repeatedly has `server` ask all pool members for their gossip keys, to count the members that
+/// reply. Stops when `is_enough` accepts the count so far, or the attempts are used up.
 pub(crate) async fn repeat_until(
     server: &Client,
     is_enough: impl Fn(Replies) -> bool,
@@ -112,8 +118,8 @@ async fn ask(server: &Client) -> Result<Answer, Error> {
     }
 }
 
-/// Extracts the result of a roll call from the error message with which a server reports that some
-/// members failed or did not reply. Returns `None` for any other error.
+/// Parses the error that a server returns from a keyring query when some pool members failed or did
+/// not reply. Returns the replies that the message reports, or `None` for any other error.
 fn answer_in(error: &str) -> Option<Answer> {
     let names = error.split("* ").filter_map(|item| {
         let (name, _) = item.split_once(EMPTY_KEYRING)?;

@@ -39,8 +39,8 @@ pub(crate) const ADDRESS_FLAG: Flag = Flag::map(
      tunnel. Only the API of Consul's leader has to be reachable.",
 );
 
-/// The pause between two polls. It is short, because several such pauses add to the time in which
-/// no cluster accepts writes.
+/// The pause between two checks while waiting for servers to change state. It is short, because
+/// several of these pauses prolong the write outage during the switch between Consul and Tribune.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(15);
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
 /// How long to wait at the end for stop commands that are still running. They are not killed.
@@ -117,8 +117,9 @@ pub(crate) async fn probe(
 pub(crate) struct Requests {
     script: Option<String>,
     verb: &'static str,
-    /// The servers for which a request was made, so that it is made only once. The value is the
-    /// running shell command, or `None` if there is none or it has exited.
+    /// The servers whose stop or start has already been requested, so that it is requested only
+    /// once. The value is the process of the operator's stop or start command, while that is
+    /// running.
     requested: SortedMap<String, Option<(Child, Processes)>>,
 }
 
@@ -167,8 +168,9 @@ impl Requests {
         Ok(())
     }
 
-    /// Probes the servers, and makes a request for each one for which `is_done` is still false.
-    /// Returns their names, formatted for a message, or `None` if all servers are done.
+    /// Checks which servers are running, and requests the stop or start of each one that is not yet
+    /// in the state that `is_done` accepts. Returns the names of those servers, formatted for a
+    /// message, or `None` if there are none.
     pub async fn ask_for_rest(
         &mut self,
         console: &mut Console,
@@ -188,8 +190,8 @@ impl Requests {
         Ok(Some(listed(rest.keys())))
     }
 
-    /// Forgets the servers that are done and whose command has exited, so that a new request can be
-    /// made if such a server comes back.
+    /// Forgets each server for which `is_done` is true, unless its stop or start command is still
+    /// running. If a stopped server comes back, it can then be stopped again.
     pub fn forget_ended(&mut self, is_done: impl Fn(&str) -> bool) {
         self.requested
             .retain(|name, child| child.is_some() || !is_done(name));
@@ -215,7 +217,8 @@ impl Requests {
         }
     }
 
-    /// Kills the commands that are still running, so that none stops a server after an undo.
+    /// Kills the operator's stop or start commands that are still running. Otherwise, one of them
+    /// might stop a server after the operator has undone the migration.
     pub fn cancel(&mut self) {
         for (_, processes) in std::mem::take(&mut self.requested).into_values().flatten() {
             processes.send(Signal::KILL);
@@ -314,8 +317,8 @@ impl Routes {
         let client = if address == consul::address(&self.entry) {
             self.entry.clone()
         } else {
-            // A server's certificate often lacks its IP address, so verify it against the `.consul`
-            // host name that the operator has used for the entry agent.
+            // A server's certificate often lacks its IP address. If the operator's `-http-addr` has
+            // a `.consul` host name, verify the certificate against that name instead.
             let host = Some(raw::host(&self.entry)).filter(|host| host.ends_with(".consul"));
             consul::changed(&self.entry, |config| {
                 config.address = address.to_owned();

@@ -24,8 +24,8 @@ pub(crate) const FLAG: Flag = Flag::text(
 
 /// The pause before a request is repeated. A leader election lasts several such pauses.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
-/// How long to wait for a serving cluster to announce its servers to Consul's agents. Servers that
-/// have not done so by then never will.
+/// How long to wait for Tribune to announce its servers to Consul's agents, once it accepts writes.
+/// Servers that have not announced themselves by then never will.
 const OFFER_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) struct Tribune {
@@ -79,8 +79,9 @@ impl Tribune {
         })
     }
 
-    /// Polls the mode until `can_believe` accepts the report. `can_believe` must accept any report
-    /// from a server that knows a leader, because the timeout error blames a missing leader.
+    /// Polls `/v1/operator/mode`, which says whether Tribune accepts writes, until `can_believe`
+    /// accepts a response. `can_believe` must accept every response from a server that knows a
+    /// leader, because the timeout error says that the leader is missing.
     pub async fn believable_report(
         &self,
         can_believe: impl Fn(&ModeReport) -> bool,
@@ -103,7 +104,8 @@ impl Tribune {
         }
     }
 
-    /// Sets the cluster's mode. `stopped` names the Consul servers that are known to be stopped.
+    /// Sets whether the Tribune cluster accepts writes, and whether Consul's agents can see its
+    /// servers. `stopped` names the Consul servers that are known to be stopped.
     pub async fn set(&self, mode: Mode, stopped: Vec<String>) -> Result<ModeReport, Failure> {
         let cannot = "Cannot change the mode of Tribune";
         let body = serde_json::to_vec(&ModeChange { mode, stopped }).map_err(failed(cannot))?;
@@ -117,8 +119,9 @@ impl Tribune {
             .map_err(failed(cannot))
     }
 
-    /// Waits until Consul's client agents, if there are any, can see one of Tribune's servers as a
-    /// server. Fails if that takes longer than `offer_time_max`.
+    /// Waits until at least one Tribune server has announced itself to Consul's client agents, so
+    /// that they can send it requests. Returns at once if there are no such agents, and fails after
+    /// `offer_time_max`.
     pub async fn await_offer(&self) -> Result<(), Failure> {
         let began = Instant::now();
         loop {
@@ -137,8 +140,9 @@ impl Tribune {
         }
     }
 
-    /// Fails if Consul's agents could end up with another Tribune cluster in the pool. Failed
-    /// servers count too, because their cluster keeps its claim until they are removed.
+    /// Fails if the gossip pool has servers of another Tribune cluster with `serve_consul_agents`
+    /// enabled, because Consul's agents might use that cluster instead. Failed servers count too,
+    /// since their cluster competes for the agents until they are removed from the pool.
     pub async fn refuse_other_clusters(&self) -> Result<(), Failure> {
         let mut others = self.take_foreign_servers(&mut self.report().await?).await?;
         others.retain(|server| server.serves_consul_agents);
@@ -197,8 +201,9 @@ impl Tribune {
             .map_err(failed("Tribune cannot restore Consul's snapshot"))
     }
 
-    /// Restores `archive`, which the cluster accepts only while it is in standby. Afterwards, its
-    /// indexes are above `last_index`. A status below 500, other than 429, is not retried.
+    /// Restores the snapshot `archive` into Tribune. The cluster must be in standby, the mode in
+    /// which it refuses all other writes. Afterwards, the indexes that clients see are above
+    /// `last_index`. The request is not retried after an HTTP status below 500, except for 429.
     pub async fn restore(&self, archive: Bytes, last_index: u64) -> Result<(), Failure> {
         let index = last_index.to_string();
         let params = [
@@ -230,8 +235,8 @@ impl Tribune {
         .await
     }
 
-    /// Counts the items of the list at `path`. The read is stale, because a withdrawn cluster
-    /// answers no other reads.
+    /// Counts the items of the list at `path`. This uses a stale read, because Tribune answers no
+    /// other reads while a migration hides its servers from Consul's agents.
     pub async fn count(&self, path: &str) -> Result<usize, Failure> {
         let count = self.retry(is_transient, async || {
             consul::count(&self.client, path, true).await

@@ -381,8 +381,8 @@ impl PickedInstance {
 }
 
 impl KnownInstances {
-    /// Returns true if a request has no reason to wait for the agent, because the instances are
-    /// known or the query has failed permanently.
+    /// Returns true if a request need not wait for the agent to send the service's instances.
+    /// Either they are already known, or fetching them has failed with a permanent error.
     fn is_settled(&self) -> bool {
         if self.selection.is_known {
             return true;
@@ -470,7 +470,8 @@ async fn follow(settings: Settings, began: Instant, known: watch::Sender<KnownIn
         slow_start: Duration::ZERO,
     };
     let empty = Arc::new(Selection::new(settings));
-    // The empty selection only supplies the settings, so waiting requests are not woken up.
+    // Store the balancing settings, with a list of instances that is still empty. Return `false` so
+    // as not to wake the requests that are waiting for instances.
     known.send_if_modified(|known| {
         if !known.selection.is_known {
             known.selection = empty.clone();
@@ -489,8 +490,8 @@ async fn follow(settings: Settings, began: Instant, known: watch::Sender<KnownIn
                     error: Some(error),
                 });
                 sleep(REFUSAL_PAUSE).await;
-                // A watch skips an unchanged result, so the old one might never return the
-                // instances that were just dropped.
+                // Start a new watch, because the instances were cleared above. The existing watch
+                // reports only changes, so it might never return the same instances again.
                 changes = read.clone().watch();
                 continue;
             }

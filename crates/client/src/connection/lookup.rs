@@ -11,8 +11,8 @@ use tokio::time::Instant;
 
 /// A lookup that takes this long is cached. A working name server responds faster.
 const SLOW_LOOKUP_TIME: Duration = Duration::from_secs(2);
-/// How long addresses stay cached. This is longer than a login takes, but shorter than the usual
-/// TTL of a DNS record.
+/// How long addresses stay cached. This covers the several HTTP requests that one ACL login makes,
+/// but is shorter than the usual TTL of a DNS record.
 const CACHE_TTL: Duration = Duration::from_secs(30);
 const SLOW_NAMES_MAX: usize = 256;
 

@@ -254,7 +254,8 @@ impl Proxy {
             opened = &mut opening => return opened,
             _ = &mut driver => {}
         }
-        // The driver finishes when it hands over the upgraded connection, which `opening` receives.
+        // `driver`, hyper's connection future, finishes when it hands over the upgraded connection.
+        // `opening` still has to receive that connection.
         opening.await
     }
 }

@@ -8,7 +8,7 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// A connection to a server or to its proxy, with or without TLS.
+/// A connection to an HTTP server, either direct or through a proxy, with or without TLS.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}

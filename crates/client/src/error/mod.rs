@@ -86,7 +86,8 @@ pub enum ErrorKind {
     Unreadable,
     /// An argument or a setting is invalid, so nothing was sent.
     Invalid,
-    /// The key of a lock already exists, and is not marked as a lock.
+    /// A key cannot be used as a lock, because it already exists without the flags that mark a
+    /// lock.
     LockConflict,
     /// The session ended, or could not be confirmed in time.
     SessionLost,
@@ -223,7 +224,8 @@ fn is_unavailable(status: u16, body: &str) -> bool {
 }
 
 /// Fragments of the errors that servers and agents return while they cannot reach each other, are
-/// electing a leader or are restarting. None appears in a recorded response to an invalid request.
+/// electing a leader or are restarting. These fragments do not occur in any known response to an
+/// invalid request.
 const UNAVAILABLE_MESSAGES: &[&str] = &[
     "No cluster leader",
     "leadership lost",

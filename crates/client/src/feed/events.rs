@@ -17,10 +17,12 @@ use crate::{Download, Error};
 /// five seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
-/// Limits the size of one event. An event contains at most two rows, which need far less.
+/// The maximum size of one event. Real events are far smaller: they contain at most the old and the
+/// new version of one key or catalog entry.
 const EVENT_BYTES_MAX: usize = 256 << 20;
 
-/// The body of one response of the feed.
+/// The body of one HTTP response from the change feed, an agent's stream of changes to keys and the
+/// catalog.
 pub trait EventStream {
     /// Returns the next chunk of the body, or `None` at its end. This must be cancel safe: dropping
     /// the future must not lose data.

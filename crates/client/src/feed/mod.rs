@@ -53,9 +53,10 @@ pub enum FeedEvent {
     /// The reader must discard all rows that it has received. A new snapshot follows, and then
     /// [`FeedEvent::Ready`].
     Reset(Reset),
-    /// The snapshot is complete. Later events are changes.
+    /// The snapshot of the current data is complete. Later events are changes to that data.
     Ready(Bookmark),
-    /// Nothing has changed, and the reader has received everything up to the bookmark's index.
+    /// A progress report: nothing has changed, and all changes up to the given index have been
+    /// delivered.
     Bookmark(Bookmark),
     Key(Box<Change<KvPair>>),
     Instance(Box<Change<CheckServiceNode>>),
@@ -84,7 +85,8 @@ impl Feed {
         }
     }
 
-    /// Adds a query parameter to the feed's request, such as `values` or `filter`.
+    /// Adds a query parameter, such as `values` or `filter`, to the HTTP request that opens this
+    /// stream of changes.
     ///
     /// ```no_run
     /// # use tribune_client::{*, feed::*}; async fn run(client: Client) -> anyhow::Result<()> {

@@ -25,7 +25,7 @@ pub fn is_clean(path: &str) -> bool {
         if matches!(segment, "." | "..") {
             return false;
         }
-        // An empty last segment is only a trailing slash, which agents keep.
+        // An empty last segment is only a trailing slash, which path normalisation does not remove.
         let is_last = segments.peek().is_none();
         if segment.is_empty() && !is_last {
             return false;

@@ -9,8 +9,8 @@ use super::exact::ROUTE;
 use crate::call::{Call, Read, Reply, Transport, Write, json, list};
 use crate::error::Error;
 
-/// The API for the history of keys, which [`crate::Client::history`] returns. In all its methods, a
-/// `key` that ends with a slash means a prefix.
+/// The API for reading and undoing past changes to keys. Get it from [`crate::Client::history`]. In
+/// all its methods, a `key` that ends with a slash means a prefix.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {

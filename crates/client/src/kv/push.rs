@@ -6,8 +6,9 @@ use tribune_api::push::{KeyEdit, Rollout, Written};
 use super::Kv;
 use crate::call::{Call, Read, Transport, Write, json, list, nothing};
 
-/// The API for pushes, which [`crate::Client::pushes`] returns. Use [`Kv::applied`] to see which
-/// nodes have applied a push.
+/// The API for pushes. A push is an atomic write of many keys under one prefix. Get this API from
+/// [`crate::Client::pushes`], and use [`Kv::applied`] to see which nodes have picked up the new
+/// values.
 ///
 /// ```no_run
 /// # use tribune_client::*; async fn run(client: Client) -> anyhow::Result<()> {
@@ -34,19 +35,22 @@ impl Pushes<'_> {
     /// Applies all edits atomically. This fails with status 409 if the prefix has changed after
     /// `seen_index`, the index of an earlier [`Kv::list`].
     ///
-    /// The options match `tribune kv push`: `reason`, and for a staged rollout `percent`,
-    /// `to`, `hold` and `timeout`. A rollout continues on the servers after this returns.
+    /// The options match those of `tribune kv push`: `reason`, `percent`, `to`, `hold` and
+    /// `timeout`. The last four configure a staged rollout, in which the edits reach the nodes in
+    /// steps. The servers continue the rollout after this call returns.
     pub fn apply(&self, prefix: &str, edits: &[KeyEdit], seen_index: u64) -> Write<Written> {
         Kv(self.0).push(prefix, edits).option("cas", seen_index)
     }
 
-    /// Lists the staged rollouts of a prefix, newest first. Use [`Read::watch`] to follow them.
+    /// Lists the staged rollouts (changes to keys that reach the nodes in steps) of a prefix,
+    /// newest first. Use [`Read::watch`] to follow their progress.
     #[inline]
     pub fn rollouts(&self, prefix: &str) -> Read<Vec<Rollout>> {
         Read::new(self.0, Call::new("GET", "/v1/kv-push/", prefix), list)
     }
 
-    /// Stops and reverts the running rollout.
+    /// Stops the change to the keys under `prefix` that is being rolled out to the nodes in steps,
+    /// and reverts that change.
     pub fn stop(&self, prefix: &str) -> Write<()> {
         Write::new(self.0, Call::new("DELETE", "/v1/kv-push/", prefix), nothing)
     }

@@ -75,7 +75,8 @@ impl LockWaiter {
         self.was_refused = true;
     }
 
-    /// Resets the index after an error, because the next request may reach a different agent.
+    /// Resets the blocking query's index after an error, so that the next read returns at once.
+    /// That read may reach a different agent, for which the old index may not be valid.
     pub(super) fn failed(&mut self) {
         self.index = 0;
     }

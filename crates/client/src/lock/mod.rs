@@ -116,9 +116,9 @@ impl Lock {
     /// Sets how long nobody can acquire the lock after its holder's session has been invalidated.
     /// The default is 15 seconds, and the maximum is one minute.
     ///
-    /// A holder that is cut off from the cluster has this long to notice, so [`LockGuard::lost`]
-    /// returns slightly earlier. Choose a delay longer than the outages that a holder should
-    /// survive. A delay of zero gives no protection.
+    /// A holder that is cut off from the cluster must stop its work within this delay, so
+    /// [`LockGuard::lost`] returns shortly before the delay ends. Choose a delay longer than the
+    /// outages that a holder should survive. A delay of zero gives no protection.
     ///
     /// ```no_run
     /// # use {std::time::Duration, tribune_client::*};
@@ -159,8 +159,9 @@ impl Lock {
     /// # Errors
     /// Fails for the same reasons as [`Lock::acquire`].
     pub async fn try_acquire(mut self, patience: Duration) -> Result<Option<LockGuard>, Error> {
-        // A key such as `a//b` cannot be watched, so the holder would not notice losing the lock.
-        // Converting a blocking query for such a key always fails, which refuses the key here.
+        // Refuse a key that a URL path cannot express, such as `a//b`. It cannot be watched, so the
+        // holder would not notice losing the lock. `exact::transaction` is called only for its
+        // error: it always fails for a blocking query.
         let blocking_query = Kv(&self.transport).get(&self.key).after(1).call;
         if !exact::is_clean(&blocking_query.path) {
             exact::transaction(&blocking_query)?;
@@ -314,8 +315,10 @@ impl LockGuard {
     }
 
     /// Returns true if another program may hold the lock by now. Check this before a change that
-    /// only the holder may make. The result is accurate even right after the program or its machine
-    /// was suspended, when [`LockGuard::lost`] returns a moment late.
+    /// only the holder may make.
+    ///
+    /// The result is accurate even right after the program or its machine was suspended. In that
+    /// situation, [`LockGuard::lost`] returns a moment late.
     ///
     /// ```no_run
     /// # use tribune_client::*;
@@ -333,9 +336,9 @@ impl LockGuard {
         self.session.alive.lease_end()
     }
 
-    /// Waits until another program may soon hold the lock, because the session has ended or could
-    /// not be confirmed for almost the lock-delay. The holder must then stop its work and drop the
-    /// guard, so that the next holder can start.
+    /// Waits until the lock must be considered lost. That happens when the session ends, or when
+    /// renewals have failed for so long that the lock-delay may be about to run out. The holder
+    /// must then stop its work and drop the guard, so that the next holder can start.
     ///
     /// ```no_run
     /// # use tribune_client::*;

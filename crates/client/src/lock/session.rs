@@ -73,10 +73,11 @@ impl LockSession {
     }
 
     /// Records that the session holds the key, as proved by a request that was sent at `sent`.
+    /// After this call, losing the key also counts as losing the session.
     ///
-    /// From now on, losing the key also counts as losing the session. A lost session is destroyed
-    /// even if the program keeps its guard. Such a program may still be working, so the key is not
-    /// released first, and nobody can acquire it until the lock-delay has passed.
+    /// A lost session is destroyed in the background, even if the program keeps its `LockGuard`.
+    /// The program may still be working, so the key is not released first. The lock-delay then
+    /// applies, and keeps other programs from acquiring the lock at once.
     pub(super) fn hold(&mut self, sent: Duration) {
         self.alive.confirm(sent);
         let lock = self.lock.clone();
@@ -96,7 +97,8 @@ impl LockSession {
     /// # Errors
     /// If the key may still be held.
     pub(super) async fn release(self) -> Result<bool, Error> {
-        // A lock is often lost because its agent hangs, and then the caller should not wait long.
+        // If the lock is already lost, use a short timeout for releasing it. A common cause of the
+        // loss is a hanging agent, which would not answer this request either.
         let is_lost = self.alive.is_lost();
         let time_max = if is_lost {
             REQUEST_TIME_MAX
@@ -134,8 +136,9 @@ impl Drop for LockSession {
     }
 }
 
-/// How long a write that gives up the lock may take. Slow disks delay writes without ending the
-/// session, whereas an agent that hangs for the whole TTL has lost the session anyway.
+/// The timeout of a write that releases the lock. It may be as long as the session's TTL, because a
+/// slow disk delays writes without ending the session. Waiting longer is pointless: if the agent
+/// hangs for the whole TTL, the session is lost anyway.
 fn release_time_max(lock: &Lock) -> Duration {
     lock.ttl
         .min(lock.transport.timeouts.answer)
@@ -212,7 +215,8 @@ async fn destroy_with_retries(lock: Lock, session: String, is_unused: bool) {
 }
 
 /// Waits until `session` no longer holds the key, or until reading the key fails permanently.
-/// Transient errors are retried, which is safe because the session's lease expires on its own.
+/// Transient errors are retried without a limit. That is safe, because a separate timer reports the
+/// lock as lost if the session cannot be renewed in time.
 async fn watch_until_lost(lock: Lock, session: String) {
     let mut index = 0;
     loop {
@@ -248,14 +252,16 @@ async fn watch_until_lost(lock: Lock, session: String) {
 pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
 /// The pause between retries. It bounds how long it takes to notice that an agent is back.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// How long destroying a session is retried. After this time, the servers have expired the session
-/// themselves, unless they are down too.
+/// How long to keep retrying a request to destroy a session. After this time, the servers have
+/// expired the session themselves, unless they are down too.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(60 * 60);
-/// How long a lost session is kept before it is destroyed. Most programs drop their guard within
-/// this time, which releases the key, so that the next holder can acquire it at once.
+/// How long to wait after a lock is lost before destroying its session. Most programs drop their
+/// `LockGuard` within this time. That releases the key, so the next holder can acquire it at once.
 ///
-/// It must exceed the second after which `tribune lock` kills its program: if the key was deleted,
-/// the next holder starts as soon as this session has ended.
+/// This must be longer than one second, the time that `tribune lock` gives its child process to
+/// stop after a loss. If the key was deleted, the next holder starts as soon as this session ends,
+/// and the child must be gone by then.
 const STOP_TIME: Duration = Duration::from_secs(2);
-/// The wait of the holder's blocking query. It is short, so that a dead connection is noticed soon.
+/// The `wait` time of the blocking query with which a lock's holder watches the key. It is short,
+/// so that a dead connection is noticed soon.
 const CHANGE_WAIT: Duration = Duration::from_secs(5);

@@ -15,7 +15,8 @@ pub(crate) struct Lease {
     ttl: Duration,
     /// How long the lease stays valid after the session was confirmed to be alive.
     span: Duration,
-    /// The value of `span` for a session that has no lock-delay to rely on.
+    /// How long the session counts as alive after a successful renewal if it has no lock-delay, or
+    /// only a negligible one.
     span_without_delay: Duration,
     /// When the last request that proved the session alive was sent. Using the send time is safe,
     /// because the servers handled the request later than that.
@@ -42,8 +43,9 @@ impl Lease {
         }
     }
 
-    /// Creates the lease of a session whose lock-delay is unknown until the first renewal reports
-    /// it. If the session turns out to have no lock-delay, the lease lasts for the TTL.
+    /// Starts tracking how long a session may be assumed to be alive, when its lock-delay is not
+    /// known yet. The default lock-delay is assumed until the first renewal reports the real one.
+    /// If there turns out to be none, each renewal is trusted for the whole TTL.
     pub(crate) fn of_unknown(now: Duration, ttl: Duration) -> Lease {
         let span_without_delay = ttl.max(SPAN_WITHOUT_DELAY);
         Lease {
@@ -91,29 +93,33 @@ impl Lease {
     }
 }
 
-/// Returns how long a lease stays valid after a confirmation. `without_delay` applies if the
-/// lock-delay is too short to rely on.
+/// Returns how long a program may assume that its session is alive after a successful renewal. This
+/// is slightly less than the lock-delay, or `without_delay` if the lock-delay is negligible. It
+/// never exceeds the TTL, if there is one.
 fn span(ttl: Duration, lock_delay: Duration, without_delay: Duration) -> Duration {
     let lock_delay = lock_delay.min(LOCK_DELAY_MAX);
     let safe = if lock_delay < LOCK_DELAY_MIN {
         without_delay
     } else {
-        // The last tenth of the lock-delay is left for the program to stop its work.
+        // Report the session as lost a tenth of the lock-delay early. That gives the program time
+        // to stop its work before another one can acquire its locks.
         lock_delay - lock_delay / 10
     };
     if ttl.is_zero() { safe } else { safe.min(ttl) }
 }
 
-/// The number of renewals that are sent during one lease, so that two of them may be lost.
+/// How many renewals are sent within the time for which one successful renewal is trusted. With
+/// three, two of them may get lost.
 pub(crate) const RENEWALS: u32 = 3;
 pub(crate) const LOCK_DELAY_DEFAULT: Duration = Duration::from_secs(15);
-/// A shorter lock-delay is treated as none. Programs set such a value to disable the delay, and
-/// renewals could not keep up with it.
+/// A lock-delay below this value is treated as no delay. Programs set a tiny value to disable the
+/// delay, and a session could not be renewed several times within so short a period.
 const LOCK_DELAY_MIN: Duration = Duration::from_millis(250);
 /// The servers limit every lock-delay to this value.
 const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
-/// The length of a lease without a lock-delay, where no length is guaranteed to be safe. It is
-/// below the two seconds that agents need to detect a failed node, which invalidates its sessions.
+/// How long a session without a lock-delay counts as alive after a successful renewal. No value is
+/// fully safe, because its locks can be taken as soon as it is invalidated. This one is below the
+/// two seconds that agents need to detect a failed node, which invalidates the node's sessions.
 const SPAN_WITHOUT_DELAY: Duration = Duration::from_millis(1500);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 

@@ -21,7 +21,7 @@ use self::lease::{Lease, RENEWALS};
 use crate::call::{Call, Read, Transport, Write, first, json, list, nothing};
 use crate::error::Error;
 
-/// The API for sessions, which [`crate::Client::session`] returns.
+/// The API for sessions. Get it from [`crate::Client::session`].
 #[derive(Debug)]
 pub struct Sessions<'a>(pub(crate) &'a Transport);
 
@@ -212,9 +212,11 @@ impl KeepAlive {
         self.lease.get().end()
     }
 
-    /// Waits until the session counts as lost, because it has ended or could not be confirmed for
-    /// almost its lock-delay or its TTL. Renewals continue until this value is dropped, so a
-    /// session that still exists when the agent comes back stays alive.
+    /// Waits until the session counts as lost. That happens when it ends, or when no renewal has
+    /// succeeded for almost its lock-delay. If the TTL is shorter than that, the TTL is the limit.
+    ///
+    /// Renewals continue until this value is dropped, so a session that still exists when the agent
+    /// comes back stays alive.
     ///
     /// ```no_run
     /// # use tribune_client::*;

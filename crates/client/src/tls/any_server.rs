@@ -41,8 +41,9 @@ pub(super) fn with_all_curves(provider: &CryptoProvider) -> Arc<CryptoProvider> 
     Arc::new(provider)
 }
 
-/// A curve that is advertised but not implemented. It comes last in the list, so that servers
-/// choose another curve for the key exchange.
+/// A curve that the client advertises, but cannot use for a key exchange. With TLS 1.2, an OpenSSL
+/// server uses its certificate only if the client advertises the curve of the certificate's key.
+/// This curve is listed last, so that servers choose another one for the key exchange.
 #[derive(Debug)]
 struct AdvertisedCurve(NamedGroup);
 

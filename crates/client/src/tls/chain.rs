@@ -37,7 +37,7 @@ pub enum Role {
     Client = 2,
 }
 
-/// The reasons for rejecting a chain for which rustls has no error variant.
+/// Reasons for rejecting a certificate chain that rustls's own error type cannot express.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChainError {
     #[error("the constraints of a CA forbid the certificate")]
@@ -89,8 +89,9 @@ pub fn verify(
     let mut copies = Copies::default();
     let leaf_copy = copies.add(&leaf)?;
 
-    // When a CA is withheld from webpki, webpki only reports an unknown issuer. This variable keeps
-    // the real reason. A CA that has issued none of the certificates cannot be that reason.
+    // CAs that fail this module's checks are not passed to webpki, which then reports only an
+    // unknown issuer. Remember why a CA was left out, to return that error instead. A CA that has
+    // issued none of the presented certificates is irrelevant, so its error is ignored.
     let mut exclusion_reason = None;
     let mut intermediates = Vec::new();
     for other in others {
@@ -155,8 +156,9 @@ fn is_issuer(name: &[u8], leaf: &Fields<'_>, others: &[CertificateDer<'_>]) -> b
             .any(|fields| fields.issuer().content == name)
 }
 
-/// Checks that an intermediate certificate allows `role` and `leaf`, and returns the copy of it
-/// that webpki should see.
+/// Checks that an intermediate CA's extended key usages allow `role`, and that `leaf` meets the
+/// name constraints that webpki cannot check. Returns a copy of the CA's certificate for webpki,
+/// without those usages and constraints, and without certificate policies.
 fn copy_intermediate<'a>(
     certificate: &'a [u8],
     leaf: &Fields<'_>,
@@ -189,8 +191,9 @@ fn for_role(certificate: &[u8], role: Role) -> Result<Fields<'_>, Error> {
     Ok(fields)
 }
 
-/// Checks `leaf` against the name constraints of an intermediate CA that webpki does not support,
-/// and removes those constraints. Returns `None` if the leaf violates one.
+/// webpki supports only some kinds of name constraints. This checks `leaf` against the intermediate
+/// CA's constraints of the other kinds, and removes them from `ca`. Returns `None` if the leaf
+/// violates one.
 fn intermediate<'a>(mut ca: Fields<'a>, leaf: &Fields<'_>) -> Option<Fields<'a>> {
     for extension in ca
         .extensions
@@ -203,8 +206,9 @@ fn intermediate<'a>(mut ca: Fields<'a>, leaf: &Fields<'_>) -> Option<Fields<'a>>
     Some(ca)
 }
 
-/// Checks `leaf` against the name constraints of a root that webpki does not support, and returns
-/// the root without those constraints. Returns `None` if the leaf violates one.
+/// webpki supports only some kinds of name constraints. This checks `leaf` against the root CA's
+/// constraints of the other kinds, and returns the root without them. Returns `None` if the leaf
+/// violates one.
 fn anchor(root: &TrustAnchor<'static>, leaf: &Fields<'_>) -> Option<TrustAnchor<'static>> {
     let mut root = root.clone();
     if let Some(name_constraints) = &mut root.name_constraints {
@@ -213,10 +217,12 @@ fn anchor(root: &TrustAnchor<'static>, leaf: &Fields<'_>) -> Option<TrustAnchor<
     Some(root)
 }
 
-/// Links the modified certificates that webpki sees to their originals.
+/// webpki is given copies of certificates without the fields that it would reject. This maps each
+/// copy to its original, because the signature is valid only for the original.
 #[derive(Debug, Default)]
 struct Copies<'a> {
-    /// Pairs the to-be-signed part of each copy with that of its original.
+    /// One pair for each certificate that was rewritten for webpki: its to-be-signed bytes after
+    /// the rewrite, and before it.
     bodies: Vec<(Vec<u8>, &'a [u8])>,
     /// Set when a signature is checked against an RSA key that is too short, to explain the error.
     has_weak_key: AtomicBool,
@@ -231,8 +237,9 @@ impl<'a> Copies<'a> {
     }
 }
 
-/// Wraps a signature algorithm. When webpki verifies the signature of a modified copy, the wrapper
-/// substitutes the original bytes, which are what the issuer signed.
+/// Wraps a signature algorithm, so that it verifies a certificate's original bytes. webpki sees
+/// only rewritten certificates, without the fields that it would reject, and their bytes differ
+/// from what the issuer signed.
 #[derive(Debug)]
 struct OriginalBytesVerifier<'a>(&'a dyn SignatureVerificationAlgorithm, &'a Copies<'a>);
 

@@ -113,8 +113,8 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Returns a copy of a certificate that webpki can read the key and names from. The copy is version
-/// 3 and has no policies, so its signature may no longer be valid.
+/// Rewrites a certificate so that webpki can read its key and names: as X.509 version 3, and
+/// without certificate policies. The signature of the result may be invalid.
 pub fn readable<'a>(certificate: &CertificateDer<'a>) -> CertificateDer<'a> {
     Fields::of(certificate)
         .and_then(|fields| fields.without_policies().certificate())

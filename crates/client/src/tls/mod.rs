@@ -421,8 +421,9 @@ fn unusable_identity(error: rustls::Error, cert_file: &Path, key_file: &Path) ->
     }
 }
 
-/// Converts an identity into the form that rustls signs with. The key is checked against a
-/// `readable` copy of the first certificate, but the result contains the original chain.
+/// Converts a certificate chain and its key into the form that rustls signs with. rustls cannot
+/// parse some certificates, so the key is checked against a normalised copy of the first one. The
+/// result contains the original chain.
 ///
 /// # Errors
 /// The key is of an unsupported type, or does not match the certificate.

@@ -101,7 +101,8 @@ fn load_from(bundle: Option<&Path>, directories: &[PathBuf]) -> Result<RootCertS
     for directory in directories {
         certificates.extend(load_certs_from_paths(None, Some(directory)).certs);
     }
-    // A directory usually repeats the certificates of the bundle.
+    // Remove duplicates, since the system's CA directories usually contain the same certificates as
+    // its CA bundle file.
     certificates.sort_by(|left, right| left.as_ref().cmp(right.as_ref()));
     certificates.dedup();
     let mut roots = RootCertStore::empty();

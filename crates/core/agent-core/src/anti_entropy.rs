@@ -58,41 +58,51 @@ pub(crate) struct AntiEntropy {
     /// The items of the write under way.
     under_way: Vec<(QueuePosition, Item)>,
     reading: Option<Reading>,
-    /// True if writes are paused after a failure. The next request or comparison resumes them.
+    /// True if writes to the catalog are paused after a failure. They resume with the next full
+    /// sync, or when an API request changes a service or check.
     pub is_held: bool,
-    /// True if a comparison was due during a read or a write, and has not started yet.
+    /// True if a full sync with the catalog is overdue, because this agent was reading or writing
+    /// the catalog when the sync should have started.
     is_comparison_postponed: bool,
     failures: u32,
-    /// Counts the calls of `touch`, which shows whether a request has changed anything.
+    /// Incremented whenever the node, a service or a check is queued for a write to the catalog.
+    /// Comparing the value before and after an API request shows whether the request has queued
+    /// anything.
     pub touches: u64,
     /// The maximum number of items in the next write. A failure halves it, so that one item that
     /// the cluster refuses cannot block the others forever.
     pub items_max: usize,
     node_is_synced: bool,
-    /// True to read the catalog before the next write, and to write only the differences. The
-    /// catalog may already contain the queued items, or tags that override a service's own tags.
+    /// True if the agent must read the catalog before its next write, and write only what differs.
+    /// The catalog may already be up to date, or it may have tags that must be kept because of
+    /// `enable_tag_override`.
     pub reads_first: bool,
-    /// The address of another live agent with the same node name. Its node id may be the same too.
+    /// The address of another live agent that uses this agent's node name, and possibly its node id
+    /// too.
     name_holder: Option<String>,
-    /// The time since which every read of the catalog has found the node name in use by another
-    /// agent.
+    /// When this agent first found that another agent uses its node name. Reset as soon as a read
+    /// of the catalog finds no such conflict.
     name_taken_since: Option<Duration>,
-    /// Items of failed writes. Such a write may still be applied after the catalog was read.
+    /// The services, checks or node whose write to the catalog has failed. A failed write may still
+    /// be applied later, so they are written again even if the catalog looks correct.
     uncertain: SortedSet<Item>,
 }
 
 /// A read of the catalog that is under way.
 #[derive(Debug)]
 struct Reading {
-    /// The items that have changed since the read began. The answer may predate these changes.
+    /// The services, checks or node that have changed locally since this read of the catalog began.
+    /// The result of the read may be older than these changes.
     changed_meanwhile: SortedSet<Item>,
-    /// True to compare all rows of the node, false to compare only the items of the queue.
+    /// True if all of the agent's registrations are compared with the catalog. False if only those
+    /// that are waiting to be written are compared.
     is_full: bool,
-    /// The time after which the answer counts as lost.
+    /// The time after which the agent may give up on this read of the catalog.
     until: Duration,
 }
 
-/// The maximum number of items in one Raft log entry. Larger entries would not be faster.
+/// The maximum number of services and checks, including the node itself, that are written in one
+/// Raft log entry. Larger entries would not be faster.
 pub(crate) const ITEMS_PER_ENTRY_MAX: usize = 256;
 /// The approximate size limit for the rows of one write: half of the limit for a Raft log entry.
 const ENTRY_BYTES_MAX: usize = 512 * 1024;
@@ -104,7 +114,8 @@ const RETRY_LONGEST: Duration = Duration::from_secs(15);
 /// How long a conflict over the node name must last before it is reported. After a restart with a
 /// new address, the earlier process holds the name until the gossip pool notices that it is gone.
 const NAME_TAKEN_GRACE: Duration = Duration::from_secs(20);
-/// How long a read of the catalog may take. A later answer is still used if no new read has begun.
+/// How long a read of the catalog may take. A response that arrives after this time is still used,
+/// unless a new read has begun.
 const READ_TIME_MAX: Duration = Duration::from_secs(30);
 
 impl AntiEntropy {
@@ -135,7 +146,8 @@ impl AntiEntropy {
         self.under_way.iter().map(|(_, item)| item)
     }
 
-    /// The position of the oldest change that is still queued or being written.
+    /// The queue position of the oldest local change that has not reached the catalog yet, because
+    /// it is still queued or being written.
     pub fn first_unwritten(&self) -> Option<QueuePosition> {
         let sent = self.under_way.first().map(|(position, _)| *position);
         sent.or(self.queue.first_key_value().map(|(position, _)| *position))
@@ -147,7 +159,8 @@ impl AntiEntropy {
     }
 }
 
-/// Schedules a full comparison with the catalog for now. A read or write under way postpones it.
+/// Schedules an immediate full sync with the catalog. The sync is postponed if a read or write of
+/// the catalog is under way.
 pub(crate) fn compare_soon(state: &mut State) {
     state.schedule.timers.set(Timer::FullSync, state.now);
 }
@@ -163,8 +176,8 @@ pub(crate) fn on_full_sync(state: &mut State) {
     let is_busy = state.sync.is_busy();
     state.sync.is_comparison_postponed = is_busy;
     if is_busy {
-        // `flush` starts the postponed comparison once the queue is empty. The timer is for the
-        // case that the queue never empties.
+        // Postpone the full sync. `flush` starts it once all queued changes have been written. Set
+        // a timer as well, in case new changes keep arriving and the queue never empties.
         state
             .schedule
             .timers
@@ -205,7 +218,8 @@ pub(crate) fn flush(state: &mut State) {
         read_catalog(state, false);
         return;
     }
-    // A write carries a single token, so it takes only the leading items that share one.
+    // A write to the catalog carries a single ACL token. So take services and checks from the front
+    // of the queue only as long as they use the same token as the first one.
     let mut callers = state
         .sync
         .queue
@@ -307,8 +321,8 @@ fn on_failed(state: &mut State, written: Vec<(QueuePosition, Item)>) {
         sync.uncertain.insert(item.clone());
         sync.touch(item);
     }
-    // The write may have been applied despite the failure. A comparison finds out, and then writes
-    // whatever is still missing.
+    // The write may have been applied despite the failure. Schedule a full sync, which reads the
+    // catalog and then writes whatever is still missing.
     compare_after_failure(state);
 }
 
@@ -352,7 +366,8 @@ pub(crate) fn on_catalog_unavailable(state: &mut State) {
     }
 }
 
-/// Compares after a wait that grows with the number of failures, and writes nothing before that.
+/// Pauses writes to the catalog after a failure, and schedules a full sync. The wait before that
+/// sync grows with the number of failures.
 fn compare_after_failure(state: &mut State) {
     let sync = &mut state.sync;
     sync.is_held = true;
@@ -406,8 +421,9 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
         catalog_tokens::retry_denied(state, &mut differs);
     }
 
-    // Items that are already in the catalog need no write, unless an older write may still be
-    // applied, or they changed after the catalog was read.
+    // Queue only what differs from the catalog, with two exceptions. Anything whose earlier write
+    // failed is written again, because that write may still be applied late. So is anything that
+    // changed locally during the read.
     let sync = &mut state.sync;
     differs.retain(|item| is_full || sync.is_queued(item));
     differs.extend(sync.uncertain.iter().cloned());
@@ -422,8 +438,8 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     }
 }
 
-/// Moves the node to the front of the queue if the first item has a token of its own, because a
-/// service's token may lack the permission to create the node.
+/// Makes sure that the node is written to the catalog first, if the next queued service or check
+/// uses a different ACL token than the node. That token may lack the permission to create the node.
 fn queue_node_first(state: &mut State) {
     let Some((first, item)) = state.sync.queue.first_key_value() else {
         return;
@@ -511,8 +527,9 @@ fn compare_checks(state: &mut State, snapshot: &CatalogSnapshot, differs: &mut S
             }
             continue;
         };
-        // A note about a proxy adds a line to the check's output. If the catalog has more lines
-        // than this agent, it may show a note from before a restart, which must be removed.
+        // The agent may append a line about a mesh proxy's state to the output of the proxy's
+        // check. If the output has more lines in the catalog than locally, that line may be left
+        // over from before a restart. Write the check again to remove it.
         let is_proxy = state
             .services
             .get(&check.row.service_id)
@@ -529,8 +546,8 @@ fn compare_checks(state: &mut State, snapshot: &CatalogSnapshot, differs: &mut S
         if check.is_synced(in_catalog, is_output_deferred) {
             continue;
         }
-        // Until the check has run, the catalog may show the output from before a restart. If only
-        // the output differs, the write is not urgent.
+        // If the check has not run yet, the catalog may still show its output from before a
+        // restart. If nothing else differs, updating the catalog is not urgent, so defer it.
         if check.history.results == 0 && check.is_synced(in_catalog, true) {
             state.defer_output(&in_catalog.id);
         } else {
@@ -540,7 +557,8 @@ fn compare_checks(state: &mut State, snapshot: &CatalogSnapshot, differs: &mut S
     differs.extend(missing.into_iter().map(Item::Check));
 }
 
-/// Builds the commands for the items under way. A service and its checks share one registration.
+/// Builds the catalog commands for the current write, whose contents are listed in
+/// `state.sync.under_way`. A service and its checks share one registration.
 fn commands(state: &State) -> Vec<CatalogCommand> {
     let node = &state.settings.node;
     let skip_node_update =
@@ -600,7 +618,8 @@ fn commands(state: &State) -> Vec<CatalogCommand> {
         node.tagged_addresses = None;
     }
 
-    // Deregistrations come first: an id may have moved to another service.
+    // Deregistrations come first, because a check's id may have passed from a removed service to a
+    // service that this same write registers.
     let deregisters = deregisters.into_iter().map(CatalogCommand::Deregister);
     let registers = registers
         .into_values()

@@ -12,8 +12,8 @@ use crate::register::{self, Origin, ReadyService};
 use crate::service::sidecar_ports::SidecarPorts;
 use crate::state::State;
 
-/// Checks the permissions for a request. A request that is invalid or refers to an unknown id
-/// passes here, because it is refused when it is carried out.
+/// Checks the permissions for a request. Returns `Ok` for a request that is invalid or refers to an
+/// unknown id, because the code that carries out the request will refuse it.
 pub(crate) fn authorize(
     state: &State,
     request: &Request,

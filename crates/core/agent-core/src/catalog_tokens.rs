@@ -24,20 +24,25 @@ use crate::state::State;
 #[derive(Debug, Default)]
 pub(crate) struct SyncTokens {
     pub of_agent: AgentTokens,
-    /// The tokens that deregister removed items. Each is kept until the removal is in the catalog.
+    /// For each service or check that was removed locally, the token with which to deregister it
+    /// from the catalog. An entry is kept until the catalog reflects the removal.
     pub of_removed: SortedMap<Item, Caller>,
-    /// The permissions of the request that the next step carries out.
+    /// The permissions of the API request that has just been authorised and is about to be carried
+    /// out.
     pub of_request: Permissions,
     /// The token of the catalog write that is under way.
     pub of_write: Caller,
-    /// The items whose writes the servers deny. The catalog keeps their old rows.
+    /// The services, checks or node whose catalog writes the servers deny for lack of ACL
+    /// permissions. The catalog keeps its previous version of them.
     pub denied: SortedSet<Item>,
-    /// The denied items that are in the queue, or under way, only to try their tokens again.
+    /// The entries of `denied` that are being written again only to test whether their tokens work
+    /// by now, and not because they have changed.
     pub repeated: SortedSet<Item>,
-    /// The last denied item that was retried. The next round of retries continues after it.
+    /// Catalog writes that ACLs have denied are retried in batches. This is the last service, check
+    /// or node of the previous batch, and the next batch starts after it.
     pub last_repeated: Option<Item>,
-    /// How many comparisons were brought forward because of a denial. Each one doubles the wait
-    /// before the next.
+    /// How many full syncs with the catalog were scheduled early because ACLs denied a write. Each
+    /// one doubles the wait before the next.
     pub retries: u32,
 }
 
@@ -47,7 +52,7 @@ impl SyncTokens {
     }
 }
 
-/// The token with which an item is written.
+/// The ACL token with which the node, a service or a check is written to the catalog.
 pub(crate) fn caller_of(state: &State, item: &Item) -> Caller {
     let tokens = &state.tokens.of_agent;
     let registered = match item {
@@ -62,8 +67,8 @@ pub(crate) fn caller_of(state: &State, item: &Item) -> Caller {
     token.or(&tokens.default)
 }
 
-/// The token of a service. A service from a configuration file falls back to the token for files.
-/// Returns `None` if the service is not registered.
+/// Returns the ACL token of a service, or `None` if the service is not registered. A service from a
+/// configuration file falls back to `acl.tokens.config_file_service_registration`.
 fn service_token(state: &State, id: &ServiceId) -> Option<Caller> {
     let persisted = &state.services.get(id)?.persisted;
     let token: Caller = persisted.definition.token.as_str().into();
@@ -74,8 +79,8 @@ fn service_token(state: &State, id: &ServiceId) -> Option<Caller> {
     }
 }
 
-/// The token of a check, or else that of its service. A check from a configuration file has further
-/// fallbacks.
+/// Returns the ACL token of a check, or else that of its service. If neither is set, a check from a
+/// configuration file falls back to a token from the agent's `acl.tokens`.
 fn check_token(state: &State, check: &Check) -> Caller {
     let of_service = service_token(state, &check.persisted.service).unwrap_or_default();
     let token = check.persisted.token.or(&of_service);
@@ -83,8 +88,8 @@ fn check_token(state: &State, check: &Check) -> Caller {
         return token;
     }
 
-    // The agent lends its own token to the node checks in its configuration files, unless they read
-    // other nodes.
+    // A node-level check from a configuration file may fall back to `acl.tokens.agent`. An alias
+    // check that reads the health of another node from the catalog may not.
     let tokens = &state.tokens.of_agent;
     let reads_other_node = matches!(check.plan.run, Run::Follow(..));
     if check.persisted.service.is_empty() && !reads_other_node {
@@ -99,11 +104,14 @@ fn check_token(state: &State, check: &Check) -> Caller {
 pub struct Registration {
     pub label: String,
     pub caller: Caller,
-    /// The service itself, or the service of the check. `None` for a check of the node.
+    /// The registered service or, if this is a check, the service that it belongs to. `None` for a
+    /// node-level check.
     pub service: Option<Arc<ServiceRow>>,
 }
 
-/// Lists all services, and every check except those that use the same token as their service.
+/// Lists the agent's services and checks with the ACL tokens that write them to the catalog. A
+/// check that uses its service's token is left out, because the service's entry already covers that
+/// token.
 pub(crate) fn registrations(state: &State) -> Vec<Registration> {
     let registration_of = |item: Item, id: &ServiceId| Registration {
         label: item.to_string(),
@@ -158,20 +166,24 @@ pub(crate) fn keep_token(state: &mut State, item: Item) {
     }
 }
 
-/// The wait before a comparison after the first denial. Each further denial doubles the wait, up to
-/// the usual interval between comparisons.
+/// How soon a full sync with the catalog starts after ACLs first deny a write. Each further denial
+/// doubles the wait, up to the usual interval between full syncs.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
-/// An ACL policy may be fixed at any time, and nothing notifies the agent. So the agent writes some
-/// of the denied items again after this pause plus jitter, without a comparison.
+/// The pause before catalog writes that ACLs have denied are retried, not counting jitter. The
+/// agent has to poll, because nothing notifies it when an ACL policy is fixed. These retries do not
+/// need a full sync.
 const REPEAT_PAUSE: Duration = Duration::from_secs(4);
 const REPEAT_JITTER: Duration = Duration::from_secs(1);
-/// The maximum number of denied items to retry in one round, since each needs a request of its own.
+/// The maximum number of denied catalog writes to retry at a time, since each service or check
+/// needs a request of its own.
 const REPEATED_ITEMS_MAX: usize = 16;
 
-/// Records that the servers denied a write that contained only this item, and schedules a retry.
+/// Records that ACLs denied a catalog write that contained only `item` (the node, a service or a
+/// check), and schedules a retry.
 pub(crate) fn note_denied(state: &mut State, item: &Item) {
-    // An agent is allowed to have no token of its own, and to leave its node's row to the servers.
-    // Such a denial is expected and is not recorded.
+    // An agent may run without a token of its own, and leave it to the servers to maintain its node
+    // in the catalog. So do not record the denial of a write without a token, unless it was for a
+    // registered service or check.
     let is_expected = state.tokens.of_write.is_anonymous() && !is_registered(state, item);
     if !is_expected {
         state.tokens.denied.insert(item.clone());
@@ -191,7 +203,8 @@ fn schedule_repeat(state: &mut State) {
     }
 }
 
-/// Queues the next denied items for a retry, in round-robin order.
+/// Retries the next batch of catalog writes that ACLs have denied. The affected services and checks
+/// take turns in round-robin order.
 pub(crate) fn on_retry_due(state: &mut State) {
     let SyncTokens {
         denied,
@@ -228,23 +241,25 @@ pub(crate) fn note_written(state: &mut State, item: &Item) {
     if was_denied && tokens.denied.is_empty() {
         tokens.retries = 0;
     }
-    // If a retry has succeeded, the same fix may also allow the other denied items.
+    // If a previously denied write has succeeded on a retry, someone has probably fixed an ACL
+    // policy. Start a full sync soon, because other denied writes may succeed too.
     let was_retry = tokens.repeated.remove(item);
     if was_retry {
         compare_within(state, RETRY_FIRST);
     }
 }
 
-/// Schedules an early comparison if any items are denied. A new registration of a service may bring
-/// a valid token for an existing check, which that registration does not write itself.
+/// Schedules an early full sync with the catalog if ACLs have denied any writes. Registering a
+/// service again may give its existing checks a valid token. The registration does not write those
+/// checks to the catalog, so the sync has to.
 pub(crate) fn retry_denied_soon(state: &mut State) {
     if !state.tokens.denied.is_empty() {
         compare_within(state, RETRY_FIRST);
     }
 }
 
-/// Adds the denied items to the differences that a full comparison has found, and forgets denied
-/// items that no longer need a write.
+/// During a full sync with the catalog, adds everything whose write ACLs have denied to `differs`,
+/// so that it is written again. Denied entries that do not need a write any more are forgotten.
 pub(crate) fn retry_denied(state: &mut State, differs: &mut SortedSet<Item>) {
     let mut denied = std::mem::take(&mut state.tokens.denied);
     let has_node_token = !state.tokens.of_node().is_anonymous();
@@ -265,8 +280,8 @@ fn is_registered(state: &State, item: &Item) -> bool {
     }
 }
 
-/// Makes sure that a full comparison starts within `wait`. Returns false if one was already due by
-/// then.
+/// Makes sure that a full anti-entropy sync with the catalog starts within `wait`. Returns false if
+/// one was already due by then.
 fn compare_within(state: &mut State, wait: Duration) -> bool {
     let due = state.now + wait;
     let is_earlier = state

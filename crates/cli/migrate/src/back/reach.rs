@@ -79,7 +79,8 @@ pub(super) async fn rehearse_join(consul: &Client, port: u16) -> Result<(), Fail
 /// Consul's servers, once they have joined the pool.
 pub(super) struct JoinedServers<'a> {
     pub consul: &'a Client,
-    /// One of Tribune's servers, which shows how another member of the pool sees Consul's servers.
+    /// One of Tribune's servers. It is used to check how Consul's servers look from elsewhere in
+    /// the gossip pool.
     pub observer: &'a Client,
     pub servers: &'a Servers,
     pub port: u16,
@@ -108,11 +109,12 @@ impl JoinedServers<'_> {
         )))
     }
 
-    /// Waits until the pool lists all of Consul's servers as alive, and returns the members that
-    /// answer the observer's gossip.
+    /// Waits until the gossip pool lists all of Consul's servers as alive. Returns the members that
+    /// respond to gossip, as seen by the Tribune server `self.observer`.
     ///
-    /// Agents remember that servers with these names have left, and may convince the new servers
-    /// of that. If only the observer still lists them as leaving, agents can use them all the same.
+    /// Consul's servers may reuse the names of servers that left the pool earlier, so gossip may
+    /// wrongly mark them as leaving. That is accepted in the member list of the Tribune server,
+    /// because agents can still use Consul's servers.
     async fn await_alive(&self) -> Result<Vec<Member>, Failure> {
         let began = Instant::now();
         while began.elapsed() < SETTLE_TIME_MAX {

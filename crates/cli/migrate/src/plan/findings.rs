@@ -33,7 +33,7 @@ pub(crate) struct Finding {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Severity {
-    /// Something must change first, or the move would fail or break something.
+    /// The operator must change something first, or the migration would fail or break something.
     Change,
     /// The command could not check something, so the operator has to.
     Unchecked,
@@ -130,8 +130,8 @@ pub(super) fn of_keyring(survey: &Survey) -> Option<Finding> {
     ))
 }
 
-/// Reports a pool in which several Tribune clusters have `serve_consul_agents`. A single one is
-/// fine, because it may be the cluster that is waiting for this move.
+/// Reports a problem if several Tribune clusters in the gossip pool have the setting
+/// `serve_consul_agents` enabled. One is fine, because it may be the target of this migration.
 fn of_tribune_clusters(survey: &Survey) -> Option<Finding> {
     let mut clusters = SortedMap::<&str, Vec<&str>>::new();
     for member in survey.members.iter().filter(|member| !member.has_left()) {
@@ -334,8 +334,9 @@ pub(super) fn of_gap(usage: &Usage, gap: Duration) -> Vec<Finding> {
             seconds(gap)
         )));
     }
-    // A session's holder renews it after half of the TTL, so only the other half is certain to be
-    // left when writes begin to fail.
+    // Writes fail for the duration `gap` while the migration switches servers, so sessions cannot
+    // be renewed. Holders renew after half of the TTL, so a session may have only half of its TTL
+    // left when the gap begins.
     let short = usage.session_ttls.iter().filter(|(ttl, _)| *ttl / 2 < gap);
     let short: Vec<_> = short.map(|(_, name)| name).collect();
     if !short.is_empty() {

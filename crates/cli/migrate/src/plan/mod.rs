@@ -68,7 +68,7 @@ command exits with 2 if something must change before the move.
     ..Command::FOR_AGENT
 };
 
-/// The exit code if something must change before the datacenter can move.
+/// The exit code if the operator must change something before migrating to Tribune.
 const MUST_CHANGE: u8 = 2;
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -122,8 +122,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         Err(failure) => found.push(Finding::change(failure.text.unwrap_or_default())),
     }
 
-    // Files with the wrong security settings are not written, so that nobody starts a server with
-    // them by accident.
+    // Unless `-force` is given, write no configuration files if their security settings would
+    // differ from those of Consul's running servers. Someone might start a server with them by
+    // accident.
     let may_write = keeps_security || flags.bool("force");
     if !may_write && !new_servers.is_empty() {
         console.line("No files were written, because security settings differ.");

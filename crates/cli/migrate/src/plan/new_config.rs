@@ -39,8 +39,8 @@ const REPLACED: &[&str] = &[
     "retry_",
     "skip_leave_on_interrupt",
 ];
-/// Prefixes of the configuration keys that are dropped, because they belong to the old machine or
-/// tune Consul's Raft.
+/// Prefixes of the Consul configuration keys that are not copied to Tribune's configuration. These
+/// keys are specific to the Consul server's machine, or tune Consul's Raft.
 const LEFT_OUT: &[&str] = &[
     "auto_config.",
     "log_file",
@@ -112,8 +112,9 @@ pub(super) fn files(
                 let content = indented(&json!({ "Policies": [], "Tokens": tokens }), "  ")?;
                 files.insert(file, content);
             } else {
-                // Consul can only have got a secret that is not a UUID from its configuration,
-                // so the new servers get it in the same way.
+                // The secret of the operator's token is not a UUID. Consul accepts a secret like
+                // that only from its configuration, so put it into the configuration of the new
+                // servers too.
                 settings.insert(MANAGEMENT_KEY, json!(secret));
             }
         }

@@ -27,8 +27,9 @@ use crate::consul;
 use crate::directory::Directory;
 use crate::servers::POLL_INTERVAL;
 
-/// The estimated time without writes, apart from saving and restoring the snapshot: two servers
-/// stop, and gossip tells the agents about the new ones.
+/// An estimate of how long writes fail during a migration, not counting the time to save and
+/// restore the snapshot. It covers stopping Consul's last follower and its leader, and telling the
+/// agents about Tribune's servers by gossip.
 const SWITCH_TIME: Duration = Duration::from_millis(800);
 const START_TIME_MAX: Duration = Duration::from_secs(60);
 /// The file for the output of the temporary server.
@@ -42,7 +43,7 @@ pub(super) struct Rehearsal {
 }
 
 impl Rehearsal {
-    /// Predicts for how long writes will fail during the move.
+    /// Predicts for how long writes will fail during the migration from Consul to Tribune.
     pub fn gap(&self) -> Duration {
         self.save_time + self.restore_time + SWITCH_TIME
     }
@@ -56,7 +57,9 @@ pub(super) async fn rehearse(
     let mut began = Instant::now();
     let archive = match consul::snapshot(source, true).await {
         Ok(archive) => archive,
-        // `migrate plan` adds an entry to Consul's log only if the snapshot fails without one.
+        // Consul refuses to take a snapshot while its last log entry is a Raft membership change.
+        // Append a harmless entry and retry. This is done only after a failure, because `migrate
+        // plan` should avoid writing to Consul.
         Err(_) => {
             consul::allow_snapshot(source).await;
             began = Instant::now();
@@ -144,7 +147,8 @@ async fn restore_into(
         Cursor::new(archive),
     );
     let mut report = report.await?;
-    // The token changes in the report concern the temporary server, not the real new cluster.
+    // This restore went into a temporary test server. Omit the token changes from its report,
+    // because they do not apply to the real Tribune cluster.
     report.tokens = None;
     Ok((report, began.elapsed()))
 }

@@ -80,8 +80,9 @@ impl MeshUsage {
     }
 }
 
-/// Returns a field of `entry` that Tribune's agents obey, but that its servers cannot send to
-/// Consul's agents, because no recording shows how `ConfigEntry.ResolveServiceConfig` encodes it.
+/// Returns the name of a field that is set in `entry`, but that Tribune's servers cannot send to
+/// Consul's agents. It is unknown how Consul's RPC `ConfigEntry.ResolveServiceConfig` encodes these
+/// fields, because no captured Consul traffic contains them. Tribune's own agents do obey them.
 fn withheld_field(entry: &Entry) -> Option<&'static str> {
     match entry {
         Entry::ServiceDefaults(entry) if entry.upstream_config.is_set() => Some("UpstreamConfig"),
@@ -90,7 +91,8 @@ fn withheld_field(entry: &Entry) -> Option<&'static str> {
     }
 }
 
-/// The warnings that a proxy's own settings cause.
+/// Returns the warnings about unsupported features that are caused by the proxy settings in
+/// `registration`. A warning that a proxy with default settings would also get is left out.
 fn warnings_of_settings(registration: &Registration) -> Vec<String> {
     let proxy = ConnectProxy {
         destination_service_name: registration.proxy.destination_service_name.clone(),

@@ -114,8 +114,9 @@ fn at_address(entry: &Client, address: &str, server_name: Option<String>) -> Opt
     config.address = address.to_owned();
     config.token = None;
     config.basic_auth = None;
-    // A TLS server name from the operator is that of a server, so it does not fit a client agent.
-    // If the operator needs no such name, the certificates contain their agents' addresses.
+    // If the operator has set a TLS server name, it matches the certificates of Consul's servers,
+    // so replace it with the name for client agents. If the operator has set none, the certificates
+    // contain the agents' addresses, and no name is needed.
     if server_name.is_some() && config.tls_files.server_name.is_some() {
         config.tls_files.server_name = server_name;
     }

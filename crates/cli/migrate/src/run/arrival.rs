@@ -25,8 +25,9 @@ use crate::target::Tribune;
 /// The base time to wait for all agents to reach the new servers. An idle agent sends its network
 /// coordinate at least every 30 seconds, and the servers store coordinates in batches.
 const ARRIVAL_TIME_BASE: Duration = Duration::from_secs(40);
-/// The extra time to wait per agent. In a large pool, each member lengthens the interval between an
-/// agent's coordinate updates by up to this much.
+/// How much each agent adds to the time allowed for all agents to reach Tribune's servers. A
+/// coordinate update proves that an agent has reached them. In a large pool, each member lengthens
+/// the interval between these updates by up to this much.
 const ARRIVAL_TIME_PER_AGENT: Duration = Duration::from_millis(32);
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
 const SERVED_PATH: &str = "/v1/operator/consul-agents";
@@ -43,12 +44,14 @@ struct ExpectedAgent {
 /// The evidence collected so far about which agents have reached the new servers.
 #[derive(Debug, Default)]
 struct Evidence {
-    /// The result of the last request through each agent, by its name.
+    /// Maps each Consul agent's name to the result of the last test request sent through that
+    /// agent.
     requests: HashMap<String, RequestResult>,
     /// The IP addresses of the agents whose calls one of the new servers has answered.
     served: HashSet<IpAddr>,
-    /// The nodes' coordinates at the first read. These prove nothing, because they may come from
-    /// Consul's snapshot.
+    /// The nodes' network coordinates when they were first read from Tribune. They may come from
+    /// Consul's snapshot, so only a later change proves that an agent has reached Tribune's
+    /// servers.
     first_coordinates: Option<HashMap<String, Option<Coordinate>>>,
     /// The agents whose coordinate differs from the one in `first_coordinates`.
     updated: BTreeSet<String>,
@@ -58,7 +61,8 @@ struct Evidence {
 enum RequestResult {
     Worked,
     Failed(RequestError),
-    /// The answer says nothing about the agent's connection to the servers.
+    /// The test request failed with an error that does not show whether the agent can reach the
+    /// servers.
     Inconclusive,
 }
 
@@ -192,8 +196,9 @@ impl Evidence {
         }
     }
 
-    /// Reads the coordinates of all nodes. Unlike the list of callers, these are available from any
-    /// single server, and identify agents by name instead of by address.
+    /// Reads the network coordinates of all nodes, since a changed coordinate proves that an agent
+    /// has reached Tribune's servers. Unlike `ask_servers`, this needs only one server, and
+    /// identifies agents by name instead of by address.
     async fn read_coordinates(&mut self, server: &Client) {
         if let Ok(entries) = consul::get(server, "/v1/coordinate/nodes").await {
             self.note_coordinates(entries);
@@ -227,7 +232,7 @@ impl Evidence {
         }
     }
 
-    /// Explains why an agent is missing, if that is known.
+    /// Explains why `agent` has not reached Tribune's servers, if the reason is known.
     fn cause(&self, agent: &ExpectedAgent) -> Option<String> {
         let name = &agent.name;
         if !agent.is_alive {

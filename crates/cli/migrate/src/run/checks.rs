@@ -38,7 +38,9 @@ pub(super) struct Checks<'a> {
 }
 
 impl Checks<'_> {
-    /// If the checks pass, withdraws Tribune's servers and returns the journal of a new move.
+    /// Runs the checks that precede a migration. If they pass, this makes Tribune's servers refuse
+    /// writes and hide from Consul's agents. Returns the initial record of the migration's
+    /// progress.
     pub async fn run(&self, console: &mut Console) -> Result<Journal, Failure> {
         let report = self.tribune.report().await?;
         let servers = self.running_consul_servers(&report).await?;
@@ -72,7 +74,8 @@ impl Checks<'_> {
         consul::allow_snapshot(&leader.client).await;
         let archive = consul::snapshot(&leader.client, true).await?;
         known_from_plan.extend(self.check_snapshot(archive, &survey).await?);
-        // `migrate plan` has already shown these findings, so repeat only those that block a move.
+        // `migrate plan` has already shown the operator the findings in `known_from_plan`, so
+        // repeat only those that block the migration.
         known_from_plan.retain(|finding| finding.severity == Severity::Change);
         found.extend(known_from_plan);
 
@@ -101,7 +104,8 @@ impl Checks<'_> {
         })
     }
 
-    /// Returns Consul's running servers. Fails if either cluster is not ready for a move to begin.
+    /// Returns Consul's running servers. Fails if the Consul cluster or the Tribune cluster is not
+    /// ready for the migration to begin.
     async fn running_consul_servers(&self, report: &ModeReport) -> Result<Servers, Failure> {
         if report.mode == Mode::Standby {
             return Err(Failure::text(IN_STANDBY));
@@ -172,8 +176,9 @@ impl Checks<'_> {
         survey: &Survey,
     ) -> Result<Vec<Finding>, Failure> {
         let mut found = findings::of_data(&Usage::read(&archive)?, survey);
-        // A dry run compares the snapshot's tokens with those of the new servers. It loads no rows,
-        // so a real restore into a temporary server follows.
+        // Test the snapshot in two ways. A dry run on Tribune's servers compares the snapshot's
+        // tokens with theirs, but loads no data. A real restore into a temporary server then shows
+        // that the data loads.
         found.extend(findings::of_restore(
             &self.tribune.try_restore(archive.clone()).await?,
         ));
@@ -185,7 +190,9 @@ impl Checks<'_> {
     }
 }
 
-/// A snapshot that does not restore is an error and not a finding, so that `-force` cannot skip it.
+/// Decides what a failed trial restore means for the migration. If the temporary server did not
+/// start, this returns a `Finding`, which the operator can override with `-force`. If the restore
+/// itself failed or was interrupted, this returns an error, which `-force` cannot override.
 fn judge_failed_rehearsal(error: &RehearsalError) -> Result<Finding, Failure> {
     match error {
         RehearsalError::Setup(_) | RehearsalError::NoServer { .. } => {

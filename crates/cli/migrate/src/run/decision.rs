@@ -13,8 +13,9 @@ use tribune_sorted::SortedMap;
 use crate::listed;
 use crate::servers::Liveness;
 
-/// What the driver has observed just before it asks for the next step. The field `raft` is always
-/// read after `servers`.
+/// The state of the Consul and Tribune clusters, as observed just before the next migration step is
+/// chosen. `raft` is always read after `servers`, so it includes everything that Consul committed
+/// before a server was seen to be stopped.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Facts {
     pub is_serving: bool,
@@ -27,8 +28,9 @@ pub(super) struct Facts {
     /// The Raft state of Consul's leader, or of its last leader if it has none now. `None` if that
     /// server does not answer.
     pub raft: Option<RaftState>,
-    /// True if this process has verified the snapshot and has watched Consul ever since, or if the
-    /// operator has confirmed with `-trust-snapshot` that Consul has not run.
+    /// True if Consul is known not to have run since the snapshot was verified. Either this process
+    /// verified the snapshot and has monitored Consul's servers ever since, or the operator has
+    /// confirmed it with `-trust-snapshot`.
     pub is_snapshot_trusted: bool,
 }
 
@@ -46,7 +48,8 @@ pub(super) struct RaftState {
     pub voters: Vec<String>,
 }
 
-/// The state of a move that the journal has to store, because neither cluster records it.
+/// The part of a migration's progress that neither Consul nor Tribune records. It is saved in a
+/// file, so that an interrupted migration can continue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Progress {
@@ -65,7 +68,8 @@ pub(super) struct Lead {
     pub commit_index: u64,
 }
 
-/// A snapshot on disk, with the leader's indexes from before it was taken.
+/// Describes a Consul snapshot that is saved on disk. The commit index and the last log index are
+/// those of Consul's leader just before the snapshot was taken.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Saved {
@@ -83,13 +87,15 @@ pub(super) enum Step {
     /// Tells the agents about stopped servers.
     Announce(Vec<String>),
     RecordLead(Lead),
-    /// Stops the remaining followers. Consul loses its quorum, so writes fail from here on.
+    /// Stops all of Consul's followers that are still running. Consul loses its quorum, so writes
+    /// fail from this step on.
     StopFollowers(Vec<String>),
     Save(Saved),
     /// Discards the saved snapshot, because it may lack writes.
     Discard,
     Restore,
-    /// Records that the snapshot is complete, and then stops Consul's leader.
+    /// Records on disk that Consul's saved snapshot has every acknowledged write, and then stops
+    /// Consul's leader.
     StopLeader(String),
     Serve,
     Done,
@@ -169,20 +175,25 @@ pub(super) enum Halt {
     MayHaveServed,
 }
 
-/// How far a move has come.
+/// How far a migration from Consul to Tribune has progressed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Stage {
-    /// No move is under way: the checks have not passed yet, or the move was undone.
+    /// No migration is under way. Either its preliminary checks have not passed yet, or it was
+    /// undone.
     #[default]
     Idle,
     UnderWay,
-    /// Recorded before Tribune is asked to serve.
+    /// Tribune may already be accepting writes. This stage is saved to disk just before Tribune is
+    /// told to take over from Consul.
     Switching,
     Complete,
 }
 
-/// Checks that Consul's servers may start again without a loss of writes. `report` is `None` if
-/// Tribune does not answer. `mode_index` is the index of Tribune's mode when the move began.
+/// Checks that a migration can be undone, so that restarting Consul's servers loses no writes. That
+/// is only safe if Tribune has not accepted writes since the migration began.
+///
+/// `report` is Tribune's current mode (whether it accepts writes), or `None` if Tribune does not
+/// answer. `mode_index` is the index at which that mode had last changed when the migration began.
 pub(super) fn check_undo(
     stage: Stage,
     mode_index: u64,
@@ -199,7 +210,8 @@ pub(super) fn check_undo(
     Ok(())
 }
 
-/// Whether `report` shows that Tribune has served since the move began at `mode_index`.
+/// Whether `report` shows that Tribune has been open for writes at any time since the migration
+/// began. `mode_index` is the value that `report.index` had at that beginning.
 fn has_served(report: &ModeReport, stage: Stage, mode_index: u64) -> bool {
     let has_mode_changed = stage != Stage::Idle && report.index > mode_index;
     if has_mode_changed {
@@ -368,8 +380,9 @@ impl RaftState {
 }
 
 impl Progress {
-    /// Whether `raft` is the state of the recorded leader, and that server has neither received an
-    /// entry of another term nor forgotten what is committed.
+    /// Whether `raft` comes from the Consul leader that is recorded in `self.lead`, and that
+    /// server's log is still authoritative. Its last entry must be from the recorded term. Its
+    /// commit index must not have dropped, as it does after a restart.
     fn is_last_leader(&self, raft: &RaftState) -> bool {
         self.lead.as_ref().is_some_and(|lead| {
             lead.server == raft.server

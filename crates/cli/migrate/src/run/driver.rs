@@ -32,7 +32,7 @@ pub(super) struct Driver<'a> {
     /// True if `-trust-snapshot` was given, or if this process has verified the snapshot itself.
     trusts_snapshot: bool,
     time_max: Duration,
-    /// The stopped servers that have been announced to the agents.
+    /// The Consul servers whose stop has already been announced to the agents.
     announced: BTreeSet<String>,
     /// Why the last request to Consul's leader failed.
     last_error: Option<String>,
@@ -196,7 +196,8 @@ impl<'a> Driver<'a> {
             }
             Step::Serve => {
                 self.set_stage(Stage::Switching)?;
-                // `-stopped` may also name a server that had already failed before the move.
+                // Report the servers from `-stopped` too, since that flag may name one that had
+                // already failed before the migration.
                 let stopped = [facts.with(Liveness::Stopped), self.switched_off.clone()].concat();
                 self.tribune.set(Mode::Serving, stopped).await.map(drop)
             }
@@ -214,8 +215,9 @@ impl<'a> Driver<'a> {
         Ok(())
     }
 
-    /// Records Consul's leader in the journal once a consistent read has confirmed it. That read
-    /// waits for a new leader's first commit, before which it does not know what is committed.
+    /// Saves Consul's leader in the migration's progress file, once a consistent read has confirmed
+    /// the leader. The read waits until a new leader has committed its first entry. Until then, the
+    /// leader does not know which entries are committed.
     async fn record(&mut self, lead: Lead) -> Result<(), Failure> {
         if let Err(error) = consul::confirm_leader(self.leader.client()?).await {
             self.last_error = Some(error.to_string());

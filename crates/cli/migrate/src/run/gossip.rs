@@ -72,8 +72,9 @@ async fn test_server(consul_leader: &Client, api: Option<&Client>) -> Result<Tes
     })
 }
 
-/// Counts the members of the pool that are alive. Consul's leader is asked, because a new server
-/// may already list the members that cannot reach it as failed.
+/// Counts the members of the gossip pool that are alive. This asks Consul's leader, because a
+/// Tribune server would miss exactly the members that cannot reach it: it may already consider them
+/// failed.
 async fn count_alive(consul_leader: &Client) -> Result<usize, Failure> {
     let members = consul::members(consul_leader).await?;
     Ok(members.iter().filter(|member| member.is_alive()).count())

@@ -13,8 +13,9 @@ pub(super) const SNAPSHOT: &str = "consul.snap";
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Journal {
-    /// The index of Tribune's last change of mode when the move began. If the mode has changed
-    /// since, this journal belongs to an earlier move.
+    /// The index at which Tribune's mode (whether it accepts writes) had last changed when this
+    /// migration began. If Tribune reports a different index, this saved progress belongs to an
+    /// earlier migration.
     pub mode_index: u64,
     pub stage: Stage,
     pub servers: Servers,

@@ -81,8 +81,9 @@ impl Leader {
         consul::read(self.client()?, "/v1/agent/self").await
     }
 
-    /// Returns the leader according to the agent at `-http-addr`. If that agent knows no running
-    /// leader, returns any server that answers, since that server may know the leader.
+    /// Returns the name of the Consul server to ask for its Raft state. This is the leader, if the
+    /// agent at `-http-addr` knows a running one. Otherwise it is the first server that responds,
+    /// because that server may know the leader.
     async fn find(&mut self, servers: &Servers, running: &[String]) -> Result<String, Failure> {
         self.client = None;
         let named = consul::get::<String>(&self.routes.entry, "/v1/status/leader").await;

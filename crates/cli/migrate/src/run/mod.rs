@@ -83,7 +83,7 @@ If the command is interrupted, run it again to continue, or add -undo.
     ..Command::FOR_AGENT
 };
 
-/// The data directory that Consul's leader had before the last move.
+/// The data directory that Consul's leader had before the last migration to Tribune.
 pub(crate) fn old_data_dir(directory: &Directory) -> Result<Option<String>, Failure> {
     let journal = directory.load::<Journal>(JOURNAL)?;
     Ok(journal
@@ -91,7 +91,7 @@ pub(crate) fn old_data_dir(directory: &Directory) -> Result<Option<String>, Fail
         .filter(|path| !path.is_empty()))
 }
 
-/// Consul's servers before the last move.
+/// The servers that Consul had before the last migration to Tribune.
 pub(crate) fn old_servers(directory: &Directory) -> Result<Servers, Failure> {
     Ok(directory
         .load::<Journal>(JOURNAL)?
@@ -99,7 +99,7 @@ pub(crate) fn old_servers(directory: &Directory) -> Result<Servers, Failure> {
         .servers)
 }
 
-/// The gossip addresses that Consul's servers had before the last move.
+/// The gossip addresses that Consul's servers had before the last migration to Tribune.
 pub(crate) fn old_gossip_addresses(directory: &Directory) -> Result<Vec<SocketAddr>, Failure> {
     Ok(directory
         .load::<Journal>(JOURNAL)?
@@ -107,15 +107,16 @@ pub(crate) fn old_gossip_addresses(directory: &Directory) -> Result<Vec<SocketAd
         .gossip_addresses)
 }
 
-/// The wall-clock time at which the last move told the agents that Consul's servers had stopped.
+/// The wall-clock time at which the last migration to Tribune told the agents that Consul's servers
+/// had stopped.
 pub(crate) fn last_stop_ms(directory: &Directory) -> Result<Option<u64>, Failure> {
     Ok(directory
         .load::<Journal>(JOURNAL)?
         .and_then(|journal| journal.stopped_ms))
 }
 
-/// Clears the recorded time at which Consul's servers stopped. That time no longer applies once
-/// they may have been in the gossip pool again.
+/// Clears the recorded time at which Consul's servers stopped. Call this if Consul's servers may
+/// have rejoined the gossip pool since then, which makes that time obsolete.
 pub(crate) fn forget_last_stop(directory: &Directory) -> Result<(), Failure> {
     let Some(mut journal) = directory.load::<Journal>(JOURNAL)? else {
         return Ok(());
@@ -173,8 +174,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     })
 }
 
-/// True if the journal belongs to an unfinished move that has already stopped a server. Any other
-/// move begins with the checks, even if it has passed them before.
+/// True if `journal` records an unfinished migration that has already stopped a Consul server. Only
+/// then does `migrate run` resume without repeating its preliminary checks.
 async fn has_stopped_servers(journal: &Journal, report: &ModeReport) -> bool {
     if journal.mode_index != report.index {
         return false;
@@ -208,13 +209,14 @@ async fn await_agents(
     if journal.agents.is_empty() {
         return Ok(());
     }
-    // Forget the agents, so that a later run does not blame the move for one that fails from now.
+    // All of these agents have reached Tribune's servers. Forget them, so that running the command
+    // again does not report a later failure of one of them as a failed migration.
     journal.agents.clear();
     directory.store(JOURNAL, &journal)
 }
 
-/// For a Tribune cluster that is serving, checks that this is the result of a finished move: none
-/// of Consul's servers runs, and a snapshot was restored.
+/// Called when Tribune already accepts writes. Checks that a migration has really finished: none of
+/// Consul's servers is running, and Tribune has restored a snapshot.
 async fn require_finished_move(report: &ModeReport) -> Result<(), Failure> {
     let servers = servers::probe(&servers::alive_in_pool(report), &[]).await;
     let alive = servers
@@ -246,8 +248,9 @@ async fn undo(
     }
     decision::check_undo(journal.stage, journal.mode_index, report.ok().as_ref())
         .map_err(|halt| Failure::text(halt.to_string()))?;
-    // The report may be stale if its server has only just found the leader. A consistent read
-    // settles the question, because a cluster that is still withdrawn refuses it.
+    // Make sure that Tribune has not taken over from Consul. The mode that it reported above may be
+    // stale if the answering server has only just found its leader. A consistent read is reliable,
+    // because Tribune refuses it until it has taken over.
     if journal.stage == Stage::Switching && consul::confirm_leader(&tribune.client).await.is_ok() {
         return Err(Failure::text(Halt::HasServed.to_string()));
     }

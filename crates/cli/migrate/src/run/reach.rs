@@ -23,7 +23,8 @@ use crate::listed;
 use crate::plan::findings::Finding;
 use crate::servers::Servers;
 
-/// The timeout of a join request. It exceeds the 10 seconds after which Consul stops connecting.
+/// The timeout of a join request. It is longer than Consul's own 10-second timeout for opening a
+/// connection.
 const JOIN_TIME_MAX: Duration = Duration::from_secs(15);
 /// How long a new token gets to reach Consul's followers before it is used. An agent may ask any
 /// server about a token, and caches a refusal, so a token that was refused has to be replaced.
@@ -33,7 +34,8 @@ const TOKEN_ATTEMPTS_MAX: u32 = 3;
 /// The server and gossip ports of the new servers, each with the name of its server.
 pub(super) type Ports = SortedMap<SocketAddr, String>;
 
-/// The results of all tests, by the names of the agents.
+/// The results of testing whether Consul's client agents can connect to the ports of Tribune's
+/// servers, by agent name.
 #[derive(Debug, Default)]
 pub(super) struct PortTests {
     by_agents: SortedMap<String, Result<PortTest, TestError>>,
@@ -42,14 +44,17 @@ pub(super) struct PortTests {
     by_this_command: HashMap<String, Vec<SocketAddr>>,
 }
 
-/// The result of asking one agent to join each port of the new servers.
+/// Whether one Consul agent can connect to the ports of Tribune's servers. Each port is tested by
+/// sending the agent a join request for that address.
 #[derive(Debug, Default)]
 struct PortTest {
     blocked: Vec<SocketAddr>,
-    /// The agent's bind address. `None` if it binds all addresses, in which case its calls to
-    /// servers and its joins come from the same source address.
+    /// The agent's bind address, or `None` if it binds all addresses. With `None`, the operating
+    /// system chooses the source address, so the agent's test connections come from the same
+    /// address as its RPCs.
     bind_ip: Option<IpAddr>,
-    /// True if a join came from a different address than the agent's calls to servers will use.
+    /// True if the agent made a test connection from an address other than its bind address. Its
+    /// RPCs will come from the bind address, so a firewall may treat them differently.
     has_other_source: bool,
 }
 
@@ -88,8 +93,9 @@ pub(super) fn ports(new_servers: &Servers, pool: &[Member]) -> Ports {
 }
 
 impl PortTests {
-    /// Lets each agent in `apis` test the ports. `acl_leader` is Consul's leader if the datacenter
-    /// has access control, and is used to create temporary tokens for the agents.
+    /// Has each Consul agent in `apis` test whether it can connect to `ports`, the ports of
+    /// Tribune's servers. If ACLs are enabled, `acl_leader` is Consul's leader, which creates
+    /// temporary tokens for the agents.
     pub async fn through_apis(
         apis: &AgentApis,
         ports: &Ports,
@@ -111,7 +117,8 @@ impl PortTests {
         })
     }
 
-    /// Adds a test for each of the agents that run on this machine.
+    /// For each agent that runs on this machine, tries to connect to Tribune's servers from that
+    /// agent's address, and records the ports that are blocked.
     pub async fn add_own_machine(&mut self, agents: &[Member], new_servers: &Servers) {
         let tests = agents.iter().map(async |agent| {
             let source = self.bind_ip_of(agent)?;
@@ -131,8 +138,9 @@ impl PortTests {
         }
     }
 
-    /// Turns the results into findings. If `needs_one` is set, at least one agent must have run the
-    /// test, because an operator who names agents with `-agent-addr` relies on it.
+    /// Returns the problems to show to the operator, such as ports that agents cannot connect to.
+    /// If `needs_one` is set, it is also a problem if no agent could try the ports. An operator who
+    /// names agents with `-agent-addr` expects them to be tested.
     pub fn findings(&self, agents: &[Member], ports: &Ports, needs_one: bool) -> Vec<Finding> {
         let names = || agents.iter().map(|agent| agent.name.as_str());
         let mut found = Vec::new();
@@ -184,7 +192,8 @@ impl PortTests {
                 .is_some_and(|blocked| blocked.contains(port))
     }
 
-    /// Describes the first test that could not run, as a suffix for a message. Empty if all ran.
+    /// Names the first agent that could not try the servers' ports, with its error, as a suffix for
+    /// a message. Empty if there is no such agent.
     fn first_failure(&self) -> String {
         for (name, test) in &self.by_agents {
             if let Err(error) = test {

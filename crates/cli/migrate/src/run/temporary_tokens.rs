@@ -14,7 +14,8 @@ use crate::plan::survey::PolicyLink;
 
 const POLICY_PREFIX: &str = "tribune-migrate-trial-";
 const DESCRIPTION: &str = "Lets `tribune migrate run` try one agent. It is safe to delete";
-/// The lifetime of a temporary token. It outlasts a port test in which every connection times out.
+/// The lifetime of a temporary token. It is long enough for an agent to try all ports of Tribune's
+/// servers, even if every connection times out.
 const TOKEN_TTL: &str = "5m";
 
 /// A policy for one agent, as Consul has stored it.

@@ -121,7 +121,8 @@ async fn check_server(
     api: Option<&Client>,
 ) -> Option<Finding> {
     let trusted = trusted_cas(api).await;
-    // The certificates are compared even if the trusted CAs are unknown.
+    // Compare the Tribune server's certificate with that of Consul's leader, even if the list of
+    // CAs that the Tribune server trusts could not be read.
     if let Err(mismatch) = compare(old, new, trusted.as_deref().unwrap_or(&[])) {
         return Some(unusable(name, &mismatch));
     }
@@ -146,7 +147,7 @@ fn not_compared(server: &str, error: &HandshakeError) -> Finding {
     ))
 }
 
-/// Returns the names of the CAs that a new server trusts on its server port.
+/// Returns the names of the CAs that the Tribune server at `api` trusts on its RPC port.
 async fn trusted_cas(api: Option<&Client>) -> Result<Vec<String>, TrustError> {
     let api = api.ok_or(TrustError::NoApi)?;
     let listed = consul::get::<Certificates>(api, "/v1/operator/certificates").await?;
@@ -157,7 +158,9 @@ async fn trusted_cas(api: Option<&Client>) -> Result<Vec<String>, TrustError> {
     Ok(cas.map(|certificate| certificate.subject).collect())
 }
 
-/// The check of the new server's trust is skipped if `trusted_cas` is empty.
+/// Checks that a Tribune server's certificate `new` can replace the Consul server's certificate
+/// `old`. Also checks that the Tribune server trusts the CA of `old`, unless `trusted_cas` is
+/// empty.
 fn compare(
     old: &ServerCertificate,
     new: &ServerCertificate,

@@ -134,7 +134,8 @@ struct Difference<'a> {
     new: &'a str,
 }
 
-/// The names of the servers between which a setting differs.
+/// The names of the Consul servers (`old`) and the Tribune servers (`new`) that disagree on one
+/// security setting.
 #[derive(Default)]
 struct Sides<'a> {
     old: BTreeSet<&'a str>,

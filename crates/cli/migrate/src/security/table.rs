@@ -14,11 +14,13 @@ const HTTPS: &str = "/HTTPSAddrs";
 const GRPC_TLS: &str = "/GRPCTLSAddrs";
 
 pub(super) struct Setting {
-    /// The setting's key in the files, followed by any others that have the same effect. A
-    /// [`Form::Listener`] has three, in this order: its port, its address, and a fallback.
+    /// The setting's key in configuration files, followed by any other keys that have the same
+    /// effect. A [`Form::Listener`] has exactly three keys: for its port, for its address, and for
+    /// the address to use if none is set.
     pub keys: &'static [&'static str],
-    /// The JSON pointers at which different Consul versions show the setting in `DebugConfig`. A
-    /// `Switch` or `Presence` is on if it is on at any of them. Other forms use the first found.
+    /// The JSON pointers at which different Consul versions show the setting in `DebugConfig`. If
+    /// `form` is `Switch` or `Presence`, the setting is on if it is on at any pointer. Otherwise,
+    /// the first value that is found counts.
     pub pointers: &'static [&'static str],
     pub form: Form,
     /// The first Consul version that has the setting. Earlier versions behave like its default.
@@ -36,15 +38,17 @@ pub(super) enum Form {
     Text,
     /// A numeric limit, for which some values mean "unlimited".
     Limit,
-    /// Only whether the setting is set is compared, because paths differ between machines, and
-    /// Consul 1.8 shows cipher suites as numbers.
+    /// A setting that only has to be set on both Consul's and Tribune's servers, or on neither. Its
+    /// values cannot be compared: file paths differ between machines, and Consul 1.8 shows cipher
+    /// suites as numbers.
     Presence,
     /// A list of strings whose order does not matter.
     List,
     Networks,
     TlsVersion,
     RateMode,
-    /// A listener is compared by who can connect to it: nobody, its own machine, or other machines.
+    /// A listening port. Consul's and Tribune's servers only have to agree on who can connect to
+    /// it: nobody, the same machine, or other machines.
     Listener,
 }
 

@@ -43,7 +43,8 @@ pub(super) enum DefaultToken {
     #[default]
     None,
     Known(Token),
-    /// The server has a token that its cluster does not know, as is usual before the restore.
+    /// The server has a default token, but its cluster does not know that token. This is normal for
+    /// a Tribune server until Consul's snapshot has been restored.
     Unresolved,
     /// The server has not reported whether it has a token.
     Unknown,
@@ -100,7 +101,8 @@ impl SecuritySettings {
         }
     }
 
-    /// The keys of the settings that may have an effect, but that the server does not show.
+    /// The keys of the security settings whose values could not be read from the server. Settings
+    /// that are known to have no effect on that server are left out.
     pub(super) fn unreadable_keys(&self) -> Vec<&'static str> {
         let mut keys: Vec<&str> = table::all().map(Setting::key).collect();
         keys.retain(|key| !self.values.contains_key(key) && !self.without_effect.contains(key));
@@ -140,7 +142,8 @@ fn in_files(setting: &Setting, files: &Settings) -> String {
 }
 
 fn value_in_files(files: &Settings, key: &str) -> Json {
-    // Read the gossip key directly, because `display::setting` would hide whether there is one.
+    // Read the gossip key directly. `display::setting` shows every secret as the same placeholder,
+    // even one that is not set.
     if key == "encrypt" {
         return files.get(key);
     }

@@ -8,7 +8,8 @@ use crate::views::Confirmation;
 /// The maximum size of the answers with their queries, in bytes.
 const ANSWERS_BYTES_MAX: usize = 16 << 20;
 
-/// The overhead that is counted for each answer, which limits the number of short answers.
+/// The number of bytes that each cached answer is charged in addition to its size. Without it, the
+/// cache could hold a huge number of tiny answers.
 const ANSWER_FIXED_BYTES: usize = 1 << 10;
 
 /// The remembered answers, keyed by their encoded query, which includes the caller's token.
@@ -23,7 +24,8 @@ pub struct RememberedAnswer {
     pub confirmed: Confirmation,
     /// The permissions that the caller had when the answer was stored.
     pub permissions: tribune_state::Permissions,
-    /// The version of the view that produced the answer, or `None` if a server sent it.
+    /// If the answer was computed from the agent's local copy of the data, the version of that
+    /// copy. `None` if a server sent the answer.
     pub version: Option<u64>,
 }
 

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use crate::views::Confirmation;
 
-/// How long a stale read waits for a server if the agent has an answer of its own.
+/// How long a stale read waits for a server before the agent falls back on cached data.
 pub(super) const STALE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// A copy that no server has confirmed for this long, although one was reachable, is not used.
+/// Cached data is not used if no server has confirmed it for this long, although a server was
+/// reachable.
 const UNCONFIRMED_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The current time, and the state of the agent's contact with the servers.
@@ -17,9 +18,10 @@ pub struct CacheContext {
     /// The time since the agent started.
     pub now: Duration,
     pub wall_ms: u64,
-    /// When the last message from a server arrived, and how old that server's data was.
+    /// When the last message from a server arrived, and how old that server's data was at the time.
     pub heard: Confirmation,
-    /// The newest log entry that a program may have seen. A view must include it to be current.
+    /// The Raft log position of the newest data that a client of this agent may have seen. The
+    /// agent's local copy of any data counts as current only if it has reached this position.
     pub shown_at: u64,
     pub is_connected: bool,
     /// True if the agent is connected, or has the address of a server.
@@ -27,14 +29,16 @@ pub struct CacheContext {
 }
 
 impl CacheContext {
-    /// True if a copy that was last current at `since` is too old to stand in for the servers.
-    /// The time since they were last heard is not added, so no copy expires during an outage.
+    /// True if cached data that was last known to be current at `since` is too old to use. Its age
+    /// is measured up to the last message from a server, not up to the present, so that nothing
+    /// expires during an outage.
     pub(super) fn has_expired(&self, since: Duration) -> bool {
         since.saturating_add(UNCONFIRMED_TIME_MAX) < self.heard.at
     }
 
-    /// How long a stale read waits for a server. An agent finds running servers soon after it
-    /// starts, so an agent that knows none waits only during its first moments.
+    /// How long a stale read waits for a server. If the agent knows no server, reads wait only
+    /// until one second after the agent's start. That is enough time to discover servers that are
+    /// running.
     pub(super) fn stale_wait(&self) -> Duration {
         if self.knows_server {
             STALE_WAIT_MAX

@@ -14,26 +14,29 @@ use tribune_state::{Answer, Body, Caller, Index, Permissions, Query};
 use super::{CacheContext, ClientCache};
 use crate::views::{Found, TokenId};
 
-/// The maximum number of queries that are followed.
+/// The maximum number of DNS lookups whose cached answers are kept up to date by blocking queries.
 const FOLLOWED_MAX: usize = 1024;
-/// An answer that nobody has used for this time is not followed any more.
+/// If nobody has used a cached answer for this long, the agent stops keeping it up to date.
 const IDLE_MAX: Duration = Duration::from_secs(300);
-/// A followed query that was used this recently is not evicted to make room for another one.
+/// A cached answer that was used this recently is not evicted to make room for another one.
 const BUSY_TIME: Duration = Duration::from_secs(10);
-/// How long a followed query blocks before the agent checks whether it is still used.
+/// The maximum wait of a blocking query that keeps a cached answer up to date. When it returns, the
+/// agent checks whether the answer is still in use.
 const WAIT_TIME: Duration = Duration::from_secs(60);
-/// The wait after a failed read.
+/// The pause before a failed read from the servers is retried.
 pub const RETRY_TIME: Duration = Duration::from_secs(1);
 
-/// A copy in memory that can answer a DNS query.
+/// Cluster data in the agent's memory from which a DNS query can be answered.
 pub enum CachedDnsAnswer {
     View(Found),
-    /// The answer of a followed query, and when it arrived. The time identifies the answer, since
-    /// changed permissions can give a different answer at the same index.
+    /// An answer that a blocking query keeps up to date, and the time when it arrived. The time
+    /// identifies the answer, since changed permissions can give a different answer at the same
+    /// index.
     Followed(Arc<Body>, Duration),
 }
 
-/// The followed queries. A `Task` of the driver repeats each of them until it is dropped.
+/// The cached answers for DNS that blocking queries keep up to date, by query and token. Each entry
+/// owns a `Task` that repeats its blocking query. Dropping the entry stops the task.
 pub struct DnsMemory<Task>(SortedMap<(Query, Caller), FollowedQuery<Task>>);
 
 struct FollowedQuery<Task> {
@@ -52,7 +55,7 @@ impl<Task> Default for DnsMemory<Task> {
 }
 
 impl<Task> DnsMemory<Task> {
-    /// The copy that answers a query, or `None` if a server should be asked.
+    /// Returns cached data that can answer `query`, or `None` if a server should be asked.
     pub fn find(
         &mut self,
         cache: &mut ClientCache,
@@ -76,8 +79,10 @@ impl<Task> DnsMemory<Task> {
             .map(|(body, _, at)| CachedDnsAnswer::Followed(body, at))
     }
 
-    /// Handles a query that found no copy. If it was asked before, this starts a view or follows
-    /// the query. `follow` starts the driver's task, and is given the longest time to block.
+    /// Handles a cache miss. If the same query was answered before, this starts keeping its result
+    /// up to date. It subscribes to the servers' stream of changes if possible, and otherwise uses
+    /// a blocking query. `follow` spawns the task for that blocking query, and is given its maximum
+    /// wait.
     pub fn note_miss(
         &mut self,
         cache: &mut ClientCache,
@@ -85,8 +90,8 @@ impl<Task> DnsMemory<Task> {
         key: (Query, Caller),
         follow: impl FnOnce(Duration) -> Task,
     ) {
-        // A query without a remembered answer may never come again, such as one for a name that
-        // does not exist. So only repeated queries are kept current.
+        // Keep a result up to date only if the query has been answered before. A first-time query,
+        // such as one for a name that does not exist, may never come again.
         let (query, caller) = &key;
         if cache.answers.find(&encode_query(query, caller)).is_none() {
             return;
@@ -113,8 +118,9 @@ impl<Task> DnsMemory<Task> {
         self.0.insert(key, followed);
     }
 
-    /// Stores the result of a task's read, with the caller's permissions as resolved after it.
-    /// Returns the index to block on next, or `None` if nobody needs the query any more.
+    /// Stores the result of a blocking query that keeps a cached answer up to date. `permissions`
+    /// are those of the query's token, looked up after the query returned. Returns the index to
+    /// block on next, or `None` if the answer is not needed any more.
     pub fn update(
         &mut self,
         cache: &ClientCache,
@@ -164,7 +170,8 @@ impl<Task> DnsMemory<Task> {
     }
 }
 
-/// The topic of a query, if a view can keep the query's answer current.
+/// Returns what the agent must subscribe to in the servers' stream of changes to answer `query`
+/// locally. Returns `None` if the stream does not cover the query, or if subscribing is paused.
 fn view_topic(cache: &ClientCache, query: &Query) -> Option<FeedTopic> {
     FeedTopic::of(query).filter(|topic| !cache.views.is_paused(topic))
 }

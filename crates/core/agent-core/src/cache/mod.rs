@@ -41,8 +41,9 @@ pub struct ClientCache {
 }
 
 impl ClientCache {
-    /// Forgets the remembered answer to a read that a server has denied. `key` is the encoded
-    /// query. If the token is unknown, the caller also loses its cached permissions and its views.
+    /// Forgets the cached answer to a read that a server has denied. `key` is the encoded query. If
+    /// the server does not know the token, this also drops the token's cached permissions and its
+    /// access to the agent's local copies of data.
     pub fn deny(&mut self, key: &Bytes, caller: &Caller, denial: &Denial) {
         self.answers.forget(key);
         if denial.is_unknown_token() {
@@ -50,15 +51,17 @@ impl ClientCache {
         }
     }
 
-    /// Withdraws a caller's access to a topic that a server has refused, or to all topics if
-    /// `topic` is `None`.
+    /// Called when a server has refused a caller's token. Drops the token's cached permissions, and
+    /// its access to the agent's local copy of the data that `topic` selects. If `topic` is `None`,
+    /// the token loses access to all local copies.
     pub fn revoke(&mut self, topic: Option<&FeedTopic>, caller: &Caller) {
         self.permissions.forget(caller);
         self.views.revoke(topic, caller);
     }
 
-    /// Forgets a caller's permissions if a batch says that they have changed, and then returns
-    /// true. The driver must fetch them again, because they filter the lists from keepers.
+    /// If `batch`, an update from a server, says that a token's permissions have changed, this
+    /// drops the cached ones and returns true. The code that calls this must then fetch them again.
+    /// They are needed during an outage, to filter the service instances that other agents supply.
     pub fn forget_changed_permissions(&mut self, caller: &Caller, batch: &Batch) -> bool {
         let have_changed = matches!(batch.snapshot, Some((ResetCause::Permissions, _)));
         if have_changed {
@@ -67,15 +70,17 @@ impl ClientCache {
         have_changed
     }
 
-    /// True if the remembered answer to a query did not come from this version of its view. It must
-    /// then be replaced, because a remembered answer can outlive the view.
+    /// True if the cached answer to the query `key` was not computed from `found`, the current
+    /// version of the agent's local copy of the data. The answer must then be replaced, because it
+    /// may still be served after the local copy is dropped.
     pub fn is_outdated(&mut self, key: &Bytes, found: &Found) -> bool {
         self.answers
             .find(key)
             .is_some_and(|answer| answer.version != Some(found.version))
     }
 
-    /// Replaces a remembered answer with the encoded answer of a view.
+    /// Replaces the cached answer to the query `key` with `rows`, an encoded answer that was
+    /// computed from the agent's local data in `found`.
     pub fn replace_answer(
         &mut self,
         context: &CacheContext,
@@ -104,15 +109,17 @@ impl ClientCache {
         );
     }
 
-    /// Selects the views of services that a caller may see during an outage. The returned function
-    /// does the slow part: it lists them by name, each with the view that shows the most.
+    /// Selects the locally cached services that a caller may see during an outage. The returned
+    /// function does the slow part, which is to list them by name. If a service is cached more than
+    /// once, it uses the copy with the most instances.
     pub fn known_services(
         &mut self,
         context: &CacheContext,
         caller: &Caller,
     ) -> impl FnOnce() -> Vec<KnownService> + use<> {
-        // An agent that allows by default cannot tell what the servers would hide. Its callers get
-        // only their own views, which a server has filtered.
+        // Unless this agent's default ACL policy is to deny, it cannot tell what the servers would
+        // hide from a token. A caller then sees only the data that was fetched with its own token,
+        // which a server has already filtered.
         let last_permissions = self.permissions.last(context, caller);
         let permissions = if self.permissions.denies_by_default() {
             last_permissions
@@ -153,7 +160,8 @@ impl ClientCache {
         }
     }
 
-    /// The view of a topic, if the token may read it and it is not too old.
+    /// Returns the agent's local copy of the data that `topic` selects, if the token may read it
+    /// and it is not too old.
     fn view(
         &mut self,
         context: &CacheContext,

@@ -74,7 +74,9 @@ impl PermissionCache {
         self.down_policy != DownPolicy::Deny || self.ttl().is_none_or(|ttl| age <= ttl)
     }
 
-    /// True if a caller may still read an earlier answer while no server is reachable.
+    /// True if a cached answer may still be served to a token while no server is reachable.
+    /// `has_same_permissions` says whether the token's permissions are unchanged since the answer
+    /// was stored.
     pub(super) fn keeps_answer(&self, has_same_permissions: bool) -> bool {
         has_same_permissions || self.down_policy == DownPolicy::Allow
     }
@@ -111,8 +113,8 @@ impl PermissionCache {
         }
     }
 
-    /// Applies the down policy after no server has answered. Returns `None` if the request must
-    /// fail.
+    /// Chooses a token's permissions according to `acl.down_policy`, when no server could be
+    /// reached to resolve the token. Returns `None` if the request must fail.
     pub fn without_server(
         &mut self,
         asked_at: Duration,
@@ -137,8 +139,9 @@ impl PermissionCache {
         self.keep(caller, permissions, asked_at.saturating_add(self.ttl));
     }
 
-    /// A caller's last known permissions, if they may still be used. Unlike `without_server`, this
-    /// never substitutes permissions from the down policy.
+    /// Returns a token's cached permissions, even if their TTL has passed. Returns `None` if none
+    /// are cached, if the token has expired, or if the TTL has passed and `acl.down_policy` is
+    /// `deny`. It never substitutes the down policy's default permissions.
     pub fn last(&mut self, context: &CacheContext, caller: &Caller) -> Option<Permissions> {
         if self.ttl().is_none() {
             return Some(Permissions::All);

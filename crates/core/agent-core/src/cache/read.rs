@@ -14,8 +14,9 @@ use tribune_state::{Body, Caller, Index, Permissions, Query, ServiceName};
 use super::{CacheContext, ClientCache, RememberedAnswer};
 use crate::views::{Found, SealedRows, TokenId};
 
-/// A server that has been silent for longer than this may be gone, so a view must be confirmed
-/// before it answers. The age that an answer states is therefore accurate to within this time.
+/// If the server has been silent for longer than this, it may be gone. The agent then asks it for
+/// missed changes before answering from local data. The age reported with an answer is therefore
+/// accurate to within this time.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +28,8 @@ pub struct ReadMode {
     pub is_internal: bool,
 }
 
-/// The terms on which the servers let this agent ask keepers.
+/// The servers' permission for this agent to query keepers (client agents that store service
+/// instances for others to use during an outage).
 #[derive(Clone, Copy, Debug)]
 pub struct KeeperAccess {
     pub until_ms: u64,
@@ -35,36 +37,43 @@ pub struct KeeperAccess {
     pub is_checked: bool,
 }
 
-/// The outcome of the driver's last step for a read.
+/// An input to the state machine of one read: either its start, or the outcome of the last
+/// `ReadStep` that was carried out.
 #[derive(Debug)]
 pub enum ReadInput {
     Start,
     ViewConfirmed,
-    /// No server has confirmed the view in time.
+    /// No server has confirmed in time that the agent's local copy of the data is up to date.
     ViewUnconfirmed,
-    /// A server has refused to confirm the view, or its rows cannot answer the query.
+    /// The agent's local copy of the data cannot be used. Either a server refused to bring it up to
+    /// date, or it cannot answer this query.
     ViewUnusable,
     /// No server has answered. `is_pending` is true if one still may.
     NoServer {
         is_pending: bool,
         keepers: Option<KeeperAccess>,
     },
-    /// The newest list from the keepers, or `None` if they have none that can answer the query.
+    /// The newest list of a service's instances from the keepers (client agents that store these
+    /// lists for use during an outage). `None` if they have no list that can answer the query.
     KeeperList(Option<SealedRows>),
     /// The permissions of the caller, or `None` if they are unknown.
     Permissions(Option<Permissions>),
 }
 
-/// What the driver does next.
+/// The next action for one read. `ClientRead` only decides, and its caller performs the I/O.
 #[derive(Debug)]
 pub enum ReadStep {
-    /// Answer from this view and report this age, which is `None` if the view is current.
+    /// Answer from the agent's local copy of the data. The duration is the age of the data to
+    /// report, or `None` if the data is current.
     FromView(Found, Option<Duration>),
-    /// Answer with the rows of a keeper's list that these permissions allow, and report this age.
+    /// Answer from a list of instances that another client agent has stored for outages, filtered
+    /// by these permissions. The duration is the age of the list, to report with the answer.
     FromKeeper(SealedRows, Permissions, Duration),
-    /// Repeat this encoded answer, and report this age.
+    /// Repeat the last answer to this query, given here in encoded form. The duration is its age,
+    /// to report with the answer.
     FromLastAnswer(Bytes, Duration),
-    /// Read the feed within this time, and pass the batch to the views.
+    /// Bring the agent's local copy of the data up to date: send this query for missed changes to a
+    /// server, and apply the result. The duration is the timeout.
     ConfirmView(FeedQuery, Duration),
     /// Send the read to a server unless it is already pending, and wait at most this long. If the
     /// server answers, the read is complete.
@@ -87,10 +96,11 @@ pub enum Refusal {
 /// Where a blocking query waits for a change.
 #[derive(Debug)]
 pub enum WaitStep {
-    /// Ask again when this topic changes.
+    /// Wait until the agent's local copy of this data changes, and then call `ClientRead::wait`
+    /// again.
     OnView(FeedTopic),
     OnServer,
-    /// Read the current answer.
+    /// Stop waiting, and answer the query with the current data.
     Done,
 }
 
@@ -98,15 +108,19 @@ pub enum WaitStep {
 #[derive(Debug)]
 pub struct ClientRead<'a> {
     caller: &'a Caller,
-    /// The encoded query, which includes the token.
+    /// The encoded query, including the token. It is the key under which the answer is cached.
     key: &'a Bytes,
     mode: ReadMode,
-    /// The topic and token of the view for this query, or `None` if no view can answer it.
+    /// Identifies the agent's local copy of the data for this query, by what the copy contains and
+    /// by the token that reads it. `None` if this kind of query cannot be answered from a local
+    /// copy.
     view: Option<(FeedTopic, TokenId)>,
-    /// The view's position in the feed when the query began to wait.
+    /// How far the agent's local copy of the data had got in the servers' stream of changes when
+    /// this blocking query began to wait.
     waits_from: Option<Position>,
     is_server_pending: bool,
-    /// The permissions that filter the list from the keepers.
+    /// The caller's permissions, used to filter a list of instances that another client agent
+    /// supplies during an outage.
     permissions: Option<Permissions>,
     /// The last answer to this query, held here while the caller's permissions are resolved.
     remembered: Option<RememberedAnswer>,
@@ -127,7 +141,8 @@ impl<'a> ClientRead<'a> {
         }
     }
 
-    /// Decides where a blocking query waits for an index higher than `index`.
+    /// Decides how a blocking query waits for an index higher than `index`: by watching the agent's
+    /// local copy of the data, or by sending the query to a server.
     pub fn wait(
         &mut self,
         cache: &mut ClientCache,
@@ -157,7 +172,9 @@ impl<'a> ClientRead<'a> {
         if is_replaced || view_can_answer {
             WaitStep::Done
         } else if has_changed || !is_followed {
-            // After a change, the server answers at once, and identical reads share one request.
+            // The local copy cannot answer: either the read needs a server's answer, or the copy
+            // gets no updates. Asking a server is cheap if the data has already changed, because it
+            // answers at once, and identical reads share one request.
             WaitStep::OnServer
         } else {
             WaitStep::OnView(topic.clone())
@@ -208,7 +225,8 @@ impl<'a> ClientRead<'a> {
         }
     }
 
-    /// Notes that a server has answered the read, and starts a view if the read is likely to recur.
+    /// Called when a server has answered the read. If the read is likely to recur, the agent starts
+    /// to keep an up-to-date local copy of its data.
     pub fn note_answer(&self, cache: &mut ClientCache, context: &CacheContext, body: &Body) {
         if self.mode.is_internal {
             return;
@@ -216,8 +234,8 @@ impl<'a> ClientRead<'a> {
         let Some((topic, _)) = &self.view else {
             return;
         };
-        // A read of keys, or of a service that does not exist, may never come again. Such a read
-        // gets a view only if it blocks or is repeated.
+        // A read of keys, or of a service that does not exist, may never come again. The agent
+        // keeps a local copy of that data only if the read is a blocking query or is repeated.
         let is_commonly_repeated = match body {
             Body::Catalog(CatalogBody::Instances(rows)) => !rows.is_empty(),
             Body::Catalog(CatalogBody::InstanceStatuses(rows)) => !rows.is_empty(),
@@ -274,7 +292,8 @@ impl<'a> ClientRead<'a> {
         let permissions = self
             .permissions
             .insert(cache.permissions.last(context, self.caller)?);
-        // An agent without access control does not know what the servers would hide.
+        // If the servers use ACLs but this agent does not, it cannot filter out the instances that
+        // the caller may not see. It must then not fetch instances from other client agents.
         let can_filter = !access.is_checked || *permissions != Permissions::All;
         let may_ask = can_filter && context.wall_ms < access.until_ms;
         if !may_ask {
@@ -283,7 +302,8 @@ impl<'a> ClientRead<'a> {
         Some(ReadStep::AskKeepers(service.clone()))
     }
 
-    /// Chooses the newer of a keeper's list and the last answer to this query.
+    /// Chooses the newer of two fallbacks during an outage: `list`, the instances that another
+    /// client agent has supplied, and the last cached answer to this query.
     fn use_newest(
         &mut self,
         cache: &mut ClientCache,
