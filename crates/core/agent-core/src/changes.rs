@@ -27,8 +27,8 @@ pub fn changed_fields<T: Serialize + ?Sized>(old: &T, new: &T) -> Vec<ChangedFie
     changed.filter(|field| field.old != field.new).collect()
 }
 
-/// The JSON fields of a registration. A row stores the fields that the replicated state does not
-/// interpret as JSON inside one string, which is unpacked here.
+/// Returns all JSON fields of a service's or check's registration. Fields that the servers only
+/// store, and never interpret, are packed into a single string of JSON. This function unpacks them.
 fn fields<T: Serialize + ?Sized>(registration: &T) -> Map<String, Value> {
     let Ok(Value::Object(mut fields)) = serde_json::to_value(registration) else {
         return Map::new();
@@ -61,7 +61,8 @@ impl ChangedField {
     }
 }
 
-/// The nested fields whose values are safe to log, because every client of the catalog needs them.
+/// The nested fields whose values may be logged. They hold no secrets, because they are meant for
+/// every client of the catalog.
 const PUBLIC: [&str; 3] = ["Meta", "TaggedAddresses", "Weights"];
 
 /// The maximum length of one value in a log line. A service may have thousands of tags.

@@ -16,14 +16,17 @@ use crate::service::sidecar_ports::SidecarPorts;
 use crate::settings::Settings;
 use crate::state::State;
 
-/// All errors for which an agent with these settings would refuse the declarations, each with the
-/// name of its definition. [`RequestError::NotFound`] means a check of a service that no file
-/// declares: an agent accepts it if a request has registered that service.
+/// Validates the services and checks of the configuration files, and returns every error that an
+/// agent with these settings would find. Each error names the faulty definition.
+///
+/// [`RequestError::NotFound`] means that a check refers to a service that is in no file. A running
+/// agent accepts that check if the service was registered through the API.
 pub fn refusals(settings: Settings, declared: Declarations) -> Vec<RequestError> {
     validate(&State::new(settings), declared).refusals
 }
 
-/// Replaces all earlier declarations by these.
+/// Registers the services and checks of the configuration files, and removes those that have
+/// disappeared from the files.
 ///
 /// # Errors
 /// The error of the first definition that is refused.
@@ -34,7 +37,8 @@ pub(crate) fn declare(state: &mut State, declared: Declarations) -> Result<(), R
     }
     let services: SortedSet<ServiceId> = validation.services.keys().cloned().collect();
     let checks: SortedSet<CheckId> = validation.check_ids.into_keys().collect();
-    // Remove last: a removed service loses its checks, unless they now belong to another one.
+    // Register first, and remove old services afterwards. Removing a service also removes its
+    // checks, which must not happen to a check that has moved to another service.
     for ready in validation.services.into_values() {
         register::put_ready(state, ready, false, Origin::File);
     }
@@ -53,7 +57,8 @@ struct Validation {
     services: SortedMap<ServiceId, ReadyService>,
     /// The checks that are not part of a service's definition.
     checks: Vec<ReadyCheck>,
-    /// Maps each check id to the label of the definition that declares it.
+    /// Maps each check id to the name under which error messages refer to its definition, such as
+    /// `service "web"`.
     check_ids: SortedMap<CheckId, String>,
     refusals: Vec<RequestError>,
 }
@@ -79,7 +84,8 @@ fn validate(state: &State, declared: Declarations) -> Validation {
         let label = label("check", position, &check.name, &check.id);
         match validation.check(state, check, &label) {
             Ok(()) => {}
-            // The check's service may be one of those that were refused above.
+            // Do not report that the check's service is missing if a service definition was
+            // invalid. That may be the very service, and its error is already reported.
             Err(RequestError::NotFound(_)) if !all_services_are_known => {}
             Err(error) => validation.refusals.push(error.about(&label)),
         }
@@ -130,8 +136,8 @@ impl Validation {
     ) -> Result<(), RequestError> {
         let service_id = ServiceId::from(check.service_id.as_str());
         let declared = self.services.get(&service_id).map(|ready| &ready.service);
-        // A service from an earlier declaration does not count: unless the files still declare it,
-        // it is about to be removed.
+        // The check's service must be in the new configuration files, or have been registered
+        // through the API. A service that only the old files contained is about to be removed.
         let from_request = state
             .services
             .get(&service_id)
@@ -156,7 +162,8 @@ impl Validation {
     }
 }
 
-/// Removes the services and checks that are no longer declared.
+/// Removes the services and checks that came from configuration files, but are missing from the
+/// current files. `services` and `checks` hold the ids in the current files.
 fn drop_others(state: &mut State, services: &SortedSet<ServiceId>, checks: &SortedSet<CheckId>) {
     let declared = state
         .services

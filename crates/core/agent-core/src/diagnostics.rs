@@ -30,7 +30,8 @@ fn other_port(state: &State, check: &Check) -> Option<u16> {
     let Run::Probe(probe) = &check.plan.run else {
         return None;
     };
-    // A check that is exposed through a proxy is expected to use a port of its own there.
+    // A check that is exposed through a proxy connects to a dedicated port on the proxy. So it is
+    // normal that its port differs from the service's.
     if check.listener.is_some() {
         return None;
     }

@@ -21,12 +21,14 @@ pub enum Downtime {
     /// The agent was stopped for more than a minute. Only the results of TTL checks are kept,
     /// because they carry their own deadline.
     Long,
-    /// The machine has rebooted, and its services have stopped with it. No result is kept.
+    /// The machine has rebooted, and its services have stopped with it. All saved check results are
+    /// discarded.
     Reboot,
 }
 
 impl Downtime {
-    /// Compares the last heartbeat of the previous process with the clocks of this start.
+    /// Classifies how long the agent was stopped. `last` holds the clock readings that the agent
+    /// last wrote to disk before it stopped, and `now` the current ones.
     pub fn between(last: Heartbeat, now: Heartbeat) -> Downtime {
         let by_wall_clock = now.unix_time.abs_diff(last.unix_time);
         let Some(by_uptime) = now.uptime.checked_sub(last.uptime) else {
@@ -43,7 +45,8 @@ impl Downtime {
     }
 }
 
-/// The clocks of the machine at a moment when its agent was running.
+/// Readings of the machine's wall clock and uptime. A running agent writes them to disk regularly,
+/// so that its next start can tell how long it was stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     pub unix_time: Duration,
@@ -52,9 +55,11 @@ pub struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Stands in for the heartbeat of a program that writes none: Consul's agent, or an earlier
-    /// version of Tribune. If that program wrote a file since the boot, it is assumed to have run
-    /// until now.
+    /// Estimates when the previous agent last ran, if it left no heartbeat file. That applies to
+    /// Consul's agent and to older versions of Tribune.
+    ///
+    /// `last_write_unix_time` is when that agent last modified its data. If that was after the
+    /// machine booted, the agent is assumed to have run until now.
     pub fn assumed(last_write_unix_time: Duration, now: Heartbeat) -> Heartbeat {
         let boot_unix_time = now.unix_time.saturating_sub(now.uptime);
         if last_write_unix_time >= boot_unix_time {
@@ -76,7 +81,8 @@ impl Heartbeat {
         )
     }
 
-    /// Reads the content of the file. Returns `None` if it is damaged.
+    /// Parses the content of the heartbeat file, as written by `encode`. Returns `None` if it is
+    /// damaged.
     pub fn decode(bytes: &[u8]) -> Option<Heartbeat> {
         let line = str::from_utf8(bytes).ok()?.strip_suffix('\n')?;
         let (unix_ms, uptime_ms) = line.split_once(' ')?;
@@ -87,8 +93,9 @@ impl Heartbeat {
     }
 }
 
-/// Resets the results that are not valid after this downtime. A check from a configuration file
-/// then starts with the status that the file gives it.
+/// Discards the saved check results that cannot be trusted because the agent was stopped for too
+/// long, or the machine has rebooted. A check from a configuration file then starts with the
+/// initial status that the file gives it.
 pub(crate) fn reset_old_results(saved: &mut SavedRegistrations, downtime: Downtime) {
     match downtime {
         Downtime::Brief => return,
@@ -97,10 +104,13 @@ pub(crate) fn reset_old_results(saved: &mut SavedRegistrations, downtime: Downti
             .retain(|_, state| state.until_wall_ms.is_some()),
         Downtime::Reboot => saved.states.retain(|id, _| is_drain(id)),
     }
-    // The statuses in the catalog are as old as the saved ones, so checks must not inherit them.
+    // This agent was stopped for long, so the check statuses in the catalog are outdated too. Do
+    // not copy them to the checks, as the agent otherwise does after it has replaced a Consul
+    // agent.
     saved.inherits_statuses = false;
-    // Only the checks that programs have registered are saved. They start as critical whatever
-    // their initial status is, because those programs may no longer run.
+    // `saved.checks` holds only checks that applications registered through the API. Those
+    // applications may have stopped while the agent was down. So a check without a valid saved
+    // result starts as critical, whatever initial status it asked for.
     for id in saved.checks.keys().filter(|id| !is_drain(id)) {
         saved
             .states
@@ -114,8 +124,9 @@ pub(crate) fn reset_old_results(saved: &mut SavedRegistrations, downtime: Downti
     }
 }
 
-/// True for the check that drains a service. It has the form of a TTL check, but its status is an
-/// operator's instruction and not a result, so it stays valid after any downtime.
+/// True for the special check with which an operator drains traffic from a service. It is
+/// registered as a TTL check, but its status is an instruction and not a measurement. So it stays
+/// valid however long the agent was stopped.
 fn is_drain(id: &CheckId) -> bool {
     id.as_str().starts_with(SERVICE_DRAIN_CHECK)
 }
@@ -123,7 +134,8 @@ fn is_drain(id: &CheckId) -> bool {
 /// The name of the heartbeat's file in the data directory.
 pub const HEARTBEAT_FILE: &str = "heartbeat";
 
-/// The time between two heartbeats. The downtime may seem this much longer than it was.
+/// How often a running agent writes the current time to its heartbeat file. The next start uses
+/// that time to compute how long the agent was stopped, and may overestimate it by this much.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The longest downtime that counts as brief. It is enough to restart or upgrade the agent.

@@ -12,14 +12,16 @@ use crate::error::RequestError;
 use crate::input::{RequestId, SeenIndexes};
 use crate::registration_file::Save;
 
-/// One action for the driver.
+/// An action that `AgentCore` asks its caller to perform, because it does no IO itself.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Publish these changes to readers. Comes before the replies of the same step.
+    /// Make these changes of services and checks visible in the agent's HTTP API. This effect comes
+    /// before any `Reply` in the same list, so that a client can read its own change.
     Publish(Vec<Change>),
-    /// Run a probe and report its result, exactly once.
+    /// Run a health check's probe, and pass the result back exactly once as `Input::Probed`.
     Probe(Box<ProbeRequest>),
-    /// Read a node's rows in the catalog once they are newer than `after`, and report them.
+    /// Read another node's services and checks with a blocking query, for an alias check. Pass the
+    /// result back as `Input::Followed`.
     Follow(Box<Follow>),
     /// Write to the catalog and report the result. At most one write is under way.
     Propose(Box<Command>),
@@ -40,7 +42,8 @@ pub struct Follow {
     /// Identifies the check's current registration, so that a result for an earlier one is dropped.
     pub generation: u64,
     pub node: NodeName,
-    /// The indexes of the last read. The driver waits for newer ones, up to a time limit.
+    /// The catalog indexes at which this node was last read. The new read is a blocking query,
+    /// which waits for higher indexes or a timeout.
     pub after: SeenIndexes,
 }
 
@@ -54,7 +57,8 @@ pub enum Change {
 /// An event that the driver writes to the agent's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Note {
-    /// A check has changed its status, or its first result explains why it is not passing.
+    /// A check has changed its status. This is also logged if a new check's first result is not
+    /// passing, because that result gives the reason.
     CheckChanged {
         check: CheckId,
         /// The check's service, or the empty id for a check of the node.
@@ -64,17 +68,19 @@ pub enum Note {
         /// The first line of the check's output.
         reason: String,
     },
-    /// A check changes too often and is held at its worse status from now on.
+    /// A check is flapping. Until it is stable again, its reported status can get worse, but not
+    /// better.
     Held {
         check: CheckId,
-        /// The penalty points that flap damping has accumulated for the check.
+        /// The check's flapping penalty, which grows with each change of status and decays over
+        /// time.
         points: u32,
     },
-    /// A held check has been stable for long enough and is released.
+    /// A check has stopped flapping, so its real status is reported again.
     Released { check: CheckId },
     /// The end of the file of registrations was damaged and is ignored.
     Torn {
-        /// The length of the damaged end.
+        /// The number of bytes that were ignored at the end of the file.
         bytes: usize,
     },
     /// A check on disk is no longer valid, and is dropped.
@@ -82,9 +88,10 @@ pub enum Note {
     /// A check was replaced by another one with the same id.
     CheckReplaced {
         check: CheckId,
-        /// The service that has lost its check, empty for the node.
+        /// The service that the replaced check belonged to. It is empty for a check of the node.
         from: ServiceId,
-        /// The service of the new check. It equals `from` if one definition has the id twice.
+        /// The service that the replacing check belongs to. It equals `from` if one service
+        /// definition contains two checks with the same id.
         by: ServiceId,
     },
     /// A check was registered again with another definition.
@@ -113,7 +120,8 @@ pub enum Note {
         configured: Duration,
         used: Duration,
     },
-    /// No port is free for this check's listener: the check does not use its proxy.
+    /// A proxy should expose this check, but all ports for exposed checks are taken. The check
+    /// therefore probes its target directly.
     NotExposed { check: CheckId },
     /// A service was removed because this check was critical for longer than its definition allows.
     ServiceRemoved {
@@ -138,7 +146,7 @@ pub enum Note {
     },
 }
 
-/// Collects the effects of the current step.
+/// Collects the effects that arise during one call of `AgentCore::step`.
 #[derive(Debug, Default)]
 pub(crate) struct Effects {
     changes: Vec<Change>,
@@ -154,7 +162,8 @@ impl Effects {
         self.others.push(effect);
     }
 
-    /// Takes all collected effects. The changes for readers come first.
+    /// Takes all collected effects. The changes of services and checks are combined into one
+    /// `Effect::Publish`, which comes first.
     pub fn take(&mut self) -> Vec<Effect> {
         let Effects {
             changes,

@@ -10,17 +10,18 @@ use tribune_state::TextMap;
 use tribune_state::catalog::{CheckRow, CheckStatus, NodeRow, ServiceRow};
 use tribune_state::ids::{CheckId, Index, ServiceId};
 
-/// The request that an [`Effect::Reply`](crate::Effect::Reply) answers. The driver numbers them.
+/// Identifies a request, so that an [`Effect::Reply`](crate::Effect::Reply) can be matched to it.
+/// The caller of `AgentCore::step` chooses the ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestId(pub u64);
 
-/// An event that the driver passes to one step of the agent's core.
+/// An event for `AgentCore::step` to handle, such as a request or the result of some IO.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
     /// Time has passed: a timer may be due.
     Tick,
-    /// The machine was suspended for this long since the last input. TTLs and removals ignore this
-    /// time.
+    /// The machine was suspended for this long since the last input. That time does not count
+    /// towards the TTLs of checks, nor towards `deregister_critical_service_after`.
     Suspended(Duration),
     /// A caller requests a change and waits for the reply.
     Request(RequestId, Box<Request>),
@@ -44,7 +45,7 @@ pub enum Input {
 /// The result of a write to the catalog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteResult {
-    /// The change is in the catalog, and readable on this server.
+    /// The write was applied, and the agent's later reads of the catalog will see it.
     Written,
     /// The write failed, or its answer was lost.
     Failed,
@@ -71,18 +72,20 @@ pub struct ProbeResult {
 /// The result of [`Effect::Follow`](crate::Effect).
 #[derive(Clone, Debug, PartialEq)]
 pub struct FollowResult {
-    /// The alias check.
+    /// The alias check for which the node was read.
     pub check: CheckId,
-    /// The generation from the request. A result for an earlier registration is dropped.
+    /// The value of `Follow::generation` with which this read was requested. If the check has been
+    /// replaced since then, its generation differs, and the result is dropped.
     pub generation: u64,
-    /// The node's rows, or why they could not be read.
+    /// The node's services and checks in the catalog, or the reason why they could not be read.
     pub found: Result<FollowedNode, String>,
 }
 
 /// The rows of a node that an alias check follows.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct FollowedNode {
-    /// The indexes of this read.
+    /// The catalog indexes that came with these services and checks. The next blocking query for
+    /// the node waits for higher ones.
     pub at: SeenIndexes,
     pub services: BTreeSet<ServiceId>,
     /// The checks of the node and of its services.
@@ -118,11 +121,11 @@ pub enum Request {
     UpdateTtl(TtlUpdate),
     /// Enable or disable maintenance mode.
     Maintain {
-        /// The service, or none for the node.
+        /// The service whose maintenance mode changes, or `None` for the whole node.
         service: Option<ServiceId>,
-        /// True to enable it.
+        /// True to enter maintenance mode, false to leave it.
         enable: bool,
-        /// The reason for operators.
+        /// A text that tells operators why the service or node is in maintenance.
         reason: String,
         /// The token with which the maintenance check is written to the catalog.
         token: tribune_state::Caller,
@@ -131,7 +134,7 @@ pub enum Request {
     SyncNow,
     /// Apply the settings that may change while the agent runs.
     Reload(ReloadedSettings),
-    /// This service has begun to listen: its failing checks need not wait for their next run.
+    /// This service has begun to listen, so run its critical TCP checks immediately.
     ProbeNow(ServiceId),
     /// Replace what is known of the proxies that run on this machine.
     Proxies(ProxyFacts),
@@ -145,7 +148,8 @@ pub enum Request {
 pub struct ProxyFacts {
     /// The port on which each proxy listens. These ports are not assigned to other sidecars.
     pub ports: BTreeMap<ServiceId, u16>,
-    /// A note for each proxy that has one. It is appended to the output of the proxy's probes.
+    /// For each proxy with a faulty configuration, a sentence that says what is wrong. It is
+    /// appended to the output of the proxy's health checks.
     pub notes: BTreeMap<ServiceId, String>,
 }
 
@@ -161,14 +165,16 @@ pub struct ReloadedSettings {
 /// The services and checks that the configuration files declare.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Declarations {
-    /// The services with their checks.
+    /// The service definitions, including the checks that are nested in them.
     pub services: Vec<DeclaredService>,
-    /// Checks with a definition of their own, for the node or for a service.
+    /// The checks that are defined on their own, rather than nested in a service definition. Each
+    /// belongs to the node or to a service.
     pub checks: Vec<CheckRegistration>,
 }
 
-/// A service from a configuration file, with its location. Standalone checks carry no location,
-/// because their error messages match those recorded from Consul.
+/// A service from a configuration file, with its position in that file for error messages.
+/// Standalone checks have no equivalent, because their error messages must match Consul's, which
+/// give no position.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub struct DeclaredService {
@@ -183,7 +189,7 @@ pub struct TtlUpdate {
     pub check: CheckId,
     /// The new status.
     pub status: CheckStatus,
-    /// The output from the client.
+    /// The text that the application sent with the update. It becomes the check's output.
     pub output: String,
 }
 

@@ -70,7 +70,9 @@ use crate::check::remote_alias;
 pub use crate::maintenance::maintenance_check;
 pub use crate::registration_file::{REGISTRATIONS_FILE, Save, read_registrations};
 
-/// The core of one agent.
+/// The state machine that manages an agent's services and checks. It decides when checks run, and
+/// what to write to the catalog and to disk. It does no IO itself: `step` takes an event and
+/// returns the actions to perform.
 #[derive(Debug)]
 pub struct AgentCore {
     state: State,
@@ -79,13 +81,14 @@ pub struct AgentCore {
     downtime: Downtime,
 }
 
-/// What a request waits for before it is answered.
+/// What must be written to the catalog and to disk before the agent answers a request.
 #[derive(Clone, Copy, Debug)]
 struct Waiting {
-    /// The request waits until all changes up to this position are in the catalog, or their write
-    /// has failed.
+    /// A position in the queue of changes for the catalog. The reply is held back until all changes
+    /// up to that position are in the catalog, or their write has failed.
     synced: Option<anti_entropy::QueuePosition>,
-    /// The request waits until this many lines of the journal are on disk.
+    /// The reply is held back until this many lines have been synced to the file in which the agent
+    /// saves its registrations.
     saved: u64,
 }
 
@@ -93,17 +96,21 @@ impl AgentCore {
     /// Like [`AgentCore::after_downtime`], for a first start or a quick restart.
     ///
     /// # Errors
-    /// If the file or a declaration is refused.
+    /// If the saved registrations in `file` cannot be read, or if a service or check in the
+    /// configuration files is invalid.
     pub fn new(settings: Settings, file: &[u8]) -> Result<AgentCore, RestoreError> {
         AgentCore::after_downtime(settings, file, Downtime::Brief)
     }
 
-    /// An agent with the registrations of `file` and those that the settings declare. Pass no bytes
-    /// if there is no file. The downtime decides which check results of the file still count.
+    /// Creates an agent with the services and checks that are saved in `file`, and those from the
+    /// configuration files in `settings`. `file` is empty if nothing was saved yet.
+    ///
+    /// `downtime` says how long the agent was stopped, which decides whether the saved check
+    /// results are restored or discarded.
     ///
     /// # Errors
-    /// If a line before the last one is damaged, if the file has a newer format, or if a
-    /// declaration is refused.
+    /// If a line of `file` before the last one is damaged, if `file` has a newer format, or if a
+    /// service or check in the configuration files is invalid.
     pub fn after_downtime(
         mut settings: Settings,
         file: &[u8],
@@ -130,10 +137,15 @@ impl AgentCore {
         })
     }
 
-    /// False while the file of registrations may still contain results that this start has
-    /// discarded. A [`Heartbeat`] would make the next start trust them.
+    /// True if the agent may write a [`Heartbeat`], the timestamp on disk that shows when it last
+    /// ran.
+    ///
+    /// After a long stop or a reboot, this is false until the outdated check results have been
+    /// removed from disk. With a fresh timestamp, the next start would take those results for
+    /// recent and restore them.
     pub fn may_write_heartbeat(&self) -> bool {
-        // The first save after such a start rewrites the whole file.
+        // After a long stop or a reboot, the first write replaces the whole file of registrations.
+        // So one successful write means that the outdated check results are gone.
         let is_rewritten = self.state.journal.saved > 0;
         self.downtime == Downtime::Brief || is_rewritten
     }
@@ -151,7 +163,8 @@ impl AgentCore {
         anti_entropy::compare_soon(&mut self.state);
     }
 
-    /// The token for the last [`Effect::Propose`].
+    /// The ACL token with which to perform the catalog write of the most recent
+    /// [`Effect::Propose`].
     pub fn caller_of_write(&self) -> Caller {
         self.state.tokens.of_write.clone()
     }
@@ -161,7 +174,8 @@ impl AgentCore {
         self.state.tokens.of_node()
     }
 
-    /// The token for an [`Effect::Follow`].
+    /// The ACL token with which the alias check `id` reads another node from the catalog, as
+    /// requested by an [`Effect::Follow`].
     pub fn caller_of_check(&self, id: &CheckId) -> Caller {
         catalog_tokens::caller_of(&self.state, &anti_entropy::Item::Check(id.clone()))
     }
@@ -195,8 +209,8 @@ impl AgentCore {
             .collect()
     }
 
-    /// Checks that `permissions` allow a client's request. Call this immediately before the step
-    /// that handles the request, because that step uses these permissions.
+    /// Checks that `permissions` allow a client's request. Call this immediately before passing the
+    /// request to `step`, because the permissions are stored for that call to use.
     ///
     /// # Errors
     /// If a permission is missing.
@@ -227,7 +241,8 @@ impl AgentCore {
 
     /// Handles an input that arrived at `now` and returns the effects. `now` never goes back.
     pub fn step(&mut self, now: Duration, input: Input) -> Vec<Effect> {
-        // The machine may report a suspension that the core also detects: use the longer span.
+        // The caller may report that the machine was suspended, and an overdue timer may reveal the
+        // same suspension. Use the longer of the two durations, not their sum.
         let reported = if let Input::Suspended(span) = &input {
             *span
         } else {
@@ -285,8 +300,8 @@ impl AgentCore {
         let touches_before = state.sync.touches;
         let put = state.journal.put;
         let waits_for_catalog = matches!(request, Request::SyncNow);
-        // Declarations need not wait for the disk, because each start reads the configuration files
-        // again.
+        // Services and checks from configuration files need not be saved before the reply, because
+        // each start reads those files again.
         let waits_for_disk = !matches!(request, Request::Declare(_));
         if matches!(
             request,
@@ -344,7 +359,8 @@ impl AgentCore {
             saved: 0,
         };
         if waits_for_catalog || state.sync.touches != touches_before {
-            // The caller expects to read the change: write now, even if the last write failed.
+            // The client expects to find its change in the catalog after the reply. So write to the
+            // catalog immediately, even if the last write there failed.
             state.sync.is_held = false;
             waiting.synced = Some(state.sync.last_position);
         }
@@ -378,8 +394,8 @@ impl AgentCore {
         }
     }
 
-    /// Stops all requests from waiting for the catalog, so that their callers get an answer without
-    /// waiting for the next attempt to write.
+    /// Lets all pending requests be answered although their changes have not reached the catalog.
+    /// Otherwise, after a failure, their clients would have to wait for the next attempt to write.
     fn answer_unsynced(&mut self) {
         for waiting in self.waiting.values_mut() {
             waiting.synced = None;

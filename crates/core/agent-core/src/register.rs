@@ -201,8 +201,8 @@ pub(crate) fn plan_in(
 ) -> Result<CheckPlan, RequestError> {
     let settings = &state.settings;
     let is_file = origin == Origin::File;
-    // The error for an API request mentions the one setting that would allow the script. The error
-    // for a file mentions both settings.
+    // The error for a check from the API suggests `enable_script_checks`. The error for a check
+    // from a configuration file also suggests `enable_local_script_checks`.
     let scripts_refused = match (settings.scripts, is_file) {
         (Scripts::Enabled, _) | (Scripts::FilesOnly, true) => None,
         (Scripts::Disabled, true) => Some(messages::SCRIPTS_OF_FILES_DISABLED),
@@ -214,7 +214,8 @@ pub(crate) fn plan_in(
         remove_after_min: settings.check_delays.removal,
     };
     plan::plan(check, scope, allowed).map_err(|error| match error {
-        // Errors for files get no such prefix, because they begin with the check's name instead.
+        // Add the prefix `Invalid check: `, unless the check comes from a configuration file. Those
+        // errors begin with the check's name instead.
         RequestError::Invalid(reason) if !is_file => {
             RequestError::Invalid(messages::invalid_check(&reason))
         }
@@ -341,8 +342,9 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
     };
     check.is_declared = origin == Origin::File;
     if is_same && is_declared_again {
-        // A reload leaves the check's status as it is, so nothing is published, and a pending timer
-        // for its output keeps running.
+        // A configuration reload has declared this check again unchanged, so its status stays as it
+        // is. Avoid `check_changed` here, because it would announce a change and cancel the timer
+        // that delays writing the check's output to the catalog.
         state.sync.touch(Item::Check(id));
         return;
     }
@@ -356,8 +358,8 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
     state.check_changed(&id);
 }
 
-/// Adds a check and starts it. If an earlier or a restored check had the same id, the new check
-/// begins with its status and output.
+/// Adds a check and starts it. If it replaces a check with the same id, it takes over that check's
+/// status and output. Otherwise it uses those in `restored`, which were saved before a restart.
 fn replace_check(state: &mut State, ready: ReadyCheck, restored: Option<&PersistedState>) {
     let ReadyCheck {
         id,
@@ -505,7 +507,9 @@ pub(crate) fn ready_check(
         within_service: false,
     };
     let plan = match plan_in(state, &definition, scope, origin) {
-        // Whether the agent allows scripts is checked last. Source: recording random/agent6.
+        // If the check's service is unknown, report that, even if the check would also be refused
+        // because scripts are disabled. Consul tests in the same order. Source: recording
+        // random/agent6.
         Ok(_) | Err(RequestError::Refused(_)) if !service.is_empty() && registered.is_none() => {
             let text = messages::check_service_unknown(service.as_str());
             return Err(RequestError::NotFound(text));

@@ -26,14 +26,15 @@ pub fn read_registrations(disk: &mut dyn Disk) -> Result<Vec<u8>, DiskError> {
     // The page cache may hold bytes that an earlier process wrote but never synced. Writing the
     // file again makes sure that a later power cut does not lose them.
     if replace_file(disk, REGISTRATIONS_FILE, &bytes).is_err() {
-        // The disk may have no room for a second copy, so sync the existing file instead.
+        // Replacing the file needs space for a temporary copy, which the disk may not have. Fall
+        // back to syncing the existing file in place.
         disk.sync(REGISTRATIONS_FILE)?;
         disk.sync_dir()?;
     }
     Ok(bytes)
 }
 
-/// Bytes for the file of registrations.
+/// A write to the file in which the agent saves its services and checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Save {
     /// Append these bytes.

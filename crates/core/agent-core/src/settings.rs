@@ -30,11 +30,12 @@ pub struct Settings {
     pub check_update_interval: Duration,
     /// True to discard the output of all checks.
     pub discard_check_output: bool,
-    /// The time between two comparisons with the catalog.
+    /// The anti-entropy interval: how often the agent compares its services and checks with the
+    /// catalog.
     pub sync_interval: Duration,
     /// The ports to assign to proxies.
     pub proxy_ports: ProxyPorts,
-    /// The services and checks of the configuration files at the start.
+    /// The services and checks that the configuration files define when the agent starts.
     pub declared: Declarations,
     /// True to save registrations to disk.
     pub persist: bool,

@@ -47,7 +47,7 @@ fn refuse(noun: &str, bytes: usize, bytes_max: usize) -> Result<(), RequestError
     Err(RequestError::Invalid(text))
 }
 
-/// The approximate bytes of a service's or check's registration in an entry.
+/// Estimates how many bytes the registration of a service or check takes in a Raft log entry.
 pub(crate) fn in_entry(row: &impl Serialize) -> usize {
     NODE_BYTES + encoded_bytes(row)
 }

@@ -56,7 +56,8 @@ impl State {
         state
     }
 
-    /// Publishes a service, and queues it for the catalog.
+    /// Makes a change of a service visible in the agent's HTTP API, and queues it to be written to
+    /// the catalog.
     pub fn service_changed(&mut self, id: &ServiceId) {
         let row = self.services.get(id).map(|service| service.row.clone());
         self.checks
@@ -67,15 +68,16 @@ impl State {
         self.checks.aliases.due.insert(id.clone());
     }
 
-    /// Publishes a check, and queues it for the catalog.
+    /// Makes a change of a check visible in the agent's HTTP API, and queues it to be written to
+    /// the catalog.
     pub fn check_changed(&mut self, id: &CheckId) {
         self.publish_check(id);
         self.schedule.timers.remove(&Timer::Output(id.clone()));
         self.sync.touch(Item::Check(id.clone()));
     }
 
-    /// Publishes a check whose output has changed while its status has not. The write to the
-    /// catalog is deferred.
+    /// Handles a check whose output has changed while its status has not. The agent's HTTP API
+    /// shows the new output immediately, but the write to the catalog is deferred.
     pub fn output_changed(&mut self, id: &CheckId) {
         let interval = self.settings.check_update_interval;
         if interval.is_zero() {
@@ -88,7 +90,8 @@ impl State {
         }
     }
 
-    /// Starts the timer that queues a check for the catalog, unless it runs already.
+    /// Schedules a delayed write of a check's output to the catalog, unless one is already
+    /// scheduled.
     pub fn defer_output(&mut self, id: &CheckId) {
         let timer = Timer::Output(id.clone());
         if self.schedule.timers.get(&timer).is_none() {
@@ -105,8 +108,8 @@ impl State {
             id.clone(),
             check.map(|check| check.row.clone()),
         ));
-        // For a check that was removed, `remove_check` has already marked the aliases for an
-        // update.
+        // Alias checks that mirror this check's service must be recomputed. If the check was
+        // removed, `service` is `None`, but `remove_check` has already requested that.
         if let Some(service) = service {
             self.checks.aliases.due.insert(service);
         }

@@ -15,13 +15,16 @@ use crate::check::table::checks_of;
 use crate::check::{Check, run};
 use crate::state::State;
 
-/// How many rounds of alias updates one step makes. An alias of an alias gets its status in the
-/// second round, and the limit stops a cycle of aliases from looping forever.
+/// How many times alias checks are recomputed for one input to the agent. An alias of another alias
+/// check gets its status in the second round. The limit stops a cycle of aliases from looping
+/// forever.
 const ROUNDS: usize = 2;
 
-/// Updates the alias checks of services that have changed. A new alias check of an unknown service
-/// first reaches the catalog as it was registered. The output that explains why it is critical is
-/// written later, like any other change of output.
+/// Recomputes each alias check whose target service has changed.
+///
+/// A critical alias check whose target does not exist is skipped while it waits to be written to
+/// the catalog. So a new check appears there exactly as it was registered, as in Consul. The output
+/// that names the missing service follows in a later write.
 ///
 /// Source: recordings random/agent1, random/agent8.
 pub(crate) fn follow(state: &mut State) {
@@ -72,8 +75,8 @@ fn judge(state: &State, target: &ServiceId) -> (CheckStatus, String) {
     let of_target = state.checks.of_service(target).into_iter();
     let of_node = state.checks.of_service(&ServiceId::default()).into_iter();
     let checks = |id: CheckId| state.checks.get(&id);
-    // An alias check that belongs to the node does not count as a check of the node. It would count
-    // for itself too, and stay critical forever.
+    // Leave out the node's own alias checks. Otherwise a node-level alias check would be an input
+    // to its own status, and once critical it would stay critical forever.
     let is_alias = |check: &&Check| matches!(check.plan.run, Run::Alias(_) | Run::Follow(..));
     let of_node = of_node.filter_map(checks).filter(|check| !is_alias(check));
     worst(
@@ -84,8 +87,8 @@ fn judge(state: &State, target: &ServiceId) -> (CheckStatus, String) {
     )
 }
 
-/// The status and output of an alias of these checks, taken from the first check with the worst
-/// status.
+/// Computes the status and output of an alias check from `checks`, the checks that it mirrors. The
+/// first check with the worst status decides.
 pub(crate) fn worst<'a>(checks: impl Iterator<Item = &'a CheckRow>) -> (CheckStatus, String) {
     let checks: Vec<&CheckRow> = checks.collect();
     if checks.is_empty() {

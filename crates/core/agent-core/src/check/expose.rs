@@ -21,7 +21,8 @@ pub(crate) struct Exposes {
     pub proxies: SortedMap<ServiceId, (ServiceId, String)>,
     /// The port of each exposed check.
     pub ports: SortedMap<CheckId, u16>,
-    /// True if a change may affect which checks are exposed, and where.
+    /// True if a proxy or a check was added, changed or removed, so that the proxies' listener
+    /// ports must be assigned to the checks again.
     pub is_due: bool,
 }
 
@@ -50,8 +51,9 @@ impl Exposes {
         }
     }
 
-    /// Notes that a check of this service was added or removed. If a proxy exposes the service's
-    /// checks, the listeners must be assigned again.
+    /// Records that a check of `service` was added or removed. If a proxy exposes that service's
+    /// checks, each through a port of its own, this sets `is_due` so that the ports are assigned
+    /// again.
     pub fn check_moved(&mut self, service: &ServiceId) {
         if !self.is_due {
             self.is_due = self
@@ -62,7 +64,8 @@ impl Exposes {
     }
 }
 
-/// The service whose checks a proxy exposes, and the host of the listeners.
+/// If `service` is a proxy with `expose.checks` set, returns the id of the service behind the
+/// proxy, and the host on which the proxy listens for that service's checks.
 fn exposes(service: &Service, settings: &Settings) -> Option<(ServiceId, String)> {
     let proxy = service
         .persisted
@@ -77,7 +80,8 @@ fn exposes(service: &Service, settings: &Settings) -> Option<(ServiceId, String)
     Some((destination.into(), service.host(settings).to_owned()))
 }
 
-/// Redirects a probe to the proxy's listener, if the check has one.
+/// Redirects an HTTP or gRPC probe to `listener`, the address at which a proxy exposes the check.
+/// Without a listener, the probe is returned unchanged.
 pub(crate) fn via_listener(spec: &Arc<ProbeSpec>, listener: Option<&Listener>) -> Arc<ProbeSpec> {
     let Some(Listener { host, port }) = listener else {
         return spec.clone();

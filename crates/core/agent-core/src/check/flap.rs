@@ -4,23 +4,28 @@
 
 use std::time::Duration;
 
-/// The settings of flap damping, in points.
+/// The settings of flap damping. Each change of a check's status adds penalty points, which decay
+/// over time. While a check has too many, its reported status cannot improve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FlapSettings {
-    /// Points that each change of status adds.
+    /// The penalty points that a check gets each time its status changes.
     pub penalty: u32,
-    /// The time in which the points halve.
+    /// The time in which a check's flapping penalty decays to half its value.
     pub half_life: Duration,
-    /// The maximum number of points that a check can have. It bounds how long a check can be held.
+    /// The highest penalty that a check can accumulate by changing its status. This limits how long
+    /// a check still counts as flapping after it has become stable.
     pub ceiling: u32,
-    /// A check with more points than this is held at its worse status.
+    /// A check whose penalty for status changes exceeds this value counts as flapping. Its reported
+    /// status can then get worse, but not better.
     pub suppress: u32,
-    /// A held check with this many points or fewer is released.
+    /// A check stops counting as flapping once its penalty has decayed to this value. Its real
+    /// status is then reported again.
     pub reuse: u32,
 }
 
 impl FlapSettings {
-    /// Three changes within a few minutes are flapping, two are not.
+    /// With these defaults, a check counts as flapping after three status changes in quick
+    /// succession. Two changes are never enough.
     pub const DEFAULT: FlapSettings = FlapSettings {
         penalty: 1000,
         half_life: Duration::from_secs(60),
@@ -30,27 +35,29 @@ impl FlapSettings {
     };
 }
 
-/// The penalty points that one check has accumulated.
+/// The flap damping state of one check: the penalty that it has accumulated by changing its status.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Flap {
-    /// The check's points at the time `at`, in thousandths of a point.
+    /// The check's flapping penalty at the time `at`, multiplied by 1000 for precision.
     milli: u64,
     at: Duration,
-    /// True while the check is held.
+    /// True while the check counts as flapping, which keeps its reported status from improving.
     pub is_held: bool,
 }
 
-/// Points are counted in thousandths, so that they decay smoothly.
+/// A check's flapping penalty is stored multiplied by this factor, so that its decay loses little
+/// to integer rounding.
 const MILLI: u64 = 1000;
 
 impl Flap {
-    /// The points that remain at `now`, after decay.
+    /// Returns the check's flapping penalty at `now`, after the decay since its last status change.
     pub fn points(&self, now: Duration, settings: &FlapSettings) -> u32 {
         let milli = decayed(self.milli, now.saturating_sub(self.at), settings.half_life);
         u32::try_from(milli / MILLI).unwrap_or(u32::MAX)
     }
 
-    /// Adds the penalty for a change of status. Returns true if this change starts a hold.
+    /// Records a change of the check's status, which raises its flapping penalty. Returns true if
+    /// the check did not count as flapping before, and does after this change.
     pub fn changed(&mut self, now: Duration, settings: &FlapSettings) -> bool {
         let milli = decayed(self.milli, now.saturating_sub(self.at), settings.half_life);
         let ceiling = u64::from(settings.ceiling) * MILLI;
@@ -61,14 +68,16 @@ impl Flap {
         self.is_held && !was_held
     }
 
-    /// The time until the points have decayed to `reuse`, or zero if they already have.
+    /// Returns the time until the check's flapping penalty has decayed to `settings.reuse`, at
+    /// which the check counts as stable again. Returns zero if the penalty is that low already.
     pub fn reuse_in(&self, now: Duration, settings: &FlapSettings) -> Duration {
         let milli = decayed(self.milli, now.saturating_sub(self.at), settings.half_life);
         time_until(milli, u64::from(settings.reuse) * MILLI, settings.half_life)
     }
 }
 
-/// The points left after `span`: half after each half-life, interpolated linearly in between.
+/// Returns what is left of the flapping penalty `milli` after the time `span`. The penalty halves
+/// in each half-life, and is interpolated linearly in between.
 fn decayed(milli: u64, span: Duration, half_life: Duration) -> u64 {
     let half = half_life.as_millis().max(1);
     let halvings = span.as_millis() / half;
@@ -83,7 +92,7 @@ fn decayed(milli: u64, span: Duration, half_life: Duration) -> u64 {
     left - u64::try_from(lost).unwrap_or(left)
 }
 
-/// The time until `milli` has decayed to `goal` or less.
+/// Returns how long the flapping penalty `milli` takes to decay to `goal` or less.
 fn time_until(mut milli: u64, goal: u64, half_life: Duration) -> Duration {
     let half = half_life.as_millis().max(1);
     let mut span = 0;
@@ -92,7 +101,8 @@ fn time_until(mut milli: u64, goal: u64, half_life: Duration) -> Duration {
         span += half;
     }
     if milli > goal {
-        // Linear interpolation: half is lost within one half-life.
+        // Less than one half-life remains. Within a half-life, the penalty falls linearly to half
+        // its value.
         let lost = u128::from(milli - goal);
         span += (2 * half * lost).div_ceil(u128::from(milli));
     }

@@ -23,9 +23,11 @@ pub(crate) struct History {
     pub failures: u32,
     /// How often a result has changed the status. The first result does not count.
     pub transitions: u64,
-    /// If the check is an alias of another node, the indexes of the last read of that node.
+    /// Only for an alias check of another node: the catalog indexes at which that node was last
+    /// read. The next blocking query waits for higher ones.
     pub seen: SeenIndexes,
-    /// True if the output of the last probe ended with a note about its proxy.
+    /// True if the agent appended a line to the last probe's output. It does that for the checks of
+    /// a mesh proxy, to say what is wrong with the proxy's configuration.
     pub had_note: bool,
 }
 
@@ -50,7 +52,7 @@ pub(crate) enum Inheritance {
     AwaitsResults(SortedSet<CheckId>),
 }
 
-/// One run that has ended.
+/// The timing and the result of a check's most recent completed run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LastRun {
     pub began: Duration,

@@ -18,14 +18,18 @@ use crate::journal::Line;
 use crate::schedule::timer_queue::Timer;
 use crate::state::State;
 
-/// How long the wait for first results may delay writes to the catalog. This equals the default
-/// timeout of a probe.
+/// After replacing a Consul agent, this agent delays its writes to the catalog until the checks
+/// with an unknown status have run once. This is the longest delay. It equals the default timeout
+/// of a probe.
 const RESULTS_WAIT_MAX: Duration = Duration::from_secs(10);
-/// The first probes wait this long, because their target may be a port of this agent.
+/// After replacing a Consul agent, this agent runs no probe until this long after its start. A
+/// check may target one of the agent's own ports, which may not be open yet.
 const FIRST_RUN_AT: Duration = INTERVAL_MIN;
 
-/// Starts to inherit statuses, by recording the checks whose status is unknown. The status of a TTL
-/// check is known if the check is in `saved`.
+/// Starts to take over check statuses from the Consul agent that this agent replaces, by listing
+/// the checks whose status must be looked up in the catalog.
+///
+/// `saved` holds the checks whose status was found on disk. TTL checks among them need no lookup.
 pub(crate) fn begin(state: &mut State, saved: &SortedSet<CheckId>) {
     let mut unknown = SortedSet::new();
     for (id, check) in state.checks.by_id() {
@@ -42,7 +46,8 @@ pub(crate) fn begin(state: &mut State, saved: &SortedSet<CheckId>) {
     state.inheritance = Inheritance::AwaitsCatalog(unknown);
 }
 
-/// Takes the statuses from the first answer of the catalog.
+/// Handles the first read of the catalog after this agent has replaced a Consul agent. Each check
+/// without a result yet gets the status that the catalog shows for it.
 pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     let Inheritance::AwaitsCatalog(unknown) = &mut state.inheritance else {
         return;
@@ -50,8 +55,8 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     let mut unknown = std::mem::take(unknown);
     unknown.retain(|id| state.checks.get(id).is_some_and(lacks_result));
     for id in &unknown {
-        // An alias of another node reads it again now, because its first read may have failed only
-        // for lack of a known server.
+        // An alias check of another node retries its read of that node immediately. The first
+        // attempt may have failed only because the agent knew no server yet.
         if state
             .checks
             .get(id)
@@ -71,8 +76,8 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
         }
     }
 
-    // Do not wait for TTL checks: the agent cannot run them, and only their programs report a
-    // status.
+    // Writes to the catalog will wait until the checks in `unknown` have a result. Leave out TTL
+    // checks, because the agent cannot run them: only an application can report their status.
     let is_ttl = |check: &Check| matches!(check.plan.run, Run::Ttl(_));
     unknown.retain(|id| !state.checks.get(id).is_some_and(is_ttl));
     for timer in unknown.iter().cloned().map(Timer::Run) {
@@ -90,7 +95,9 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     state.inheritance = Inheritance::AwaitsResults(unknown);
 }
 
-/// Resumes writes to the catalog once every check with an unknown status has a result.
+/// Resumes writes to the catalog once every check has a real status. After replacing a Consul
+/// agent, this agent pauses its writes, so that it does not report checks as critical merely
+/// because they have not run yet.
 pub(crate) fn count_results(state: &mut State) {
     let Inheritance::AwaitsResults(unknown) = &mut state.inheritance else {
         return;

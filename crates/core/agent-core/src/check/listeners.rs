@@ -15,7 +15,8 @@ use crate::effect::{Effect, Note};
 use crate::register;
 use crate::state::State;
 
-/// Assigns a listener to each exposed check, and removes it from the others.
+/// Assigns a listener port on the proxy to each check that a proxy exposes. Checks that are not
+/// exposed any more lose their port.
 pub(crate) fn assign_listeners(state: &mut State) {
     if !state.checks.exposes.is_due {
         return;

@@ -36,11 +36,11 @@ use crate::service::Service;
 pub(crate) struct Check {
     pub persisted: PersistedCheck,
     pub plan: CheckPlan,
-    /// A number that is unique to this registration of the check. A probe result with an earlier
-    /// generation is dropped.
+    /// A number that is unique to this registration of the check. Each probe carries it, so that a
+    /// late result is dropped if the check was replaced in the meantime.
     pub generation: u64,
-    /// The status according to the check's results. The published status in `row` differs from it
-    /// only while flap damping holds the check.
+    /// The status according to the check's results. Clients see the status in `row`, which is the
+    /// same unless the check is flapping. Flap damping then keeps `row` at the worse status.
     pub judged: CheckStatus,
     pub streak: Streak,
     pub stage: Stage,
@@ -53,7 +53,7 @@ pub(crate) struct Check {
     pub is_declared: bool,
     /// The listener of the proxy that exposes the check, if there is one.
     pub listener: Option<Listener>,
-    /// The row for readers and for the catalog.
+    /// The check as the agent's HTTP API shows it, and as it is written to the catalog.
     pub row: Arc<CheckRow>,
 }
 
@@ -77,8 +77,9 @@ pub(crate) struct PersistedCheck {
 pub(crate) enum Stage {
     /// The check has not run yet.
     New,
-    /// The check's definition has no target, and its service may not be listening yet. In this
-    /// phase the check runs often, and failures do not lead to the removal of the service.
+    /// The first phase of a check that names nothing to probe, and so connects to its service's own
+    /// port. The service may not be listening yet, so the check is retried rapidly, and failures do
+    /// not deregister the service.
     Starting {
         /// The end of this phase.
         until: Duration,
@@ -88,8 +89,8 @@ pub(crate) enum Stage {
 }
 
 impl Check {
-    /// True if the check's definition has no target. Such a check probes its service's address,
-    /// and runs often at first.
+    /// True if the check's definition gives an interval, but no URL, address or script. The check
+    /// then connects to its service's own address, and is retried rapidly while the service starts.
     pub fn is_eager(&self) -> bool {
         matches!(&self.plan.run, Run::Probe(probe) if probe.eager)
     }
@@ -103,8 +104,9 @@ impl Check {
         self.plan.remove_after
     }
 
-    /// Copies the name and tags of the service to the row. Only a registration of the check does
-    /// this: the row keeps them when the service changes.
+    /// Copies the service's name and tags into the check's catalog row. As in Consul, this happens
+    /// only when the check is registered, so a later change of the service leaves the old values
+    /// there.
     ///
     /// Source: recordings random/agent2, random/agent4.
     pub fn name_service(&mut self, service: &Service) {

@@ -58,11 +58,13 @@ pub(crate) struct ProbePlan {
     pub spec: Arc<ProbeSpec>,
     pub every: Duration,
     pub timeout: Duration,
-    /// True if the definition has no target. Such a check runs at once, and often at first.
+    /// True if the definition names nothing to probe, so that the check connects to its service's
+    /// own address. The check then runs immediately after registration, and is retried rapidly
+    /// until it succeeds or one interval has passed.
     pub eager: bool,
 }
 
-/// Where a check is registered.
+/// What the validation of a check needs to know about the service that the check belongs to.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CheckScope<'a> {
     /// The `host:port` that the check's service advertises, if the service has a port.
@@ -135,11 +137,12 @@ impl CheckKind {
     }
 }
 
-/// Validates a definition and builds its plan. Errors lack the prefix `Invalid check: `.
+/// Validates a check's definition, and works out what the check runs and how often. Error messages
+/// come without Consul's prefix `Invalid check: `.
 ///
 /// # Errors
-/// Refuses the definitions that Consul refuses, with one exception: a check with an interval and no
-/// target, whose service has a port, becomes a TCP check of the service's address.
+/// Refuses the definitions that Consul refuses, with one exception. A check that has an interval
+/// but nothing to probe becomes a TCP check of its service's address, if the service has a port.
 pub(crate) fn plan(
     check: &CheckDefinition,
     scope: CheckScope<'_>,
@@ -190,7 +193,9 @@ pub(crate) fn plan(
     })
 }
 
-/// Returns a log note for each value of a definition that its plan had to raise or lower.
+/// Returns a message for the agent's log for each setting of a check that was outside the agent's
+/// limits, such as an interval below the minimum. `given` holds the configured values, and `plan`
+/// the values in use.
 pub(crate) fn adjustments(id: &CheckId, given: &CheckDefinition, plan: &CheckPlan) -> Vec<Note> {
     let mut notes = Vec::new();
 

@@ -37,7 +37,8 @@ pub enum ProbeSpec {
     Http(HttpProbe),
     /// A TCP connection, with TLS if configured.
     Tcp(TcpProbe),
-    /// A UDP datagram to this host and port. No response is a success, an ICMP error is not.
+    /// A UDP datagram to this host and port. The probe passes even if no reply arrives, but an ICMP
+    /// error makes it fail.
     Udp(String),
     /// A request of the gRPC health checking protocol.
     Grpc(GrpcProbe),

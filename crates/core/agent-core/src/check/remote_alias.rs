@@ -23,10 +23,12 @@ use crate::state::State;
 /// The shortest time between two reads of one node. Without it, a node whose checks change often
 /// would be read again after every change.
 const READ_STEP: Duration = Duration::from_secs(1);
-/// The wait after a failed read: as long as Consul uses a cached answer.
+/// How long an alias check waits before it retries a failed read of the other node. The value is
+/// taken from the maximum age that Consul allows for a cached answer.
 const RETRY: Duration = Duration::from_secs(15);
 
-/// Reads the node, unless a read is under way.
+/// Requests a catalog read of the node whose health the alias check `id` mirrors, unless a read is
+/// already under way.
 pub(crate) fn on_due(state: &mut State, id: &CheckId) {
     let now = state.now;
     let Some(check) = state.checks.get_mut(id) else {

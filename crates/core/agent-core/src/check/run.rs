@@ -28,14 +28,18 @@ use crate::state::State;
 /// The interval of a check whose service may not listen yet: short enough to see the service within
 /// a second of its start, long enough to cost nothing.
 const START_STEP: Duration = Duration::from_millis(250);
-/// The latest start of a check's first run, however long its interval. Until then the check is
-/// critical, and so is its service or the whole node. Long enough to spread the first runs of ten
-/// thousand checks after `FIRST_RUN_WAIT_MIN`.
+/// The longest wait before a check's first run, however long its interval is. A new check is
+/// critical until it has run, and so is its service or the whole node.
+///
+/// The gap between `FIRST_RUN_WAIT_MIN` and this value is wide enough to spread out the first runs
+/// of ten thousand checks.
 const FIRST_RUN_WAIT_MAX: Duration = Duration::from_secs(8);
-/// The earliest start of the first run, if the interval is longer than this. Programs register
-/// themselves before they listen, and the run after a premature one may be hours away.
+/// A check with a long interval usually waits at least this long before its first run. Applications
+/// often register before they listen. A run that came too early would fail, and leave the check
+/// critical for a whole interval, which may be hours.
 const FIRST_RUN_WAIT_MIN: Duration = Duration::from_secs(5);
-/// How many bytes a probe's own wording may add to the output, on top of the check's output limit.
+/// The extra bytes allowed in a check's output, beyond its configured limit. They leave room for
+/// the text that the agent puts around the target's response, such as the URL and the HTTP status.
 const PROBE_TEXT_BYTES: usize = 4096;
 /// If a timer fires more than this much too late, the agent assumes that the machine was suspended.
 const SUSPENDED_AFTER: Duration = Duration::from_secs(1);
@@ -82,7 +86,7 @@ pub(crate) fn begin(state: &mut State, id: &CheckId) {
     renew(state, id);
 }
 
-/// Runs the failing TCP checks of a service at once.
+/// Runs a service's critical TCP checks immediately, without waiting for their interval.
 pub(crate) fn hurry(state: &mut State, service: &ServiceId) {
     for id in state.checks.of_service(service) {
         if state.checks.get(&id).is_some_and(is_failing_tcp_check) {
@@ -95,8 +99,9 @@ fn is_failing_tcp_check(check: &Check) -> bool {
     check.judged == CheckStatus::Critical && !check.persisted.definition.tcp.is_empty()
 }
 
-/// Immediately runs the probes of each proxy whose note differs in `notes`. A note is part of a
-/// probe's output, so this gets the new note into the catalog quickly.
+/// Immediately runs the probes of each mesh proxy whose entry in `notes` has changed. An entry says
+/// what is wrong with the proxy's configuration. It is appended to the output of the proxy's
+/// probes, so running them gets it into the catalog quickly.
 pub(crate) fn renew_notes(state: &mut State, notes: &BTreeMap<ServiceId, String>) {
     let known = &state.proxies.notes;
     let changed = known
@@ -248,7 +253,8 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
             (check.stage, (now + START_STEP).min(until).max(now))
         }
         Stage::Starting { .. } => (Stage::Steady, now + every),
-        // First runs are close together: spread the second ones over the whole interval.
+        // Checks that were registered together all have their first run within a few seconds. Give
+        // the second run a random time within the interval, to spread the load.
         Stage::New if every > FIRST_RUN_WAIT_MAX => {
             (Stage::Steady, now + state.schedule.random(every))
         }
@@ -276,7 +282,8 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
     let is_critical = status == CheckStatus::Critical;
     state.schedule.timers.set(Timer::Run(id.clone()), next);
     on_judged(state, &id, &result.status, status, output);
-    // A changed note about a proxy goes to the catalog at once, unlike other changes of the output.
+    // `note` says what is wrong with a mesh proxy's configuration. If it has changed, write the
+    // check to the catalog immediately. Other changes of the output are written with a delay.
     if has_note_changed {
         state.check_changed(&id);
     }
@@ -287,16 +294,17 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
     }
 }
 
-/// The time at which a check is due next: one interval after the last due time, so that the
-/// schedule does not drift. If that time has passed, this is the first later multiple of the
-/// interval that is at least half an interval away.
+/// Returns when a check should run next. Normally that is `due + every`, so that the schedule does
+/// not drift. If that time has passed, whole intervals are skipped until the result is at least
+/// half an interval after `now`.
 fn next_due(due: Duration, now: Duration, every: Duration) -> Duration {
     if due + every > now {
         return due + every;
     }
     let earliest = (now + every / 2).saturating_sub(due).as_nanos();
     let intervals = earliest.div_ceil(every.as_nanos().max(1));
-    // After a very long suspension the multiple may not fit: start again from now.
+    // If the machine was suspended for very long, `intervals` may overflow a `u32`. In that case,
+    // restart the schedule from `now`.
     u32::try_from(intervals).map_or(now + every, |intervals| due + every * intervals)
 }
 
@@ -345,8 +353,9 @@ pub(crate) fn on_suspended(state: &mut State, span: Duration) {
         state.schedule.timers.set(timer, at);
     }
     for check in state.checks.values_mut() {
-        // Extend the starting phase too, unless its time is already over. A check stays in that
-        // phase until its last probe has returned.
+        // A check in `Stage::Starting` gives its service until `until` to begin listening. Add the
+        // time for which the machine was suspended. Skip deadlines that had already passed, because
+        // those checks only wait for their last probe to return.
         if let Stage::Starting { until } = &mut check.stage
             && *until > state.now
         {
@@ -355,8 +364,11 @@ pub(crate) fn on_suspended(state: &mut State, span: Duration) {
     }
 }
 
-/// How long the machine may have been suspended: zero, unless the next timer is very late. Then all
-/// the time since the last step counts, because it is better to remove a service late than early.
+/// Estimates how long the machine was suspended. Returns zero unless the next timer is far overdue.
+/// If it is, all the time since the agent's previous input counts as suspended.
+///
+/// The estimate errs on the high side. It postpones the deregistration of critical services, and
+/// deregistering late is better than deregistering early.
 pub(crate) fn suspended(state: &State, now: Duration) -> Duration {
     let Some(due) = state
         .schedule
@@ -376,8 +388,11 @@ pub(crate) fn suspended(state: &State, now: Duration) -> Duration {
     }
 }
 
-/// Keeps a short timer while a TTL or a removal timer runs. Without it, a suspension before the
-/// next timer would stay undetected, and count as time without an update.
+/// Keeps a one-second timer running while a TTL or a `deregister_critical_service_after` period
+/// counts down.
+///
+/// The agent detects that the machine was suspended by a timer that fires late. Without a frequent
+/// timer, it could miss a suspension and count that time against those deadlines.
 pub(crate) fn watch_for_suspend(state: &mut State) {
     if pausing(&state.schedule.timers).next().is_some()
         && state.schedule.timers.get(&Timer::SuspendCheck).is_none()
@@ -414,7 +429,8 @@ pub(crate) fn follow(state: &mut State, id: &CheckId, status: CheckStatus, outpu
     on_report(state, id, status, output);
 }
 
-/// Sets a check that has no result yet to the status that the replaced Consul agent last found.
+/// Gives a check that has not run yet its status and output from the catalog. This is used when
+/// this agent takes over a node from a Consul agent, which wrote those values.
 pub(crate) fn inherit(state: &mut State, id: &CheckId, status: CheckStatus, output: String) {
     let Some(check) = state.checks.get_mut(id) else {
         return;
@@ -423,8 +439,11 @@ pub(crate) fn inherit(state: &mut State, id: &CheckId, status: CheckStatus, outp
     publish_status(state, id, output);
 }
 
-/// Counts the raw result `found`, and publishes `status`, which the thresholds have derived from
-/// it. Flap damping starts to hold the check if its status changes too often.
+/// Records a check's result and updates the status that clients see. `found` is the raw result, and
+/// `status` is what the success and failure thresholds have made of it.
+///
+/// If the status changes too often, the check is marked as flapping, which keeps its visible status
+/// from improving.
 fn on_judged(
     state: &mut State,
     id: &CheckId,
@@ -461,8 +480,8 @@ fn on_judged(
     publish_status(state, id, output);
 }
 
-/// Publishes the status that the check's results have led to. While flap damping holds the check,
-/// the published status can only get worse.
+/// Makes the status from the check's results visible to clients. While the check is flapping, the
+/// visible status can get worse, but not better.
 fn publish_status(state: &mut State, id: &CheckId, output: String) {
     let Some(check) = state.checks.get_mut(id) else {
         return;
@@ -488,7 +507,8 @@ fn severity(status: &CheckStatus) -> u8 {
     }
 }
 
-/// Releases a held check that has been stable for long enough, and publishes its real status.
+/// Ends flap damping for a check that has been stable for long enough, so that clients see its real
+/// status again.
 pub(crate) fn on_reuse(state: &mut State, id: &CheckId) {
     let now = state.now;
     let Some(check) = state.checks.get_mut(id) else {
@@ -513,7 +533,7 @@ pub(crate) fn on_reuse(state: &mut State, id: &CheckId) {
     publish_status(state, id, output);
 }
 
-/// Sets the status and output for readers and the catalog.
+/// Sets the check's status and output, as the agent's HTTP API and the catalog show them.
 fn set_status(state: &mut State, id: &CheckId, status: CheckStatus, output: String) {
     let Some(check) = state.checks.get_mut(id) else {
         return;

@@ -86,7 +86,7 @@ impl CheckTable {
     }
 }
 
-/// Returns the checks that an index lists under a service.
+/// Returns the ids of the checks that are paired with `service` in the set `index`.
 pub(crate) fn checks_of(
     index: &SortedSet<(ServiceId, CheckId)>,
     service: &ServiceId,

@@ -7,10 +7,10 @@ use tribune_state::catalog::CheckStatus;
 
 use crate::check::history::is_failure;
 
-/// The number of results in a row for each change of status.
+/// How many consecutive successes or failures a check needs before its status changes.
 ///
-/// Source: Consul 2.1 documentation, "Health checks", success and failures before passing,
-/// warning, critical.
+/// Source: Consul 2.1 documentation, "Health checks", success and failures before passing, warning,
+/// critical.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Thresholds {
     /// The number of consecutive successes before the check becomes passing or warning.

@@ -17,19 +17,22 @@ use crate::schedule::random;
 /// How long a server has to accept a connection. The network may be slow, so each round in which
 /// all servers fail doubles this time, up to `DIAL_LONGEST`.
 const DIAL_FIRST: Duration = Duration::from_secs(1);
-/// A server that needs longer to accept a connection is never used.
+/// The upper limit of the connect timeout. The agent can never connect to a server that takes
+/// longer than this to accept a connection.
 pub const DIAL_LONGEST: Duration = Duration::from_secs(4);
-/// The shortest time to connect that a server of another datacenter gets. It may be on another
+/// The minimum connect timeout for a server in another datacenter. That server may be on another
 /// continent, and the TLS and authentication handshakes take five round trips.
 const DIAL_REMOTE: Duration = Duration::from_secs(3);
 /// The wait after all servers have failed. Each further round doubles it.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
-/// The longest wait after a round in which all servers have failed.
+/// The upper limit of the backoff before the agent dials again, after it has failed to connect to
+/// every server.
 const RETRY_LONGEST: Duration = Duration::from_secs(1);
 /// An agent stays with a server for at least this time, and up to twice as long, at random.
 const STAY_MIN: Duration = Duration::from_secs(120);
-/// A server without a leader for this time may be cut off from the others: the agent tries another
-/// one. An election is shorter. Each further server without a leader gets twice as long.
+/// If its server has had no leader for this long, the agent tries another server. An election takes
+/// less time, so the server may be cut off from the rest of the cluster. The wait doubles each time
+/// the agent switches to a server that has no leader either.
 const LEADERLESS_FIRST: Duration = Duration::from_secs(2);
 /// The longest time that an agent stays with a server that has no leader.
 const LEADERLESS_LONGEST: Duration = Duration::from_secs(60);
@@ -38,7 +41,8 @@ const LEADERLESS_LONGEST: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) struct Connections {
     servers: BTreeSet<SocketAddr>,
-    /// The servers that failed since the last connection was opened.
+    /// The servers that have failed since the agent last connected successfully. Other servers are
+    /// dialled first.
     failed: BTreeSet<SocketAddr>,
     last_connection_id: u64,
     /// The connection that gets the requests.
@@ -53,7 +57,7 @@ pub(super) struct Connections {
     replaced: SortedMap<ConnectionId, SocketAddr>,
     /// When the next server is dialled.
     dial_at: Duration,
-    /// The wait after the next round in which all servers fail.
+    /// The current backoff: how long to wait before dialling again if every server has failed.
     retry: Duration,
     /// True if the current server seems unhealthy, so that another one is tried as well.
     is_suspected: bool,
@@ -93,7 +97,7 @@ impl Connections {
         }
     }
 
-    /// The connection that gets the requests.
+    /// The server connection on which the agent sends new requests, if it has one.
     pub fn current(&self) -> Option<ConnectionId> {
         self.current.map(|(connection, _)| connection)
     }
@@ -134,8 +138,9 @@ impl Connections {
         self.is_suspected || self.leaderless_since.is_some()
     }
 
-    /// Marks the current server as suspect and tries another one. The current server keeps its
-    /// requests.
+    /// Marks the current server as possibly unhealthy, so that the agent dials another one. The
+    /// connection to the current server stays open, and its outstanding requests may still be
+    /// answered.
     pub fn suspect(&mut self, now: Duration) {
         if let Some((_, address)) = self.current {
             self.failed.insert(address);
@@ -144,7 +149,8 @@ impl Connections {
         self.dial_at = now;
     }
 
-    /// Records whether the current server has a leader, and suspects it after too long without one.
+    /// Records whether the current server has a leader. If it has had none for too long, the agent
+    /// dials another server.
     pub fn set_has_leader(&mut self, now: Duration, has_leader: bool) {
         if has_leader {
             self.leaderless_since = None;
@@ -157,7 +163,8 @@ impl Connections {
         }
     }
 
-    /// When the next server may be dialled, or the dialled one is given up.
+    /// Returns when the connection attempt under way times out. If there is no attempt, returns
+    /// when the next one may start.
     pub fn next_deadline(&self) -> Option<Duration> {
         match self.dialled {
             Some(_) => Some(self.dialled_until),
@@ -242,8 +249,8 @@ impl Connections {
         self.replaced.remove(&connection);
         let is_this = |entry: &mut (ConnectionId, SocketAddr)| entry.0 == connection;
         if let Some((_, address)) = self.current.take_if(is_this) {
-            // A connection to another datacenter may have been closed by a server in between, so
-            // the remote server gets another try.
+            // Connections to another datacenter are relayed by a local server. The relay may have
+            // closed this one, so the remote server is not marked as failed.
             if !self.is_remote {
                 self.failed.insert(address);
             }

@@ -12,17 +12,18 @@ pub struct ConnectionId(pub u64);
 /// The kind of a request, which decides whether it may be resent or shared, and when it fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestKind {
-    /// A write. The servers apply it once, however often it arrives.
+    /// A write. The servers apply it only once, even if the agent sends it several times.
     Write,
-    /// A read, or a change of the leader's data that may be repeated.
+    /// A read, or another request that is safe to repeat, such as the renewal of a session.
     Read,
     /// A request that is never sent twice, such as a login, whose provider accepts a code only
     /// once.
     Once,
-    /// A write that the agent retries on its own. Like a stale read, it fails at once while no
-    /// server is reachable.
+    /// A write that the agent retries on its own later. It fails immediately if no server is
+    /// reachable, instead of waiting for one.
     Sync,
-    /// A stale read. The agent may remember an earlier answer.
+    /// A read that accepts stale data. It fails immediately if no server is reachable, because the
+    /// agent may be able to answer from its cache instead.
     Stale,
     /// A query that waits for a change. Identical ones share one request.
     Wait,
@@ -43,12 +44,13 @@ impl RequestKind {
     }
 }
 
-/// An instruction to the driver.
+/// An action that `ServerRequests` asks its owner to perform, because it does no IO itself.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ServerEffect<W> {
     /// Connect to a server, then call `connected` or `closed`.
     Connect(ConnectionId, SocketAddr),
-    /// Close a connection. The driver must not report this with `closed`.
+    /// Close a connection. Do not call `ServerRequests::closed` for it afterwards, because the
+    /// connection has already been accounted for.
     Close(ConnectionId),
     Send(ConnectionId, SentRequest),
     /// Ask the server for the status of the cluster, using this request number.
@@ -62,7 +64,8 @@ pub enum ServerEffect<W> {
 /// A request for a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SentRequest {
-    /// Identifies the request. A request that is sent again keeps its number.
+    /// Identifies the request among all that this agent sends to the servers. A retry carries the
+    /// same number as the first attempt.
     pub number: u64,
     /// The agent needs no answer to its writes up to this number.
     pub answered: u64,

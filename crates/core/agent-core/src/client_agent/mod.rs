@@ -47,7 +47,8 @@ pub const WAIT_MAX: Duration = Duration::from_secs(600);
 pub struct ServerRequests<W> {
     connections: Connections,
     requests: BTreeMap<u64, Request<W>>,
-    /// The numbers of the waiting queries by their encoded body, so that callers can share them.
+    /// Maps the encoded body of each outstanding blocking query to its key in `requests`. Callers
+    /// with identical queries can thus share one request.
     waits: BTreeMap<Bytes, u64>,
     /// The numbers of the writes that have not been answered yet.
     writes: BTreeSet<u64>,
@@ -68,11 +69,13 @@ struct Request<W> {
     callers: BTreeMap<u64, W>,
     /// When the request began, or when the latest part of its answer arrived.
     begun_at: Duration,
-    /// The connections on which the request is outstanding.
+    /// The connections on which the request was sent and still awaits an answer.
     sent_to: BTreeSet<ConnectionId>,
-    /// How often the request was sent, not counting copies that a server declined.
+    /// How often the request was sent. An attempt is not counted if its server replied that it did
+    /// not carry out the request.
     sends: u32,
-    /// How often the last connection on which the request was outstanding has closed.
+    /// How many times a connection has closed and left this request outstanding on no server. The
+    /// request fails when this reaches `LOSSES_MAX`.
     losses: u32,
     deadline: Option<Duration>,
 }
@@ -94,8 +97,9 @@ impl<W> ServerRequests<W> {
         }
     }
 
-    /// Adapts the requests to the servers of another datacenter. While all of those servers have
-    /// failed, requests do not wait for one, because their callers can fail over elsewhere.
+    /// Configures this value for talking to the servers of another datacenter. If all of those
+    /// servers are unreachable, requests fail immediately instead of waiting, so that their callers
+    /// can fail over elsewhere.
     #[must_use]
     pub fn to_remote(mut self) -> ServerRequests<W> {
         self.connections.is_remote = true;
@@ -161,8 +165,8 @@ impl<W> ServerRequests<W> {
         self.tick(now);
     }
 
-    /// Adds a caller's request and sends it. A waiting query joins an identical one if there is
-    /// any.
+    /// Adds a caller's request and sends it. If it is a blocking query and an identical one is
+    /// already outstanding, nothing is sent, and both callers get the same answer.
     pub fn begin(&mut self, now: Duration, kind: RequestKind, body: Bytes, caller: W) -> Ticket {
         self.last_number += 1;
         let caller_number = self.last_number;
@@ -215,7 +219,8 @@ impl<W> ServerRequests<W> {
         }
     }
 
-    /// Removes a caller that no longer waits. The request is cancelled if it has no other caller.
+    /// Removes a caller that has stopped waiting for its answer. Identical blocking queries share
+    /// one request, so the request is cancelled only when its last caller leaves.
     pub fn leave(&mut self, ticket: Ticket) {
         let Some(request) = self.requests.get_mut(&ticket.number) else {
             return;
@@ -228,8 +233,9 @@ impl<W> ServerRequests<W> {
         }
     }
 
-    /// Notes that a message has arrived. The server then does not count as silent, even if its
-    /// status reply is stuck behind long answers.
+    /// Records that a message has arrived on `connection`. Any message proves that the server is
+    /// alive, even if its reply to the agent's periodic status request is queued behind large
+    /// answers.
     pub fn received(&mut self, now: Duration, connection: ConnectionId) {
         if self.connections.current() == Some(connection) {
             self.watch.heard(now);
@@ -255,7 +261,8 @@ impl<W> ServerRequests<W> {
         self.requests.get(&number).map(|request| request.kind)
     }
 
-    /// The caller of a request, if the request is a stream that runs on this connection.
+    /// Returns the handle of the caller that consumes the streaming request `number`. Returns
+    /// `None` if that request is not a stream, or does not run on `connection`.
     pub fn stream(&self, connection: ConnectionId, number: u64) -> Option<&W> {
         let request = self.requests.get(&number)?;
         let is_stream =
@@ -266,12 +273,14 @@ impl<W> ServerRequests<W> {
         request.callers.values().next()
     }
 
-    /// Handles a status that a server has pushed. Returns false if the status must be ignored,
-    /// because a server that the agent has left may be cut off from the leader.
+    /// Handles a cluster status that a server has sent without being asked. Returns false if the
+    /// status must be ignored because it is not from the agent's current server. A previous server
+    /// may be cut off from the leader.
     ///
-    /// A routine report postpones the next status request. News of another leader moves no timer,
-    /// because all agents of a server get it at once. They would then send their status requests,
-    /// and look for another server, all at the same moment.
+    /// A status that names the same leader as before postpones the agent's next status request. A
+    /// status with a new leader does not, because all agents of the server receive it together.
+    /// Resetting their timers would make them all poll, and look for another server, at the same
+    /// moment.
     pub fn reported_status(
         &mut self,
         now: Duration,
@@ -294,8 +303,9 @@ impl<W> ServerRequests<W> {
         self.connections.set_has_leader(now, has_leader);
         if !has_leader {
             self.watch.ask_by(now + LEADERLESS_ASK_INTERVAL);
-            // Fail the requests that have already waited for `server_wait`. Each server waits for a
-            // leader on its own, and clients must not have to wait for the sum of those times.
+            // The server has no leader, so fail the requests that have already waited for
+            // `server_wait`. Otherwise a request could move from server to server and wait for a
+            // leader on each one, and its client would have to sit through all those waits.
             self.fail_due(now + self.answer_wait() - self.server_wait);
         }
         self.tick(now);
@@ -337,7 +347,8 @@ impl<W> ServerRequests<W> {
     }
 
     /// Like [`ServerRequests::refused`], for a server that has certainly not carried out the
-    /// request and never will. That server's copy then does not make the outcome uncertain.
+    /// request and never will. This attempt is not counted when deciding whether a failed request
+    /// may have taken effect anyway.
     pub fn declined(
         &mut self,
         connection: ConnectionId,
@@ -378,13 +389,14 @@ impl<W> ServerRequests<W> {
 
         let mut to_send = Vec::new();
         for (number, request) in &mut self.requests {
-            // A waiting query always moves, because it could occupy the earlier connection for
-            // long.
+            // A blocking query is always resent on the new connection. If it stayed on the old one,
+            // it could keep that connection open for minutes.
             if request.kind == RequestKind::Wait {
                 request.sent_to.clear();
             }
-            // Other requests may finish on the earlier server. If that server is suspected, the new
-            // one gets a copy.
+            // Other requests may finish on the previous server. But if the agent switched because
+            // that server seemed unhealthy, they are also sent to the new one, provided that they
+            // are safe to send twice.
             let needs_copy = was_suspected && request.kind != RequestKind::Once;
             if needs_copy || request.sent_to.is_empty() {
                 to_send.push(*number);
@@ -477,8 +489,8 @@ impl<W> ServerRequests<W> {
         self.closed(now, connection);
     }
 
-    /// How long a request waits for its answer. This is twice the wait for a server, because the
-    /// server may in turn wait for a leader.
+    /// How long a request waits for its answer. This is twice `server_wait`, because the agent may
+    /// first wait for a reachable server, and that server may then wait for a leader.
     fn answer_wait(&self) -> Duration {
         self.server_wait * 2
     }

@@ -16,17 +16,19 @@ pub(super) const SLOW_AFTER: Duration = Duration::from_millis(500);
 pub(super) const SILENT_AFTER: Duration = Duration::from_secs(1);
 /// A server that is silent for this long is given up, even if no other server is available.
 pub(super) const GONE_AFTER: Duration = Duration::from_secs(3);
-/// If a responsive server has not finished a request for this long, another server is tried. If
-/// that does not help either, all servers may be busy, and the wait before the next try doubles.
+/// If a request has had no answer for this long, the agent tries another server, even if the
+/// current one replies to status requests. If the request still gets no answer, all servers may be
+/// busy, so the wait doubles before each further switch.
 pub(super) const UNFINISHED_FIRST: Duration = Duration::from_millis(2_500);
 const UNFINISHED_LONGEST: Duration = Duration::from_secs(60);
 
 /// The apparent health of the current server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ServerState {
-    /// There is no new reason to suspect the server.
+    /// The server has shown no new sign of failure, so the agent need not act.
     Works,
-    /// The server may be gone, or unable to finish a request, so another one is tried as well.
+    /// The server is silent, or has left a request unanswered for too long. The agent connects to
+    /// another server, and sends the outstanding requests there too.
     Suspect,
     /// The server has been silent for too long, and its connection is closed.
     Gone,
@@ -39,9 +41,10 @@ pub(super) struct ServerWatch {
     ask_at: Duration,
     asked_at: Duration,
     pending: Option<StatusRequest>,
-    /// The earliest time at which an unfinished request may again cast suspicion on the server.
+    /// The earliest time at which an unanswered request may make the agent switch servers again.
     unfinished_at: Duration,
-    /// The pause after the next such suspicion, if changing servers has not helped.
+    /// The backoff between switches of server that an unanswered request causes. It doubles as long
+    /// as switching does not get the request answered.
     unfinished_wait: Duration,
 }
 
@@ -68,7 +71,8 @@ impl Default for ServerWatch {
 }
 
 impl ServerWatch {
-    /// Starts over, because the current connection was replaced or closed.
+    /// Forgets the pending status request and makes a new one due immediately. Call this when the
+    /// connection to the current server was replaced or closed.
     pub fn restart(&mut self, now: Duration) {
         self.pending = None;
         self.ask_at = now;
@@ -100,8 +104,11 @@ impl ServerWatch {
             .is_some()
     }
 
-    /// Starts a status request with this number if one is due, and then returns the number.
-    /// `oldest` is when the oldest unfinished request began.
+    /// Decides whether to ask the server for its status now. If so, records a pending status
+    /// request with the id `number`, and returns that id.
+    ///
+    /// `oldest` is the start time of the agent's oldest unanswered request. A request that takes
+    /// long makes the status request due earlier.
     pub fn ask(&mut self, now: Duration, oldest: Option<Duration>, number: u64) -> Option<u64> {
         if self.pending.is_some() || self.ask_due(oldest) > now {
             return None;
@@ -116,7 +123,8 @@ impl ServerWatch {
         Some(number)
     }
 
-    /// When the next status request is due. Each slow request triggers one extra status request.
+    /// Returns when the agent should next ask the server for its status. It asks at regular
+    /// intervals, and once more when its oldest request has had no answer for `SLOW_AFTER`.
     fn ask_due(&self, oldest: Option<Duration>) -> Duration {
         let slow_at = oldest.map(|began_at| began_at + SLOW_AFTER);
         let slow_at = slow_at.filter(|slow_at| *slow_at > self.asked_at);
@@ -138,8 +146,9 @@ impl ServerWatch {
             }
         }
         if self.unfinished_due(oldest).is_some_and(|due| due <= now) {
-            // If all requests from before the end of the last pause have finished, changing servers
-            // has helped, and the backoff starts over.
+            // `unfinished_at` is the end of the backoff after the previous switch of servers. If
+            // every request that began before then has finished, that switch has helped, so the
+            // backoff is reset.
             let has_helped = oldest.is_some_and(|began_at| began_at >= self.unfinished_at);
             let wait = if has_helped {
                 UNFINISHED_FIRST

@@ -7,25 +7,28 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use tribune_api::push::KeysOrigin;
 
-/// The keys under one prefix that a node has applied, and where they came from.
+/// The KV keys under one prefix that a node has synced to its files, and the cluster that they came
+/// from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HeldKeys {
-    /// The names of the keys, without the prefix.
+    /// The names of the synced KV keys, relative to the prefix that they share.
     pub names: BTreeSet<String>,
     pub index: u64,
-    /// True if at least one key comes from the cluster's last restore, and was not created after
-    /// it.
+    /// True if the cluster was restored from a backup, and at least one of these keys was created
+    /// before its most recent restore.
     #[serde(skip)]
     pub has_restored_key: bool,
     /// The cluster that the keys came from. `None` if an agent or server is too old to report it.
     pub origin: Option<KeysOrigin>,
 }
 
-/// Why a node keeps its current files, although the named key is missing from the cluster.
+/// Why a node that syncs KV keys to files refuses an update: the named key has vanished from the
+/// cluster, but may not have been deleted on purpose. The node keeps its current files.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LostKey {
-    /// No server has confirmed the deletion yet. This resolves itself once a server answers.
+    /// The key is missing, but no server has confirmed yet that it was deleted. This resolves
+    /// itself once a server answers.
     #[error("{0:?} is missing, and no server confirms yet that it was deleted")]
     Unconfirmed(String),
     #[error(
@@ -36,13 +39,15 @@ pub enum LostKey {
 }
 
 impl HeldKeys {
-    /// Checks that `new` may replace these keys, and returns what to remember once it is applied.
+    /// Checks that the node may replace these synced keys with `new`, the keys that it has just
+    /// read. Returns the value to store in place of `self` once the files are updated.
     ///
     /// # Errors
-    /// If a key is missing from `new`, and its deletion is not confirmed.
+    /// If a key is missing from `new`, and the cluster may have lost it rather than deleted it.
     pub fn replaced_by(&self, mut new: HeldKeys) -> Result<HeldKeys, LostKey> {
-        // An earlier version of Tribune recorded only the names. Without an origin to compare, the
-        // keys count as lost only if all of them are missing.
+        // Older versions of Tribune saved only the names of the synced keys, and not which cluster
+        // they came from. In that case, assume that the cluster has lost its data only if all keys
+        // are missing.
         let has_only_names = self.index == 0 && self.origin.is_none() && new.origin.is_some();
         if has_only_names
             && new.names.is_empty()

@@ -20,7 +20,8 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 /// end of a program's output usually says what is wrong.
 pub const ERROR_BYTES_MAX: usize = 1024;
 
-/// What the driver is to do.
+/// A step in updating the files that mirror KV keys. `Updater` chooses the steps, and its caller
+/// performs them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Write the new files next to the old ones, and make them durable.
@@ -37,15 +38,18 @@ pub enum Step {
 #[derive(Clone, Debug)]
 pub struct Updater {
     status: SyncStatus,
-    /// The version that is being applied, and the hash of its files.
+    /// The update in progress: the version of the KV keys that is being written to files, and the
+    /// hash of the new files' content.
     update: (KeysVersion, String),
-    /// True from a rename until the reload that follows it has succeeded.
+    /// True if new files were renamed into place, but the program that uses them has not
+    /// successfully reloaded them yet.
     owes_reload: bool,
     failures: u32,
 }
 
 impl Updater {
-    /// `owes_reload` is true if an earlier process may have ended between a rename and the reload.
+    /// Pass true for `owes_reload` if a previous process may have replaced the files, but exited
+    /// before it told the program that uses them to reload.
     pub fn new(name: String, prefix: String, owes_reload: bool) -> Updater {
         let status = SyncStatus {
             name,
@@ -74,14 +78,17 @@ impl Updater {
         Some((RETRY_AFTER * (1 << doublings)).min(RETRY_AFTER_MAX))
     }
 
-    /// Begins an update to files with this hash. Returns the first step.
+    /// Begins to update the files to `version` of the KV keys. `hash` is the hash of the new
+    /// content. Returns the first step to perform.
     pub fn begin(&mut self, version: KeysVersion, hash: String) -> Step {
         self.update = (version, hash);
         Step::Stage
     }
 
-    /// Takes the result of the step `done` and returns the next step, or `None` if the update is
-    /// over. For [`Step::Stage`], `Ok(false)` means that the files are already up to date.
+    /// Advances an update of the files. Takes the result of the step `done`, and returns the step
+    /// to perform next, or `None` if the update has finished or failed.
+    ///
+    /// For [`Step::Stage`], `Ok(false)` means that the files are already up to date.
     pub fn next(&mut self, done: Step, result: Result<bool, String>) -> Option<Step> {
         if done == Step::Rename {
             // Even a failed rename may have replaced some files.
@@ -107,7 +114,8 @@ impl Updater {
         None
     }
 
-    /// Records an error about a version; see [`SyncStatus::failed`].
+    /// Records that the files could not be updated. `version` is the version of the KV keys that
+    /// the error refers to, or `None` if the error may be temporary. See [`SyncStatus::failed`].
     pub fn fail(&mut self, version: Option<KeysVersion>, error: &str) {
         self.failures = self.failures.saturating_add(1);
         self.status.failed = version;

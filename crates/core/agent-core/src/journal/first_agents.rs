@@ -23,7 +23,8 @@ enum Status {
     Other(String),
 }
 
-/// The only kind of line whose old encoding differs from the current one.
+/// A journal line that holds a check's status, as the earliest versions of Tribune encoded it. All
+/// other kinds of line have the same encoding in both formats.
 #[derive(Deserialize)]
 enum OldLine {
     State(State),

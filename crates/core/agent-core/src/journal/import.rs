@@ -13,7 +13,9 @@ use super::{FORMAT, Line, PersistedState, RestoreError, SavedRegistrations, read
 use crate::check::PersistedCheck;
 use crate::service::PersistedService;
 
-/// The registrations of a Consul agent, and what it has removed since the last import.
+/// The services and checks to take over from a Consul agent's data directory. Tribune may import
+/// them more than once, so this also lists those that Consul's agent has removed since the previous
+/// import.
 #[derive(Debug, Default)]
 pub struct Import {
     pub services: Vec<ImportedService>,
@@ -27,9 +29,10 @@ pub struct Import {
 pub struct ImportedService {
     /// The service's definition, including its id and token but not its checks.
     pub definition: ServiceDefinition,
-    /// The service whose registration has defined this one as its sidecar.
+    /// If this service is a sidecar, the service whose definition declared it.
     pub sidecar_of: Option<ServiceId>,
-    /// True if the service was registered with Consul's agent since the last import.
+    /// True if the service was registered with Consul's agent after Tribune last imported that
+    /// agent's data, or if this is the first import.
     pub is_new: bool,
 }
 
@@ -41,7 +44,8 @@ pub struct ImportedCheck {
     pub service: ServiceId,
     pub token: Caller,
     pub is_maintenance: bool,
-    /// True if the check was registered with Consul's agent since the last import.
+    /// True if the check was registered with Consul's agent after Tribune last imported that
+    /// agent's data, or if this is the first import.
     pub is_new: bool,
 }
 
@@ -55,26 +59,29 @@ pub struct TtlReport {
     pub expires_wall_ms: u64,
 }
 
-/// The result of an import.
+/// The result of merging a Consul agent's services and checks into those that Tribune has saved.
 #[derive(Debug)]
 pub struct Merged {
-    /// The new file of registrations.
+    /// The new content of the file in which Tribune saves its services and checks, including the
+    /// imported ones.
     pub file: Vec<u8>,
-    /// The services that Consul's agent still has, but that were deregistered from Tribune after an
-    /// earlier import.
+    /// The services that Tribune once imported from Consul's agent, and that were deregistered from
+    /// Tribune afterwards. Consul's agent still has them, but they are not imported again.
     pub deregistered_services: Vec<ServiceId>,
     pub deregistered_checks: Vec<CheckId>,
 }
 
 impl Import {
-    /// Combines the import with a file of registrations. Pass no bytes if there is no file.
+    /// Merges these services and checks of a Consul agent into those that Tribune has saved. `file`
+    /// is the content of Tribune's file of registrations, or empty if there is no file yet.
     ///
     /// # Errors
     /// If the file is damaged.
     pub fn merge(self, file: &[u8]) -> Result<Merged, RestoreError> {
         let mut saved = read(file)?;
-        // Saved probe results are outdated, because Consul's agent has run the checks since. States
-        // of TTL checks are kept, because they carry their own expiry.
+        // Drop the probe results that Tribune saved. They are outdated, because Consul's agent has
+        // run on this node in the meantime. The states of TTL checks are kept, because they carry
+        // their own expiry time.
         saved
             .states
             .retain(|_, state| state.until_wall_ms.is_some());
@@ -112,7 +119,8 @@ impl Import {
         let mut deregistered_checks = Vec::new();
         for check in self.checks {
             let id = CheckId::from(check.definition.check_id.as_str());
-            // A service that is imported again also gets its old checks back.
+            // If this import adds a service that Tribune does not have, import all of its checks,
+            // even those that an earlier import has already seen.
             if check.is_new || added.contains(&check.service) {
                 saved.states.remove(&id);
                 let check = persisted_check(check, &saved);
@@ -160,12 +168,13 @@ fn persisted_check(check: ImportedCheck, saved: &SavedRegistrations) -> Persiste
         is_maintenance,
         is_new: _,
     } = check;
-    // Consul does not record whether a check came with its service, but the id shows it.
+    // Consul does not record whether a check was nested in its service's definition. But nested
+    // checks get ids that begin with `service:` and the service's id.
     let within_service = definition
         .check_id
         .starts_with(&format!("service:{service}"));
-    // A check with the same token as its service stores none, so that it follows when the service
-    // is registered again with another token.
+    // If the check has the same ACL token as its service, store no token for the check. It then
+    // always uses the service's token, even after the service is registered again with a new one.
     let shares_token = saved
         .services
         .get(&service)

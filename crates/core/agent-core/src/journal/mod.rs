@@ -29,18 +29,21 @@ use crate::state::State;
 pub(crate) enum Line {
     /// The first line of the file, which gives the version of its format.
     Registrations(u32),
-    /// The number of bytes before this line. All of them were on disk when it was written.
+    /// Marks the start of each batch of lines that is appended to the file. The number is this
+    /// marker's own byte offset. All bytes before that offset were already synced to disk.
     Saved(usize),
     Service(Box<PersistedService>),
     ServiceGone(ServiceId),
     Check(CheckId, Box<PersistedCheck>),
     CheckGone(CheckId),
     State(PersistedState),
-    /// True from an import until the checks have the status that Consul's agent last found.
+    /// True while this agent is taking over from a Consul agent: the checks have been imported, but
+    /// their last statuses have yet to be copied from the catalog.
     InheritsStatuses(bool),
 }
 
-/// Encodes as the [`Line`] of the same name, but borrows what it writes.
+/// A borrowed form of the `Service` and `Check` variants of [`Line`]. It serializes to the same
+/// JSON, and avoids a clone.
 #[derive(Serialize)]
 pub(crate) enum RegistrationLine<'a> {
     Service(&'a PersistedService),
@@ -57,7 +60,8 @@ pub(crate) struct PersistedState {
     pub until_wall_ms: Option<u64>,
 }
 
-/// The registrations and states that are not on disk yet.
+/// Buffers the changes of services, checks and check statuses until they are written to the agent's
+/// data directory.
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
     /// False if the agent has no data directory.
@@ -68,17 +72,20 @@ pub(crate) struct Journal {
     states: SortedSet<CheckId>,
     /// States from the disk whose checks are not registered yet.
     pub restored: SortedMap<CheckId, PersistedState>,
-    /// The number of lines added so far. All check states in one save count as one line.
+    /// The number of lines queued for the journal file so far. All check statuses that are written
+    /// together count as one line.
     pub put: u64,
     /// The number of lines on disk.
     pub saved: u64,
-    /// The value that `saved` will have once the save under way succeeds.
+    /// While a write to the file is in progress, the number of lines that will be on disk once it
+    /// succeeds.
     under_way: Option<u64>,
     file_bytes: usize,
-    /// The length of the file when it was last written as a whole.
+    /// The length of the file right after it was last rewritten from scratch.
     whole_bytes: usize,
-    /// The size of the services and checks added since the last rewrite or the last removal. These
-    /// bytes do not count as growth, because a rewrite would keep them.
+    /// The bytes appended for new services and checks since the file was last compacted. Compaction
+    /// would keep these bytes, so they do not count towards triggering it. A deregistration resets
+    /// the count, because it may have made some of them obsolete.
     added_bytes: usize,
     /// False if the next save must rewrite the whole file, as at the start and after a failure.
     can_append: bool,
@@ -91,7 +98,8 @@ pub(crate) struct SavedRegistrations {
     pub checks: SortedMap<CheckId, PersistedCheck>,
     pub states: SortedMap<CheckId, PersistedState>,
     pub inherits_statuses: bool,
-    /// The length of the torn end, which is ignored.
+    /// The number of bytes at the end of the file that were ignored, because a crash left the last
+    /// write incomplete.
     pub torn_bytes: usize,
 }
 
@@ -118,7 +126,8 @@ pub enum RestoreError {
          later version that wrote it"
     )]
     Format(u32),
-    /// The file is valid, but a declaration of the configuration files is refused.
+    /// The saved registrations are valid, but a service or check in the agent's configuration files
+    /// is not.
     #[error("{0}")]
     Declared(RequestError),
 }
@@ -128,7 +137,8 @@ const FORMAT: u32 = 1;
 /// The format number that the earliest versions of Tribune wrote. Their files differ only in how
 /// check states are encoded.
 const FORMAT_OF_FIRST_AGENTS: u32 = 2;
-/// How long changed states wait, so that one write saves many. Registrations do not wait.
+/// How long a changed check status waits before it is saved to disk, so that one write can save
+/// many of them. Registrations are saved without delay.
 const STATES_WAIT: Duration = Duration::from_secs(1);
 /// The wait after a failed save.
 const RETRY: Duration = Duration::from_secs(5);
@@ -137,7 +147,8 @@ const GROWTH_FACTOR: usize = 4;
 const GROWTH_BYTES: usize = 1024 * 1024;
 
 impl Journal {
-    /// Adds a line. It is saved at the end of this step.
+    /// Queues a line for the journal file. The write is requested once the agent has handled its
+    /// current input, unless another write is still in progress.
     pub fn put(&mut self, line: &Line) {
         if matches!(line, Line::ServiceGone(_) | Line::CheckGone(_)) {
             self.added_bytes = 0;
@@ -145,8 +156,8 @@ impl Journal {
         self.append(line);
     }
 
-    /// Adds the line of a service or check. `is_new` is false if it replaces an earlier
-    /// registration.
+    /// Queues the registration of a service or check for the journal file. `is_new` is false if it
+    /// replaces an earlier registration with the same id.
     pub fn put_registration(&mut self, line: &RegistrationLine<'_>, is_new: bool) {
         let bytes_before = self.lines.len();
         self.append(line);
@@ -170,8 +181,9 @@ impl Journal {
     }
 }
 
-/// Reads a file. Damage by a power cut is ignored: an incomplete last line, and an incomplete last
-/// save. Other damage is an error.
+/// Parses the file in which the agent saves its services and checks. Damage within the last batch
+/// of appended lines is ignored, because a power cut can cause it. Damage anywhere else is an
+/// error.
 pub(crate) fn read(bytes: &[u8]) -> Result<SavedRegistrations, RestoreError> {
     let mut persisted = SavedRegistrations::default();
     let complete_bytes = bytes
@@ -249,7 +261,9 @@ fn parse_line(text: &[u8]) -> serde_json::Result<Line> {
     serde_json::from_slice(text)
 }
 
-/// True if a later line confirms that everything before it was on disk.
+/// True if `body` has a valid `Line::Saved` marker at or after the offset `from`. A marker proves
+/// that all bytes before it were synced, so damage before `from` cannot come from an interrupted
+/// write.
 fn is_saved_after(body: &[u8], from: usize) -> bool {
     let rest = body.get(from..).unwrap_or_default();
     let mut offset = from;
@@ -262,7 +276,8 @@ fn is_saved_after(body: &[u8], from: usize) -> bool {
     false
 }
 
-/// Saves new lines at once. If only check states have changed, the save waits for `STATES_WAIT`.
+/// Starts to write pending registrations and deregistrations to disk. If only check statuses have
+/// changed, the write is delayed by `STATES_WAIT`, so that more of them can be batched.
 pub(crate) fn flush(state: &mut State) {
     let journal = &mut state.journal;
     let has_changes = !journal.lines.is_empty() || !journal.states.is_empty();
@@ -281,11 +296,13 @@ pub(crate) fn flush(state: &mut State) {
     save(state);
 }
 
-/// Replaces the file with the current state in the next step.
+/// Schedules an immediate rewrite of the journal file, which replaces its content with the agent's
+/// current services and checks.
 pub(crate) fn rewrite_now(state: &mut State) {
     if state.journal.is_on {
         state.journal.can_append = false;
-        // The rewrite counts as a change, so that a clean stop does not skip the save.
+        // Count the pending rewrite of the file as an unsaved change. If the agent is stopped
+        // before the timer fires, it then still writes the file on shutdown.
         state.journal.put += 1;
         state.schedule.timers.set(Timer::Persist, state.now);
     }
@@ -351,7 +368,8 @@ pub(crate) fn on_persisted(state: &mut State, is_saved: bool) {
     state.schedule.timers.set(Timer::Persist, state.now + RETRY);
 }
 
-/// A save that replaces the whole file, or `None` if everything is certainly on disk already.
+/// Returns the complete new content of the journal file, for a last write before the agent stops.
+/// Returns `None` if everything is certainly on disk already.
 pub(crate) fn unsaved(state: &State) -> Option<Save> {
     let journal = &state.journal;
     let is_saved = journal.lines.is_empty()
@@ -396,8 +414,8 @@ fn state_line(state: &State, id: &CheckId) -> Option<Line> {
             state.settings.wall_ms_at_zero.saturating_add(since_start)
         });
 
-    // Do not save the last line of the output if it is a note about a proxy. The note is true only
-    // now, and this state may be restored much later.
+    // For a mesh proxy's check, the agent may have appended a line that says what is wrong with the
+    // proxy. Do not save that line, because it may be false by the time this state is restored.
     let output = match check.row.output.rsplit_once('\n') {
         Some((without_note, _)) if check.history.had_note => without_note,
         _ => check.row.output.as_str(),

@@ -12,18 +12,20 @@ use tribune_state::ids::CheckId;
 /// The limits on how many probes run at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProbesMax {
-    /// The limit for network probes whose last run was quick. The default allows more than a
-    /// thousand probes a second even if each takes a second.
+    /// How many network probes may run concurrently, counting only checks whose last run took less
+    /// than `SLOW`. The default allows more than a thousand probes a second, even if each takes a
+    /// second.
     pub quick: usize,
-    /// The limit for network probes whose last run took `SLOW` or longer. Slow programs have a
-    /// separate limit of the same size.
+    /// How many network probes may run concurrently, counting only checks whose last run took
+    /// `SLOW` or longer. Slow script and Docker checks have a separate limit of the same size.
     pub slow: usize,
-    /// The limit for programs whose last run was quick. More would only slow each other down.
+    /// How many script and Docker checks may run concurrently, counting only those whose last run
+    /// took less than `SLOW`. More processes would only slow each other down.
     pub programs: usize,
 }
 
 impl ProbesMax {
-    /// Limits that suit any machine.
+    /// The default limits on concurrent probes, which suit any machine.
     pub const DEFAULT: ProbesMax = ProbesMax {
         quick: 2048,
         slow: 4096,
@@ -42,7 +44,8 @@ impl ProbesMax {
     }
 }
 
-/// A run that takes this long or longer is slow.
+/// A check whose last probe took at least this long counts as slow. Slow checks have their own
+/// concurrency limit, so that they cannot hold up quick ones.
 pub const SLOW: Duration = Duration::from_secs(1);
 
 /// A class of probes that share a limit. The derived order makes quick probes start first.
@@ -78,7 +81,8 @@ impl ProbeLimiter {
         }
     }
 
-    /// Counts the probe as running and returns true if its class has room. Otherwise queues it.
+    /// Asks to start a probe. If the concurrency limit for probes of this `class` is not reached,
+    /// counts the probe as running and returns true. Otherwise queues the probe and returns false.
     pub fn enter(&mut self, registration: Registration, class: ProbeClass) -> bool {
         let LaneState { running, waiting } = self.classes.entry(class).or_default();
         if *running >= self.limits.of(class) {
@@ -101,8 +105,9 @@ impl ProbeLimiter {
         true
     }
 
-    /// The next waiting probe that may start. It does not count as running yet: its check may be
-    /// gone.
+    /// Dequeues the next probe for which a slot is free. The slot is not taken yet, because the
+    /// probe's check may have been removed while it waited. If the check still exists, call
+    /// `enter`.
     pub fn next(&mut self) -> Option<Registration> {
         for (class, state) in &mut self.classes {
             let has_room = state.running < self.limits.of(*class);

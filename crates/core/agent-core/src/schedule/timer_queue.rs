@@ -15,28 +15,34 @@ pub(crate) enum Timer {
     Ttl(CheckId),
     /// A check has been critical for too long: its service is removed.
     Remove(CheckId),
-    /// Nothing is due. The delay of this timer shows whether the machine was suspended.
+    /// A frequent timer that triggers no work. If it fires much too late, the agent concludes that
+    /// the machine was suspended.
     SuspendCheck,
-    /// A check's new output is due for the catalog.
+    /// It is time to write a check's changed output to the catalog.
     Output(CheckId),
-    /// An alias check reads its node.
+    /// It is time for an alias check to read the health of the other node that it mirrors.
     Follow(CheckId),
-    /// A check that is held for flapping may be released.
+    /// A flapping check may have been stable for long enough that its real status can be reported
+    /// again.
     Reuse(CheckId),
-    /// The comparison of the registrations with the catalog is due.
+    /// It is time for anti-entropy: a full comparison of the agent's services and checks with the
+    /// catalog.
     FullSync,
-    /// The items that the servers deny are written again.
+    /// It is time to retry the catalog writes that the servers have denied for lack of ACL
+    /// permissions.
     RetryDenied,
-    /// Changes are saved to disk.
+    /// It is time to save pending changes of services and checks to disk.
     Persist,
-    /// Writes no longer wait for the first results of checks with an unknown status.
+    /// After replacing a Consul agent, this agent pauses its writes to the catalog until the checks
+    /// with an unknown status have run. This timer ends the pause if they take too long.
     FirstResults,
 }
 
 pub(crate) type TimerQueue = Deadlines<Timer>;
 
-/// The TTL and removal timers, which must not advance while the machine is suspended. This relies
-/// on the two variants being adjacent in `Timer`.
+/// Returns the timers that must not advance while the machine is suspended: those for TTL checks,
+/// and those that deregister critical services. This relies on `Timer::Ttl` and `Timer::Remove`
+/// being adjacent variants.
 pub(crate) fn pausing(timers: &TimerQueue) -> impl Iterator<Item = (&Timer, &Duration)> {
     let from_first = timers.keys_from(Timer::Ttl(CheckId::default()));
     from_first.take_while(|(timer, _)| matches!(timer, Timer::Ttl(_) | Timer::Remove(_)))

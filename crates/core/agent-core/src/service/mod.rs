@@ -23,12 +23,13 @@ use crate::settings::Settings;
 /// A registered service.
 #[derive(Clone, Debug)]
 pub(crate) struct Service {
-    /// The definition, as saved on disk.
+    /// The service's definition, as saved on disk.
     pub persisted: Box<PersistedService>,
-    /// The row for readers and for the catalog.
+    /// The service as the agent's HTTP API shows it, and as it is written to the catalog.
     pub row: Arc<ServiceRow>,
-    /// True until the definition's tags are in the catalog. With `enable_tag_override` the tags of
-    /// the catalog win after that.
+    /// True until the tags from the service's definition have been written to the catalog. After
+    /// that, if `enable_tag_override` is set, the agent adopts tags that are changed in the catalog
+    /// instead of overwriting them.
     pub has_new_tags: bool,
 }
 
@@ -38,16 +39,19 @@ pub(crate) struct PersistedService {
     pub definition: ServiceDefinition,
     /// The service whose definition declared this one as its sidecar, if any.
     pub sidecar_of: Option<ServiceId>,
-    /// True if a configuration file declares the service. It is removed with its declaration.
+    /// True if the service comes from a configuration file. It is then deregistered when its
+    /// definition disappears from the files.
     #[serde(default)]
     pub is_declared: bool,
-    /// The tags from the catalog, if the definition allows them to override its own.
+    /// The tags that the agent has adopted from the catalog because `enable_tag_override` is set.
+    /// They are used instead of the tags in `definition`.
     #[serde(default)]
     pub catalog_tags: Option<Vec<String>>,
 }
 
 impl Service {
-    /// A service from a valid definition with an id.
+    /// Builds a service from its definition. The definition must already be validated, and have its
+    /// id filled in.
     pub fn new(persisted: PersistedService, settings: &Settings) -> Service {
         let mut row = ServiceRow::from(to_catalog(&persisted.definition));
         row.node = settings.node.node.clone();
@@ -63,7 +67,8 @@ impl Service {
         }
     }
 
-    /// True if the catalog's tags win over the definition's tags.
+    /// True if anti-entropy should adopt the service's tags from the catalog, instead of
+    /// overwriting them with the tags of the definition.
     pub fn prefers_catalog_tags(&self) -> bool {
         self.persisted.definition.enable_tag_override && !self.has_new_tags
     }
@@ -74,7 +79,9 @@ impl Service {
         Arc::make_mut(&mut self.row).tags = Some(tags);
     }
 
-    /// Keeps the catalog's tags of an earlier registration, unless the definition's tags changed.
+    /// Called when a service is registered again. With `enable_tag_override`, keeps the tags that
+    /// `old` had adopted from the catalog, unless the new definition has different tags than the
+    /// old one.
     pub fn inherit_tags(&mut self, old: &Service) {
         let definition = &self.persisted.definition;
         let new_tags = definition.tags.as_deref().unwrap_or_default();

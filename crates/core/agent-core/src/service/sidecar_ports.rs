@@ -43,8 +43,8 @@ impl SidecarPorts {
         let first_free =
             unsearched.find(|port| is_allowed(port) && !user_counts.contains_key(port));
         self.search_start = first_free.unwrap_or(i64::MAX);
-        // A deregistered proxy with this id may still listen on a port. The sidecar may have that
-        // port again if nothing else uses it.
+        // A proxy that was registered as `sidecar_id` may still be running and listening on its old
+        // port. That port can be assigned to the same sidecar again, if nothing else uses it.
         let former = state
             .proxies
             .ports

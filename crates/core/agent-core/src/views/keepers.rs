@@ -5,10 +5,13 @@
 use tribune_ordering::Order;
 use tribune_state::ServiceName;
 
-/// How many keepers hold each service.
+/// How many keepers store a copy of each service. A keeper is a client agent that stores services
+/// for other agents to use while no server is reachable.
 pub const HOLDERS: usize = 2;
 
-/// The keepers of a service, in the order in which to ask them.
+/// Chooses which of `keepers` store a copy of `service`, in the order in which to ask them. A
+/// keeper is a client agent that stores services for other agents to use while no server is
+/// reachable.
 pub fn holders<'a>(service: &ServiceName, keepers: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let service = service.folded();
     let mut scored: Vec<_> = keepers
@@ -22,8 +25,9 @@ pub fn holders<'a>(service: &ServiceName, keepers: impl Iterator<Item = &'a str>
         .collect()
 }
 
-/// Hashes a service and a keeper with FNV-1a, and then mixes similar names apart with the last
-/// steps of SplitMix64. The result must be the same in every release, so that all agents agree.
+/// The rendezvous hash of a service's name and an agent's name. It is FNV-1a followed by the
+/// finalizer of SplitMix64, so that similar names get unrelated scores. The result must be the same
+/// in every release, so that all agents agree.
 fn score(service: &ServiceName, keeper: &str) -> u64 {
     let bytes = service.as_str().bytes().chain([0xff]).chain(keeper.bytes());
     let fold = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);

@@ -27,17 +27,22 @@ use self::token::Token;
 use self::view::{BatchSender, Stream, TopicView};
 pub use self::view::{Confirmation, Content, SealedRows};
 
-/// The memory limit for all views together.
+/// The memory limit for all of a client agent's views together. A view is a local copy of some
+/// server data, such as one service's instances.
 pub const VIEWS_BYTES_MAX: usize = 64 << 20;
-/// The memory limit for a single view. Reads of a larger topic go to the servers.
+/// The memory limit for one view (a client agent's local copy of a service, a key prefix or similar
+/// data). Larger data is not copied, and is read from the servers instead.
 pub const VIEW_BYTES_MAX: usize = 16 << 20;
-/// The maximum number of tokens that can have views.
+/// The maximum number of ACL tokens for which a client agent keeps local copies of server data.
 pub const TOKENS_MAX: usize = 1024;
-/// A view that nobody has read for this long is dropped, but only while a server is reachable.
+/// A client agent drops its local copy of some server data if nobody has read the copy for this
+/// long. It does so only while a server is reachable.
 pub const IDLE_MAX: Duration = Duration::from_secs(30 * 60);
-/// A view that was read this recently is not evicted to make room for another one.
+/// A local copy of server data that was read within this time is not evicted to make room for
+/// another one.
 const BUSY_TIME: Duration = Duration::from_secs(10);
-/// A topic that was refused or too large gets no view for this time.
+/// If a server refuses to stream some data, or the data is too large, the agent waits this long
+/// before it tries again to keep a local copy.
 const PAUSE_TIME: Duration = Duration::from_secs(60);
 
 /// The hash of a token.
@@ -49,26 +54,31 @@ pub enum StreamId {
     View(FeedTopic, Scope),
 }
 
-/// An instruction to the driver.
+/// An action that `Views` asks its owner to perform, because it does no IO itself.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ViewEffect {
-    /// Run the stream that [`Views::subscription`] describes, and restart it whenever it is lost.
+    /// Open a stream of changes from a server, using the query from [`Views::subscription`]. Reopen
+    /// the stream whenever it breaks.
     Start(StreamId),
     Stop(StreamId),
     /// Wake the blocking queries that wait for this topic.
     Changed(FeedTopic),
 }
 
-/// A view, as a token may read it now.
+/// The result of `Views::find`: the agent's local copy of the requested data, and how fresh that
+/// copy is.
 #[derive(Clone, Debug)]
 pub struct Found {
     pub content: Content,
-    /// A number that changes with the view's content, and that no other view shares.
+    /// A number that changes whenever `content` does. No two of the agent's local copies share a
+    /// number.
     pub version: u64,
-    /// How long ago a server confirmed the view, or `None` while a server streams every change.
+    /// The time since this local copy was last known to be up to date. It is `None` while a server
+    /// is streaming every change to the agent.
     pub age: Option<Duration>,
-    /// True if the streams of the view and the token are started and not delayed, so that changes
-    /// arrive whenever a server is reachable.
+    /// True if this local copy is updated whenever a server is reachable. That takes two streams:
+    /// one for the data, and one for the token's permissions. Both must have been started, and not
+    /// turned away by an overloaded server.
     pub is_followed: bool,
 }
 
@@ -76,11 +86,13 @@ pub struct Found {
 pub struct Views {
     tokens: SortedMap<TokenId, Token>,
     views: SortedMap<(FeedTopic, Scope), TopicView>,
-    /// The topics that get no view, and until when.
+    /// The data of which the agent keeps no local copy for now, because it was too large or a
+    /// server refused to stream it. Each value is the time at which the agent may try again.
     paused: SortedMap<FeedTopic, Duration>,
     bytes: usize,
     last_version: u64,
-    /// Counts the changes of who may read which view.
+    /// A counter that increases when a token gains or loses access to one of the local copies in
+    /// `views`.
     grants: u64,
     effects: Vec<ViewEffect>,
 }
@@ -94,23 +106,27 @@ impl Views {
         self.bytes
     }
 
-    /// The topic of each view.
+    /// Lists what the agent keeps local copies of, such as a service or a key prefix. There is one
+    /// item for each copy.
     pub fn topics(&self) -> impl Iterator<Item = &FeedTopic> {
         self.views.keys().map(|(topic, _)| topic)
     }
 
-    /// True if a topic gets no view for now.
+    /// True if the agent keeps no local copy of `topic` for now, because the data was too large or
+    /// a server refused to stream it.
     pub fn is_paused(&self, topic: &FeedTopic) -> bool {
         self.paused.contains_key(topic)
     }
 
-    /// Returns two counters. The first changes when a token gains or loses access to a view, and
-    /// the second changes when any row does.
+    /// Returns two counters for detecting changes. The first increases when a token gains or loses
+    /// access to a local copy of server data. The second increases when the content of any copy
+    /// changes.
     pub fn revisions(&self) -> (u64, u64) {
         (self.grants, self.last_version)
     }
 
-    /// Starts to keep a view of a topic that a server has let this caller read, if there is room.
+    /// Starts to keep a local copy of `topic` (such as a service or a key prefix) for `caller`, if
+    /// there is room. Call this only after a server has allowed `caller` to read that data.
     pub fn want(&mut self, now: Duration, topic: FeedTopic, caller: &Caller) {
         let id = caller.digest();
         let known_token = self.tokens.get(&id);
@@ -143,7 +159,8 @@ impl Views {
         }
     }
 
-    /// The view of a topic, if a token may read it.
+    /// Returns the agent's local copy of `topic` (such as a service or a key prefix), if there is
+    /// one and the token `id` may read it.
     pub fn find(
         &mut self,
         now: Duration,
@@ -167,8 +184,9 @@ impl Views {
         })
     }
 
-    /// Lists the rows and ages of the views of single services. With a `reader`, only the views
-    /// that this token may read are listed.
+    /// Lists the services of which the agent keeps a local copy. Each item has the service's
+    /// instances and the age of the copy, which is `None` while a server keeps it current. If
+    /// `reader` is given, only the copies that this token may read are listed.
     pub fn services(
         &self,
         now: Duration,
@@ -197,16 +215,20 @@ impl Views {
         services
     }
 
-    /// The newest signed list of a service's instances, which the keeper `own_name` gives to an
-    /// agent that asks for it.
+    /// Returns this agent's newest server-signed list of a service's instances, for another agent
+    /// that cannot reach a server.
+    ///
+    /// `keepers` are the client agents that store services for this purpose, and `own_name` is this
+    /// agent's name. Returns `None` if the service is not assigned to this agent.
     pub fn hand_out<'a>(
         &self,
         service: &ServiceName,
         own_name: &str,
         keepers: impl Iterator<Item = &'a str>,
     ) -> Option<&SealedRows> {
-        // If this keeper no longer holds the service, nothing keeps its list current, and the
-        // actual holders have a newer one.
+        // Each service is assigned to a few of the agents in `keepers`. If this agent is not among
+        // them, nothing keeps its copy of the service current, and the assigned agents have a newer
+        // one.
         if !keepers::holders(service, keepers).contains(&own_name) {
             return None;
         }
@@ -250,8 +272,11 @@ impl Views {
         Some((query, caller))
     }
 
-    /// Applies the next batch of a stream, which reflects the state after the log entry `at`.
-    /// Returns false if the stream must be restarted, because its token now has another scope.
+    /// Applies the next batch of changes that a server has sent on the stream `id`. The batch
+    /// reflects the state after the log entry `at`.
+    ///
+    /// Returns false if the stream must be restarted, because the token's permissions or the
+    /// cluster have changed since it began.
     pub fn receive(
         &mut self,
         now: Duration,
@@ -275,7 +300,9 @@ impl Views {
         true
     }
 
-    /// Applies the batch from a single read of the feed, which confirms a view and its token.
+    /// Applies the changes that a server has returned for a one-off query, rather than on a stream.
+    /// Also records that the local copy of the data and the token's permissions were current at the
+    /// time in `confirmed`.
     pub fn confirm(
         &mut self,
         confirmed: Confirmation,
@@ -294,8 +321,9 @@ impl Views {
             .end
             .scope
             .and_then(|scope| self.views.get(&(topic.clone(), scope)));
-        // The view may have been replaced since the read began. If it is now behind the start of
-        // the batch, applying the batch would leave a gap.
+        // The local copy may have been replaced while the query was under way. If the copy is older
+        // than the point at which the query began, applying `batch` would skip the changes in
+        // between.
         let position = view.and_then(TopicView::position);
         if position.is_none_or(|position| position.index < from.index) {
             return;
@@ -307,7 +335,8 @@ impl Views {
         }
     }
 
-    /// Stores a server's signed seal, which has arrived on the stream of a view.
+    /// Stores a server's signature for the local copy of a service that the stream `id` keeps
+    /// current. With the signature, other agents can trust the copy while no server is reachable.
     pub fn seal(&mut self, id: &StreamId, seal: Seal, signature: Bytes) {
         if let StreamId::View(topic, scope) = id
             && let Some(view) = self.views.get_mut(&(topic.clone(), *scope))
@@ -316,7 +345,8 @@ impl Views {
         }
     }
 
-    /// Marks a stream as lost. `confirmed` says when its server was last heard.
+    /// Records that a stream of changes from a server has broken, so that the local data starts to
+    /// age. `confirmed` says when the agent last heard from that server.
     pub fn lose(&mut self, id: &StreamId, confirmed: Confirmation) {
         if let Some(stream) = self.stream(id).filter(|stream| stream.is_live) {
             stream.is_live = false;
@@ -341,7 +371,8 @@ impl Views {
         self.remove_unused_tokens();
     }
 
-    /// Handles a stream that the server cannot send: its topics get no view for a while.
+    /// Handles a server's refusal to send the stream of changes `id`. The local copies that depend
+    /// on the stream are dropped, and their data is read from the servers for `PAUSE_TIME`.
     pub fn refuse(&mut self, now: Duration, id: &StreamId) {
         for topic in self.topics_of(id) {
             self.pause(now, &topic);
@@ -349,8 +380,9 @@ impl Views {
         self.remove_unused_tokens();
     }
 
-    /// Handles a stream for which the server has no capacity now. Its views stay, but blocking
-    /// queries are woken, because they should no longer wait on those views.
+    /// Handles a server that is too busy to send the stream of changes `id`. The local copies that
+    /// depend on the stream are kept, but get no updates for now. Blocking queries that wait on
+    /// those copies are woken, because they would miss changes.
     pub fn delay(&mut self, id: &StreamId) {
         if let Some(stream) = self.stream(id) {
             stream.is_delayed = true;
@@ -384,8 +416,8 @@ impl Views {
         self.remove_topic(topic);
     }
 
-    /// Drops the views and tokens that nobody has used for `IDLE_MAX`, and ends expired pauses.
-    /// Call this periodically while a server is reachable.
+    /// Drops the local copies and tokens that nobody has used for `IDLE_MAX`, and removes the
+    /// expired entries from `paused`. Call this periodically while a server is reachable.
     pub fn sweep(&mut self, now: Duration) {
         self.paused.retain(|_, until| now < *until);
         let mut idle = Vec::new();
@@ -406,7 +438,8 @@ impl Views {
         saved::save(self, now, wall_ms, live_age)
     }
 
-    /// Restores the views that an earlier process saved, except those older than `age_max`.
+    /// Restores the local copies of server data that the agent saved before a restart, except those
+    /// older than `age_max`.
     pub fn restore(saved: SavedViews, wall_ms: u64, age_max: Duration) -> Views {
         saved::restore(saved, wall_ms, age_max)
     }
@@ -425,14 +458,18 @@ impl Views {
         }
     }
 
-    /// Records a batch's scope as the scope of the caller's token. If the scope has changed, the
-    /// token moves to the views of the new one. Returns the token's stream.
+    /// Updates the scope (the cluster and the permissions) of the caller's token to the one that a
+    /// server has reported in `batch`. The agent keeps separate copies of data for each scope, so
+    /// after a change the token switches to the copies of its new scope.
+    ///
+    /// Returns the state of the stream on which the server reports changes of this token.
     fn set_scope(&mut self, now: Duration, caller: &Caller, batch: &Batch) -> Option<&mut Stream> {
         let id = caller.digest();
         let scope = batch.end.scope?;
         let token = self.tokens.get_mut(&id)?;
         let before = token.scope();
-        // Indexes of different epochs cannot be compared, because a rollback may lie between them.
+        // Compare indexes only within one epoch (a stretch of the log without an election, a
+        // restore or a recovery). Between epochs, the index may have gone backwards.
         let is_older = token.position.is_some_and(|known| {
             batch.end.epoch == known.epoch && batch.end.index < known.index && !batch.rewinds(known)
         });
@@ -487,8 +524,9 @@ impl Views {
         self.views.get_mut(&key).map(|view| &mut view.stream)
     }
 
-    /// Evicts the least recently read views until another one fits. Returns false if that is not
-    /// possible because the remaining views are in use.
+    /// Evicts the least recently read local copies of server data until there is memory for a new
+    /// one. Returns false if that is impossible, because all remaining copies were read within
+    /// `BUSY_TIME`.
     fn make_room(&mut self, now: Duration) -> bool {
         while self.bytes > VIEWS_BYTES_MAX - TopicView::default().bytes() {
             let oldest = self.views.iter().min_by_key(|(_, view)| view.used_at);
