@@ -90,7 +90,8 @@ fn show(console: &mut Console, flags: &Parsed) -> Result<Verdict, Failure> {
     }
 }
 
-/// Returns the areas that `-allow-unchecked` names.
+/// Returns the parts of the diagnosis, such as disks or backups, that `-allow-unchecked` names.
+/// `status` may report success even if it could not check them.
 fn allowed_areas(flags: &Parsed) -> Result<Vec<Area>, Failure> {
     let mut areas = Vec::new();
     for name in flags.list("allow-unchecked") {

@@ -39,16 +39,19 @@ listed as listeners. It exits with 2 if a node does not have the newest keys.
     ..Command::FOR_SERVERS
 };
 
-/// The exit code if the keys are written, but not all nodes have them.
+/// The exit code when a write of keys has succeeded, but some nodes have not yet applied the new
+/// values to their files or programs.
 pub(super) const EXIT_INCOMPLETE: u8 = 2;
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(120);
 /// The shortest pause between two polls. The pause grows with the time already spent waiting.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 pub(super) const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// A node that has just started to apply keys appears in the list within this time, so an empty
-/// list is not final before then.
+/// When a node starts to sync keys to files or to a program, the servers learn of it within this
+/// time. If they list no nodes at all, the command keeps polling for this long before it believes
+/// them.
 const NEW_NODE_TIME: Duration = Duration::from_secs(1);
-/// The table that is redrawn during a wait shows at most this many nodes.
+/// The most nodes shown in the progress table, which a terminal redraws while the command waits for
+/// nodes to apply new values.
 const LIVE_ROWS_MAX: usize = 10;
 const HASH_CHARS: usize = 12;
 
@@ -70,7 +73,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     verdict(&applied, flags.bool("wait"))
 }
 
-/// Formats the nodes, the listeners and a summary, with blank lines between them.
+/// Formats a table of the nodes that apply the keys, a table of the clients that only watch the
+/// keys, and a summary, with blank lines between them.
 fn describe(applied: &Applied) -> String {
     let mut sections = vec![
         nodes_table(&applied.nodes),
@@ -88,13 +92,15 @@ fn describe(applied: &Applied) -> String {
 #[derive(Clone, Copy)]
 pub(super) enum Goal {
     Newest,
-    /// The keys as they were written at this index.
+    /// A node must have the values that were written at this index.
     Index(u64),
-    /// The values of the staged rollout with this id.
+    /// A node must have the values from the staged rollout with this id. A staged rollout gives new
+    /// values to a few nodes at a time.
     Rollout(u64),
 }
 
-/// Reads how far each node is from `goal`.
+/// Asks the servers which nodes sync the keys below `prefix`, and whether each node has the version
+/// of those keys that `goal` names.
 pub(super) fn read(requests: &Requests, prefix: &str, goal: Goal) -> Result<Applied, Failure> {
     let mut params = vec![("recurse", String::new())];
     match goal {
@@ -108,8 +114,9 @@ pub(super) fn read(requests: &Requests, prefix: &str, goal: Goal) -> Result<Appl
     requests.get((KV, prefix), &params)
 }
 
-/// Waits until every node has applied `written` or has failed, and prints the result. Without
-/// `written`, it waits for the newest keys.
+/// Waits until every node that syncs the keys below `prefix` has either applied the new values or
+/// failed, and prints the result. `written` identifies the write to wait for. If it is `None`, the
+/// nodes must have the newest values.
 pub(super) fn wait(
     console: &mut Console,
     requests: &Requests,
@@ -122,8 +129,9 @@ pub(super) fn wait(
     report_wait(console, &applied, began)
 }
 
-/// Prints the result of a wait: the nodes that are not current, the slowest node and a summary.
-/// Fails unless all nodes are current.
+/// Prints the result after waiting for nodes to apply new values of keys: the nodes that lack the
+/// values, the node that was slowest to apply them, and a summary. Fails unless all nodes have the
+/// values.
 pub(super) fn report_wait(
     console: &mut Console,
     applied: &Applied,
@@ -145,8 +153,8 @@ pub(super) fn report_wait(
     verdict(applied, true)
 }
 
-/// Polls until no node is still on its way to `written`, or until the timeout. A terminal shows the
-/// progress meanwhile.
+/// Polls the servers until every node has applied the write `written`, has failed or is down, or
+/// until the timeout. On a terminal, it shows the progress meanwhile.
 pub(super) fn poll_until_settled(
     console: &mut Console,
     requests: &Requests,
@@ -188,8 +196,9 @@ pub(super) fn poll_until_settled(
     }
 }
 
-/// Adds the `known` nodes that have disappeared from `nodes`. The servers stop listing a node whose
-/// program has exited, which must not make the wait succeed.
+/// Adds back the nodes that an earlier poll returned (`known`), but that are missing from `nodes`.
+/// The servers stop listing a node when the process that syncs its keys exits. Without this,
+/// `-wait` could report success although that node never applied the new values.
 fn keep_vanished(nodes: &mut Vec<NodeProgress>, mut known: Vec<NodeProgress>) {
     let listed: SortedSet<_> = nodes.iter().map(|node| &node.node).collect();
     known.retain(|node| !listed.contains(&node.node));
@@ -203,8 +212,9 @@ fn keep_vanished(nodes: &mut Vec<NodeProgress>, mut known: Vec<NodeProgress>) {
     nodes.append(&mut known);
 }
 
-/// Fails unless every node is current. With `needs_node`, an empty list fails too, because a user
-/// who waits wants proof that the keys have arrived somewhere.
+/// Fails unless every node has applied the expected values of the keys. If `needs_node` is true, it
+/// also fails when there are no nodes, because a user who passes `-wait` wants proof that the
+/// values have arrived somewhere.
 fn verdict(applied: &Applied, needs_node: bool) -> Result<(), Failure> {
     if applied.incomplete {
         let hidden =
@@ -238,7 +248,8 @@ fn summary(nodes: &[NodeProgress]) -> String {
     }
 }
 
-/// Formats the progress of a wait: the nodes that are not current, worst first, and a summary.
+/// Formats the progress display of `-wait`: a table of the nodes that have not applied the new
+/// values yet, with failed nodes first, and then a summary.
 pub(super) fn live_table(nodes: &[NodeProgress]) -> String {
     let mut pending: Vec<_> = nodes
         .iter()

@@ -21,7 +21,9 @@ use super::requests::{Requests, failure, unexpected_answer};
 
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Refuses a push that cannot reach any other datacenter, before it is written.
+/// Checks `kv push -all-datacenters` before it writes any keys. Fails if the keys below `prefix`
+/// would not be replicated: either this datacenter itself replicates them from elsewhere, or no
+/// other datacenter is configured to replicate them.
 pub(super) fn check(flags: &Parsed, home: &Requests, prefix: &str) -> Result<(), Failure> {
     let (own, others) = list(flags, home, prefix)?;
     let own = own.and_then(|own| own.report).unwrap_or_default();
@@ -49,8 +51,8 @@ fn is_known_to_copy_nothing(datacenter: &DatacenterStatus) -> bool {
     !report.incomplete && report.key_copies().next().is_none()
 }
 
-/// Waits until an erasure of old values has reached the datacenters that copy `key`, and warns
-/// about each datacenter that may still have those values.
+/// Called after old values of `key` were deleted from its history. Waits until the datacenters that
+/// replicate `key` have deleted them too, and warns about each datacenter that may still have them.
 pub(super) fn warn_of_unreached(console: &mut Console, home: &Requests, key: &str) {
     let response = home.block_on(raw::get(&home.client, "/v1/kv-copies/", key, &[]));
     for warning in erasure_warnings(response) {
@@ -78,7 +80,8 @@ fn erasure_warnings(response: Result<Value, tribune_client::Error>) -> Vec<Strin
     }
 }
 
-/// Returns the status of the datacenter that the push is written in, and of all other datacenters.
+/// Returns the status of the datacenter that `kv push` writes to, and the statuses of all other
+/// datacenters.
 fn list(
     flags: &Parsed,
     home: &Requests,
@@ -96,8 +99,8 @@ fn list(
     Ok((own.map(|own| all.remove(own)), all))
 }
 
-/// Waits for the nodes of the home datacenter, then for those of each other datacenter, and prints
-/// the combined result.
+/// Waits until the nodes in every datacenter have applied the new values below `prefix`, and prints
+/// the combined result. It starts with `home`, the datacenter in which the keys were written.
 pub(super) fn wait(
     console: &mut Console,
     flags: &Parsed,
@@ -139,7 +142,8 @@ pub(super) fn wait(
     report_wait(console, &all, began)
 }
 
-/// Waits until one other datacenter has copied the keys, and its nodes have applied them.
+/// Waits until `datacenter` has replicated the keys below `prefix`, and its nodes have applied the
+/// new values to their files or programs.
 fn wait_for_one(
     console: &mut Console,
     home: &Requests,
@@ -165,8 +169,8 @@ fn wait_for_one(
         ..
     } in report.key_copies()
     {
-        // One of the two prefixes starts with the other, so the greater one is the longer one, and
-        // covers the keys that they share.
+        // The keys that were both written and replicated are those below the longer of `prefix` and
+        // `copied`. One of these strings starts with the other, so `max` returns the longer one.
         let shared = prefix.max(copied.as_str());
         wait_for_copy(home, remote, shared, error, until)?;
         console.line(&format!("{} has a copy of {shared}", datacenter.name));
@@ -216,8 +220,9 @@ fn wait_for_copy(
     }
 }
 
-/// Returns the first key that differs between the copy and its source. Locks are ignored, because
-/// they are not copied, and the copy keeps its own.
+/// Compares the keys of a replicating datacenter (`copy`) with the originals (`source`), and
+/// returns the first key that differs. Held locks are ignored, because they are not replicated:
+/// each datacenter has its own.
 fn first_difference<'a>(copy: &'a [KvPair], source: &'a [KvPair]) -> Option<&'a KvPair> {
     let mut pairs = SortedMap::<&str, (Option<&KvPair>, Option<&KvPair>)>::new();
     for pair in copy {

@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 use tribune_client::io_text;
 use tribune_file_sync::folder::Files;
 
-/// Limits the total size of the files. It exceeds the limit of a push, because `-spread` drops
-/// comments, so the keys may be smaller than their files.
+/// The most bytes that are read from a directory. This is more than `kv push` can write at once,
+/// because `-spread` stores only the values in a file and drops its comments. The keys may
+/// therefore be much smaller than the files.
 const BYTES_MAX: u64 = 64 << 20;
 const FILES_MAX: usize = 100_000;
 
@@ -43,8 +44,8 @@ pub(super) fn is_hidden(name: &str) -> bool {
         .any(|part| part.starts_with('.') && part != "." && part != "..")
 }
 
-/// Returns the files below `root`, and the names of the hidden files that were skipped. Git's and
-/// Tribune's own files are not named, because nobody expects keys for them.
+/// Returns the files below `root`, and a list of the hidden files that were skipped. That list
+/// leaves out Git's and Tribune's own files, because nobody expects them to become keys.
 pub(super) fn read(root: &Path) -> Result<(Files, BTreeSet<String>), ReadError> {
     let mut hidden = BTreeSet::new();
     let mut files = Files::new();

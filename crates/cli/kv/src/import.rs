@@ -85,8 +85,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             "Error! Entry {number} has no key. {NOTHING_IMPORTED}"
         )));
     }
-    // An export includes keys that only a transaction or an escaped path can write. They are
-    // imported too, but with a warning.
+    // An export may contain keys that start with a slash or have a control character, which do not
+    // fit in an ordinary URL. They are imported too, but with a warning.
     for Key { key, .. } in &keys {
         if key.starts_with('/') || key.contains(char::is_control) {
             console.error(&format!(
@@ -221,8 +221,8 @@ async fn write(client: &Client, batch: &[Key]) -> Result<(), Error> {
     }
 }
 
-/// Returns true if every agent accepts the key in a URL path. Other keys are safer in a
-/// transaction.
+/// Returns true if every agent accepts the key in a URL path. Other keys are written with a
+/// transaction where possible, because it carries the key in the request body.
 fn is_plain(key: &str) -> bool {
     let is_usual = |symbol: char| matches!(symbol, ' '..='~') || symbol.is_alphanumeric();
     !key.starts_with(['/', ' ']) && !key.ends_with(' ') && key.chars().all(is_usual)

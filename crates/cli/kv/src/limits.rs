@@ -119,9 +119,10 @@ fn limits_table(all: &[HistoryLimits]) -> String {
     table(&rows)
 }
 
-/// Decides whether limits may be set with neither a prefix nor `-all`. An empty, unquoted shell
-/// variable produces such a call, but existing scripts also make it on purpose. It is therefore
-/// allowed with a warning, unless it would delete versions.
+/// Decides whether `kv limits` may change the history limits of all keys when it gets neither a
+/// prefix nor `-all`. That happens by accident if an unquoted shell variable is empty, but existing
+/// scripts also do it on purpose. It is therefore allowed with a warning, unless it could delete
+/// old values of keys.
 fn allow_missing_prefix(
     console: &mut Console,
     flags: &Parsed,

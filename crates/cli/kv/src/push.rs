@@ -111,8 +111,8 @@ fn arguments(flags: &Parsed) -> Result<(String, &Path), Failure> {
     }
 }
 
-/// Returns the keys that can be files, by their name relative to `prefix`, and the index of the
-/// response.
+/// Reads the keys below `prefix`, except those that end in a slash or would be hidden files.
+/// Returns them by their name relative to `prefix`, with the index of the response.
 fn read_keys(
     requests: &Requests,
     prefix: &str,
@@ -136,7 +136,8 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let is_staged = flags.text("to").or(flags.text("percent")).is_some();
     let (files, hidden) =
         folder::read(root).map_err(|why| nothing_written(&escape_message(&why.to_string())))?;
-    // This error has a line for each file, and `values` has escaped each of them.
+    // Unlike the error above, this one is not escaped here, so that it keeps one line for each
+    // invalid file. The function `values` has already escaped each line.
     let mut values = values(flags, root, files).map_err(|why| nothing_written(&why.to_string()))?;
     let requests = Requests::new(console, flags)?;
     if flags.bool("all-datacenters") {
@@ -156,15 +157,17 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if is_staged {
         query.extend(params(flags, &["timeout"]));
     }
-    // With `-yes`, the real write follows at once and is checked anyway, so the dry run is sent
-    // without the edits.
+    // The dry run lets the servers reject the edits before the user is asked to confirm them. With
+    // `-yes` there is no prompt, and the real write gets the same validation. The edits are then
+    // left out, to avoid sending them twice.
     let tried = if flags.bool("yes") && !flags.bool("dry-run") {
         &[][..]
     } else {
         &edits
     };
     let dry_run_result = requests.dry_run((PUSH, &prefix), &query, &json!(tried))?;
-    // Servers that support dry runs also support a condition on the whole prefix.
+    // `cas` makes the write fail if any key below the prefix has changed since we read it. Servers
+    // that support dry runs also support this parameter.
     if dry_run_result.is_some() {
         query.push(("cas", index.to_string()));
     }
@@ -188,8 +191,10 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             flags,
             &format!("Write {}?", count(edits.len(), "key")),
         )?;
-        // With `-yes` nobody has reviewed the difference, and without `-delete` the keys that have
-        // no file do not matter. A concurrent change to such a key then need not fail the push.
+        // Normally the write fails if someone else changes any key below the prefix meanwhile. With
+        // `-yes` and without `-delete` that is too strict: no user has reviewed the diff, and keys
+        // without a file in the directory are left alone anyway. A concurrent change to one of
+        // those keys is then tolerated.
         let tolerates_other_changes = flags.bool("yes") && !deletes;
         let edits_for_all_files = || {
             values
@@ -225,8 +230,11 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Takes held locks out of a push, and returns those that it would have changed. The servers leave
-/// them alone too, but the difference must not show them, and earlier servers would write them.
+/// Removes the keys that a session has locked from both `keys` and `values`. Returns those among
+/// them that `kv push` would otherwise have changed.
+///
+/// Current servers skip locked keys by themselves. They are still removed here, so that the diff
+/// shown to the user omits them, and because older versions of Tribune would overwrite them.
 fn remove_held(
     keys: &mut SortedMap<String, KvPair>,
     values: &mut Files,
@@ -287,8 +295,9 @@ fn wait(
     }
 }
 
-/// Sends a push. If another write has changed the prefix and there is a `fallback`, its edits are
-/// sent instead, without the condition on the whole prefix.
+/// Writes `edits` atomically. The `cas` parameter in `query` makes that fail if someone else has
+/// changed a key below `prefix`. In that case, if `fallback` is given, the edits that it returns
+/// are sent instead, without that parameter.
 fn send(
     requests: &Requests,
     prefix: &str,
@@ -333,8 +342,9 @@ fn nothing_written(why: &str) -> Failure {
     Failure::multiline(format!("Error! {why}\nNothing was written"))
 }
 
-/// Fails if the keys no longer match the directory. The servers cannot check that, because they
-/// know only the keys that a push has changed.
+/// Reads the keys below `prefix` again, and fails if they differ from `values`, the contents of the
+/// pushed directory. This detects a later write by someone else. The servers cannot check it,
+/// because `kv push` sends them only the keys that it changes.
 fn require_values(
     requests: &Requests,
     prefix: &str,
@@ -367,8 +377,9 @@ enum ValuesError {
     },
 }
 
-/// Checks or spreads the files, and returns the values to write by their name relative to the
-/// prefix.
+/// Converts the files into the values to write, by key name relative to the prefix. Files of a
+/// known format, such as JSON, have their syntax checked. With `-spread`, they are also split into
+/// one key for each value.
 fn values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, ValuesError> {
     let checks = flags.text("check").is_none() || flags.bool("check");
     let mut values = Files::new();

@@ -96,7 +96,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What a write depends on.
+/// The flag that makes `kv put` conditional: `-cas`, `-acquire` or `-release`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Condition {
     Cas,

@@ -104,9 +104,11 @@ impl Requests {
         Ok((answer.value, answer.meta.index))
     }
 
-    /// Asks the servers to check a write without making it. Returns `None` if they or the agent are
-    /// too old for that. Such servers do not protect a staged rollout from other writes, so this
-    /// function then fails if one is running.
+    /// Asks the servers to validate a write without making it. Returns `None` if they or the agent
+    /// are too old to support dry runs.
+    ///
+    /// In that case, it fails if a staged rollout (a `kv push` that reaches the nodes in steps) is
+    /// in progress for the key. Those old servers would let the write interfere with the rollout.
     pub fn dry_run(
         &self,
         (route, key): (&str, &str),

@@ -38,7 +38,8 @@ carry them out, so they continue without the command that started them.
     ..Command::FOR_SERVERS
 };
 
-/// Following a rollout fails after this long without a response from the servers.
+/// While the command prints the progress of a `kv push` that reaches the nodes in steps, it gives
+/// up if the servers have not responded for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -82,7 +83,8 @@ fn rollouts_table(rollouts: &[Rollout]) -> String {
     table(&rows)
 }
 
-/// Prints the steps of a staged rollout as they happen, until the rollout ends.
+/// Prints the progress of the staged rollout `id` until it ends. A staged rollout is a `kv push`
+/// that gives the new values to more nodes in each step.
 pub(super) fn follow(
     console: &mut Console,
     requests: &Requests,
@@ -131,12 +133,14 @@ fn step_line(push: &Rollout, step: usize) -> String {
     format!("Step {} of {}: {nodes}", step + 1, push.steps.len() + 1)
 }
 
-/// Shows on a terminal how far the nodes of the steps so far have got.
+/// Shows on a terminal which nodes have applied the new values. It lists only the nodes that the
+/// rollout `push` has included so far.
 fn show_nodes(console: &mut Console, requests: &Requests, push: &Rollout) {
     if !console.is_terminal() {
         return;
     }
-    // Only the last step writes the keys, and that step concerns all nodes.
+    // A rollout first gives the new values only to selected nodes. Its last step writes them to the
+    // KV store, and from then on all nodes must apply them.
     let is_written = push.written > 0;
     let goal = if is_written {
         Goal::Index(push.written)
@@ -167,8 +171,8 @@ fn report_end(console: &mut Console, requests: &Requests, push: &Rollout) -> Res
     let what = match push.state {
         RolloutState::Undone => "stopped and undone",
         RolloutState::Failed => "stopped",
-        // `keys` can be zero, because the servers have already checked that nobody replaced the
-        // values.
+        // The rollout has succeeded. `keys: 0` turns off the check that no later write has
+        // overwritten its values, because the servers have already checked that.
         _ => {
             let written = Some(Written {
                 index: push.written,

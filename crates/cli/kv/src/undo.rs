@@ -59,8 +59,9 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         key,
         target_params: &target_params,
     };
-    // The undo is refused if a key changes after the index `cas`. That index is read before the
-    // difference, so the user confirms exactly what is written.
+    // The servers refuse the undo if a key changes after the index `cas`. Read that index before
+    // computing the diff that the user confirms, so that nothing else can be written than what the
+    // user saw.
     let (versions, cas) = past.recent()?;
     if versions.is_empty() && !is_prefix {
         return Err(failure(format!(
@@ -90,8 +91,8 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             without_history(&requests, key, index, &keys)?,
         );
     }
-    // The dry run lists the keys that the servers would change. They spare the others, which are
-    // held locks.
+    // The dry run lists the keys that the undo would really change. Any other key in `keys` is
+    // locked by a session, so the servers skip it. Leave it out of the diff too.
     if let Some(changes) = dry_run_result.map(decode::<Vec<KeyDiff>>).transpose()? {
         let changed: BTreeSet<_> = changes.into_iter().map(|change| change.key).collect();
         let spared = keys.extract_if(.., |diff| !changed.contains(&diff.key));
@@ -129,7 +130,8 @@ fn undo(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
 }
 
-/// Says what the last change was, and what the difference will not show.
+/// Prints the index, author and reason of the last change. It also warns if that change was itself
+/// an undo, or if the history has dropped some of a rapid series of changes.
 fn describe_last_change(
     console: &mut Console,
     past: &KeyHistory<'_>,
@@ -163,8 +165,8 @@ fn describe_last_change(
     for line in undo_note.iter().flat_map(|note| note.lines()) {
         console.line(line);
     }
-    // A burst note quotes a key, which may contain line breaks, so each note is printed as one
-    // escaped line.
+    // These messages quote a key, which may contain line breaks. So they are not split into lines
+    // like the warning above: `console.line` escapes the line breaks instead.
     for note in burst_notes(versions, index) {
         console.line(&note);
     }

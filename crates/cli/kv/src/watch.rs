@@ -89,7 +89,9 @@ kv:PREFIX, key:NAME, checks, checks:node:NAME and checks:service:NAME.
     ..Command::FOR_SERVERS
 };
 
-/// Source: transcripts/cli/watch.txt.
+/// Runs the `watch` command.
+///
+/// Source: Consul's output for this command, in transcripts/cli/watch.txt.
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if flags.bool("feed") {
         return run_feed(console, flags);

@@ -21,11 +21,12 @@ const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 pub(crate) enum HandlerEnd {
     /// The program has exited by itself.
     Exited(ExitStatus),
-    /// A signal has asked the command to end, and the program is gone.
+    /// A signal has told `watch` to exit, and the user's handler program has been stopped.
     Stopped,
 }
 
-/// Runs the program without a time limit. It writes to the output of this process.
+/// Runs the user's handler program for one change, without a time limit. The handler inherits the
+/// output streams of this process.
 pub(crate) async fn run(
     program: &Exec,
     change: &Change,
@@ -89,7 +90,8 @@ impl Handler {
         }
         if timeout(STOP_TIME_MAX, self.ended()).await.is_err() {
             self.send(Signal::KILL);
-            // A program of another user may survive even this signal.
+            // Limit this wait too, because even SIGKILL may not end a handler that runs as another
+            // user.
             let _ = timeout(STOP_TIME_MAX, self.ended()).await;
         }
         Ok(HandlerEnd::Stopped)
@@ -100,7 +102,8 @@ impl Handler {
             processes.send(signal);
             return;
         }
-        // In interactive use these signals come from the keyboard, so the program has them already.
+        // On a terminal, SIGINT and SIGQUIT come from the keyboard, and have already reached the
+        // child process. Do not send them a second time.
         if io::stdin().is_terminal() && [Signal::INT, Signal::QUIT].contains(&signal) {
             return;
         }

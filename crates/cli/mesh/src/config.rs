@@ -111,7 +111,8 @@ fn write(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 /// Warns about settings of a written entry that have no effect.
 fn print_warnings(console: &mut Console, agent: &Agent, entry: &Entry) {
-    // The write has succeeded, so a failure to read the related entries only costs some warnings.
+    // The write has already succeeded, so ignore a failure to read the related entries. At worst,
+    // some warnings are not printed.
     let listed: Vec<Opaque> = match warnings::related_kind(entry) {
         Some(kind) => agent.get(ROUTE, kind, &[]).unwrap_or_default(),
         None => Vec::new(),
@@ -142,12 +143,13 @@ fn load(console: &mut Console, path: &str) -> Result<Entry, Failure> {
     Entry::decode(&json).map_err(decode_failure)
 }
 
-/// Reports why an entry cannot be decoded. A list of errors has one line for each item, and a name
-/// from the file cannot add another line.
+/// Builds the error for a configuration entry that cannot be decoded, with one line for each
+/// mistake. Names from the user's file are escaped, so that a line break in a name cannot start a
+/// new line.
 fn decode_failure(error: DecodeError) -> Failure {
     let text = match &error {
         DecodeError::Mistakes(fields) => message::field_list(fields.iter().take(LISTED_FIELDS_MAX)),
-        // This list quotes and escapes each key itself.
+        // This error's message already quotes and escapes each unknown key.
         DecodeError::UnknownKeys(_) => error.to_string(),
         other => message::escape_message(&other.to_string()),
     };

@@ -38,7 +38,8 @@ enum ReadError {
 }
 
 impl ReadError {
-    /// Describes the error for a message that already says that a file could not be read.
+    /// Returns the error's text without a "failed to read" introduction, for callers that add their
+    /// own.
     fn cause(&self) -> String {
         match self {
             ReadError::Input(InputError::File { verb, path, error }) => {

@@ -40,8 +40,8 @@ also names the upstreams that nobody has called yet.
 /// The traffic of all datacenters.
 struct Observed {
     pairs: Vec<TrafficPair>,
-    /// The services that have more callers than the servers count, so that some are missing from
-    /// `pairs`.
+    /// The services for which `pairs` lacks some callers, because only a limited number of callers
+    /// is tracked.
     incomplete: BTreeSet<String>,
 }
 

@@ -16,7 +16,8 @@ now, use `{program} snapshot save`.
     $ {program} operator backup
 ",
     flags: &[FORMAT_FLAG],
-    // Any other word is refused. Someone who types `operator backup now` expects a new backup.
+    // Only these arguments are tolerated. Ignoring others would mislead: someone who types
+    // `operator backup now` expects a new backup, but this command only shows the status.
     word_rule: WordRule::Tolerated(HarmlessWords::Only(&[
         "all", "get", "info", "list", "show", "status",
     ])),

@@ -63,8 +63,8 @@ datacenter that lags behind another, or has only some of the tokens.
     ..Command::FOR_SERVERS
 };
 
-/// Replication counts as stopped only from this lag on. With a smaller lag, it may just be storing
-/// a change.
+/// Replication counts as stopped only if it lags by at least this many milliseconds. A shorter lag
+/// may just mean that the replicating datacenter is still storing a change.
 const STOPPED_LAG_MS: u64 = 1000;
 const COPIES_ROUTE: &str = "/v1/operator/copies";
 
@@ -159,7 +159,8 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     })
 }
 
-/// Returns advice on what to do about the differences in one datacenter.
+/// Returns advice on how to resolve the rows in which a datacenter differs from the datacenter that
+/// it replicates.
 fn advice(differences: &Differences) -> Vec<String> {
     let datacenter = &differences.datacenter;
     let pending: Vec<&Difference> = differences
@@ -184,8 +185,9 @@ fn advice(differences: &Differences) -> Vec<String> {
     lines
 }
 
-/// Returns a warning for each replication of a datacenter that has stopped, because the differences
-/// that it reports may be out of date.
+/// Returns a warning for each of a datacenter's replications that is stuck on an error. While
+/// replication is stuck, the datacenter's list of rows that differ from the original may be out of
+/// date.
 fn stopped_copies(status: &DatacenterStatus) -> impl Iterator<Item = String> {
     let copies = status.report.iter().flat_map(|report| &report.replication);
     copies
@@ -203,7 +205,8 @@ fn count_of_rows(count: usize) -> String {
     format!("{count} {}", if count == 1 { "row" } else { "rows" })
 }
 
-/// Formats each differing row with its contents in the copy and in the source.
+/// Formats the rows in which two datacenters differ. Each row is shown with its content in the
+/// replicating datacenter, and in the datacenter that it is replicated from.
 fn describe(all: &Differences) -> String {
     let mut lines = Vec::new();
     for Difference {

@@ -54,10 +54,12 @@ and replication. It names each broken link, and then exits with 2.
 };
 
 const ROUTE: &str = "/v1/operator/datacenter/";
-/// How many causes are shown for each link. `-format=json` shows all of them.
+/// The most explanations that `why datacenter` prints for one failed or skipped test, such as the
+/// test of gossip or TLS. `-format=json` shows all of them.
 const CAUSES_SHOWN_MAX: usize = 3;
-/// The state of a datacenter that has just failed. Its server count and round-trip time still look
-/// healthy, because they come from gossip, which notices a failure later.
+/// The text in the state column for a datacenter that has just failed. It explains why the server
+/// count and the round-trip time still look healthy: they come from gossip, which is slower to
+/// notice a failure.
 const NO_ANSWER_BUT_ALIVE: &str = "no server answers, although gossip still counts some as alive";
 
 fn read<T: DeserializeOwned>(
@@ -196,11 +198,13 @@ fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     })
 }
 
-/// Formats one line for each link and direction, which shows the worst result among all servers.
+/// Formats the results of the connection tests between two datacenters, grouped by direction. Each
+/// kind of test, such as gossip or TLS, gets one line with the worst result among all servers.
 fn results(tests: &[LinkTest]) -> String {
     let mut directions = SortedMap::<_, SortedMap<_, Vec<&LinkTest>>>::new();
     for test in tests {
-        // `is_return` is part of the key so that the direction of the first test is listed first.
+        // The tests run in both directions between two datacenters. `is_return` is false for the
+        // direction of `tests[0]`, so starting the map's key with it prints that direction first.
         let is_return = tests.first().is_some_and(|first| first.from != test.from);
         let links = directions
             .entry((is_return, &test.from, &test.to))
@@ -230,7 +234,8 @@ fn results(tests: &[LinkTest]) -> String {
                 .iter()
                 .filter(|test| test.state == worst && worst > LinkState::Ok);
             let causes = causes.map(|test| format!("    {}", test.detail));
-            // One cause can prevent the tests of several links, and is shown only once.
+            // One problem can prevent several kinds of test from running. Print its explanation
+            // only once.
             let is_new = |line: &String| !line.trim().is_empty() && !lines.contains(line);
             let causes: Vec<_> = causes.filter(is_new).take(CAUSES_SHOWN_MAX).collect();
             lines.extend(causes);

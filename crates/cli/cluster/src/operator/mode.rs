@@ -74,13 +74,16 @@ fn decode(answer: serde_json::Value) -> Result<ModeReport, Failure> {
         .map_err(|why| Failure::text(format!("Error reading the mode: {why}")))
 }
 
-/// Fails if serving could lose writes that Consul has accepted.
+/// Fails if switching this cluster to the mode `serving` could lose writes that Consul's servers
+/// have accepted.
 ///
-/// The absence of Consul's servers from the gossip pool proves nothing, because a restart makes
-/// gossip forget them. So the Raft indexes are compared too. They keep growing across a migration
-/// in either direction, so a backup from before the withdrawal has a lower index than the
-/// withdrawal itself. A cluster that was rebuilt from scratch withdraws with one of its first log
-/// entries, so the backup that it restores has a higher index.
+/// It is not enough that the gossip pool has no Consul servers, because a restart makes gossip
+/// forget them. So a cluster that is `withdrawn` (read-only, and hidden from Consul's agents) must
+/// also have restored a backup that is at least as new as its switch to that mode.
+///
+/// Raft indexes show which is newer, because they keep growing across a migration in either
+/// direction. A cluster that was rebuilt from scratch passes this test: it switches to `withdrawn`
+/// in one of its first log entries, so the backup that it restores has a higher index.
 fn refuse_old_data(report: &ModeReport) -> Result<(), Failure> {
     if !report.has_leader {
         return Err(Failure::text(

@@ -39,7 +39,9 @@ example before work on the leader's machine.
     ..Command::FOR_SERVERS
 };
 
-/// Source: transcripts/cli/operator.txt.
+/// Removes the server that `-id` or `-address` names from the Raft configuration.
+///
+/// Source: Consul's output for this command, in transcripts/cli/operator.txt.
 fn remove_peer(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let id = flags.text_or("id", "");
     let address = flags.text_or("address", "");
@@ -60,7 +62,10 @@ fn remove_peer(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Source: transcripts/cli/operator.txt.
+/// Asks the leader to hand leadership to the server that `-id` names, or to the most suitable
+/// server.
+///
+/// Source: Consul's output for this command, in transcripts/cli/operator.txt.
 fn transfer_leader(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let id = flags.given("id");

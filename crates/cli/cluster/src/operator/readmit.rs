@@ -58,8 +58,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             FAILURE,
         )
     };
-    // The node's token is deleted last, so that a failed run can be repeated. The permission for
-    // that is checked first, before anything is changed.
+    // The node's token is deleted last, so that this command can be repeated if it fails halfway.
+    // Deleting a token needs `acl:write`, so check for that permission before changing anything.
     let permission = json!([{ "Resource": "acl", "Access": "write" }]);
     let verdicts = send("POST", "/v1/internal/acl/authorize", "", permission)?;
     if verdicts[0]["Allow"] != true {
@@ -68,8 +68,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         )));
     }
     send("PUT", "/v1/catalog/deregister", "", json!({ "Node": node }))?;
-    // If the new agent already runs, register its node now. The leader would take up to a minute to
-    // do so.
+    // If the agent on the reinstalled machine is already running, register its node right away. The
+    // leader would take up to a minute to do so.
     if let Some(member) = member
         && !is_working
     {
@@ -129,8 +129,9 @@ fn has_registered_itself(member: &Value, catalog: &[Value]) -> bool {
         .any(|row| row["ID"] == member["Tags"]["id"] && row["Meta"]["consul-version"].is_string())
 }
 
-/// Returns true if the catalog has the member's name under another node id, without metadata. Such
-/// a row can remain after an earlier run of this command has deleted the token.
+/// Returns true if the catalog has a node with the gossip member's name, but with a different node
+/// id and no metadata. This stale entry blocks the name for the reinstalled agent. It can exist
+/// even after `operator readmit` has deleted the old node's ACL token.
 fn is_blocked_by_old_id(member: &Value, node: &str, catalog: &[Value]) -> bool {
     catalog.iter().any(|row| {
         is_same_name(&row["Node"], node)

@@ -58,7 +58,9 @@ impl Action {
         self.method == "GET"
     }
 
-    /// A listing is selected by a boolean flag, and a change by a flag whose value is a key.
+    /// Returns true if the command line asks for this action. An action that lists keys has a
+    /// boolean flag, such as `-list`. An action that changes the keyring has a flag with a value,
+    /// such as `-install=KEY`.
     fn is_selected(&self, flags: &Parsed) -> bool {
         if self.is_listing() {
             flags.bool(self.flag)

@@ -91,10 +91,10 @@ const CA_VALID: Duration = Duration::from_hours(24 * 3650);
 /// first warning about it.
 const RENEWAL_TIME: Duration = Duration::from_hours(24 * 60);
 
-/// What a run has done to an agent's directory.
+/// What the `setup` command has changed in an agent's configuration directory.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Change {
-    /// The directory has a new configuration.
+    /// `setup` has written a new configuration file for the agent.
     New,
     /// The directory has a new server certificate or CA certificate.
     Renewed,
@@ -112,7 +112,8 @@ impl Change {
     }
 }
 
-/// One line in the summary of a run.
+/// A configuration directory that `setup` has changed. The command's final summary has one line for
+/// each.
 struct ChangedFolder {
     path: PathBuf,
     change: Change,
@@ -120,7 +121,8 @@ struct ChangedFolder {
     destination: String,
 }
 
-/// Writes the agents' directories, and collects what has changed in them.
+/// Writes one configuration directory for each server and one for all client agents, and records
+/// what has changed in them.
 struct FolderWriter<'a> {
     out: &'a Folder,
     plan: &'a ClusterPlan,
@@ -131,8 +133,8 @@ struct FolderWriter<'a> {
     is_first_run: bool,
     /// The servers that this run removes from the cluster.
     removed: &'a [String],
-    /// The contents of `acl.initial_file`. Only the first run for a primary datacenter writes that
-    /// file.
+    /// The initial ACL tokens, as the contents of the file that `acl.initial_file` names. It is
+    /// `None` unless `setup` is creating a primary datacenter for the first time.
     first_tokens: Option<String>,
     changes: Vec<ChangedFolder>,
 }
@@ -191,7 +193,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if has_new_key {
         console.line("All directories have the new gossip key.");
     }
-    // An empty summary says "Nothing to do", which would be wrong after these changes.
+    // If `changes` is empty, `summary` prints "Nothing to do". That would be wrong if the gossip
+    // key or the primary datacenter has changed, so the summary is skipped in those cases.
     let has_other_changes = has_new_key || primary_change.is_some();
     if !changes.is_empty() || !has_other_changes {
         console.print(&summary(
@@ -211,8 +214,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 impl FolderWriter<'_> {
-    /// Creates or updates a server's directory. `is_added` is true if the earlier plan did not have
-    /// the server.
+    /// Creates or updates a server's configuration directory. `is_added` is true if the server was
+    /// not in the cluster when `setup` last ran.
     fn write_server(&mut self, server: &str, is_added: bool) -> Result<(), Failure> {
         let folder = Folder(self.out.0.join(server_folder(server)));
         let is_new = self.is_first_run || is_added || folder.read(CONFIG)?.is_none();
@@ -337,7 +340,8 @@ fn removal_advice(removed: &[String], lowered_to: Option<usize>) -> String {
     }
 }
 
-/// Adds the `named` servers to the plan, and removes those in `-remove`. Returns the removed ones.
+/// Adds the `named` servers to `plan.servers`, and removes the servers that the `-remove` flag
+/// lists. Returns the removed servers.
 fn change_servers(
     plan: &mut ClusterPlan,
     named: Vec<String>,
@@ -375,8 +379,8 @@ fn change_servers(
     Ok(removed)
 }
 
-/// Writes the key from `-encrypt` into the plan and into all existing configurations. Returns true
-/// if it differs from the previous key.
+/// Writes the gossip key from the `-encrypt` flag into `plan` and into all existing agent
+/// configuration files. Returns true if the key has changed.
 fn change_gossip_key(
     out: &Folder,
     plan: &mut ClusterPlan,
@@ -399,7 +403,8 @@ fn change_gossip_key(
         let Some(config) = folder.read(CONFIG)? else {
             continue;
         };
-        // The key in the file may differ from the one in the plan, if somebody has edited it.
+        // Somebody may have edited `encrypt` in this configuration file by hand. So take the gossip
+        // key to replace from the file, and use `plan.gossip_key` only if the file has none.
         let old_key = match find_setting::<String>(&config, "encrypt") {
             Some((_, old_key)) if !old_key.is_empty() => old_key,
             _ => plan.gossip_key.clone(),
@@ -489,7 +494,8 @@ fn servers(flags: &Parsed, flag: &str) -> Result<Vec<String>, Failure> {
     Ok(servers)
 }
 
-/// Returns the plan that an earlier run has left in `out`, or `None` if this is the first run.
+/// Returns the cluster's settings that an earlier run of `setup` has saved in the directory `out`,
+/// or `None` if `setup` has not run there before.
 fn earlier_plan(out: &Folder, flags: &Parsed) -> Result<Option<ClusterPlan>, Failure> {
     let Some(plan) = out.plan()? else {
         // Starting from scratch would give the directories of a running cluster a new CA.

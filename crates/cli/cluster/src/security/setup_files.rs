@@ -17,8 +17,8 @@ pub(super) const FIRST_TOKENS: &str = "secrets/first-tokens.json";
 
 const MANAGEMENT_POLICY: &str = "00000000-0000-0000-0000-000000000001";
 
-/// The choices of the first run that later runs need. The management token is deliberately not
-/// stored.
+/// The settings that the `setup` command saves, so that it can later be run again for the same
+/// cluster. The management token is deliberately not saved.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ClusterPlan {
     pub datacenter: String,
@@ -28,8 +28,8 @@ pub(super) struct ClusterPlan {
     pub gossip_key: String,
     pub dns_token: Uuid,
     pub new_node_token: Uuid,
-    /// The servers' `agent_recovery` token. Plans from earlier versions lack it, and get a new one
-    /// when they are read.
+    /// The servers' `agent_recovery` token. Older versions of Tribune did not save this field, so a
+    /// random token is generated if it is missing.
     #[serde(default = "Uuid::new_v4")]
     pub recovery_token: Uuid,
     /// The primary datacenter, or `None` if this datacenter is the primary.
@@ -48,8 +48,8 @@ pub(super) struct PrimaryPlan {
 }
 
 impl ClusterPlan {
-    /// Returns a server's configuration. Only the servers of the first run get `bootstrap_expect`,
-    /// so that a server added later never starts a cluster of its own.
+    /// Returns a server's configuration file. `bootstrap_expect` is set only when `setup` first
+    /// creates the cluster, so that a server added later never starts a cluster of its own.
     pub fn server_config(&self, server: &str, is_first_run: bool) -> String {
         let mut text = self.shared_config();
         text += &format!("server = true\nnode_name = {:?}\n", server_folder(server));
@@ -64,7 +64,8 @@ impl ClusterPlan {
                 text += &format!("client_addr = \"{ip}\"\n");
             }
         }
-        // A secondary datacenter replicates its tokens, and a new primary reads them from a file.
+        // A secondary datacenter replicates its ACL tokens from the primary. A primary datacenter
+        // that is being created reads its first tokens from a file.
         let mut token_source = String::new();
         let mut replication = String::new();
         if let Some(primary) = &self.primary {
@@ -114,8 +115,9 @@ acl {{
 
     pub fn client_config(&self) -> String {
         let token = self.new_node_token;
-        // In a secondary datacenter, a node's token is local. DNS needs a global token to reach the
-        // other datacenters.
+        // In a secondary datacenter, a client agent's own ACL token is valid only in that
+        // datacenter. So DNS gets a separate, global token, with which it can query the other
+        // datacenters.
         let dns = if self.primary.is_some() {
             format!("\n  tokens {{ dns = \"{}\" }}", self.dns_token)
         } else {

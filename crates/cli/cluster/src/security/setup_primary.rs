@@ -13,12 +13,15 @@ pub(super) struct Primary {
     plan: ClusterPlan,
 }
 
-/// How a run has changed which datacenter is the primary. It decides what `advice` says.
+/// Describes how the `setup` command has changed this datacenter's settings for the primary
+/// datacenter. `advice` turns it into instructions for the operator.
 #[derive(Clone, Copy)]
 pub(super) struct PrimaryChange {
-    /// True if the replication token is new, so that the operator must create it.
+    /// True if `setup` has just generated the replication token's secret. The operator must then
+    /// create that token in the primary datacenter.
     has_new_token: bool,
-    /// True if servers from an earlier run exist, whose configurations the operator must edit.
+    /// True if this datacenter already has configured servers. The operator must then change
+    /// `primary_datacenter` and `retry_join_wan` in their files by hand.
     has_old_servers: bool,
 }
 
@@ -105,8 +108,9 @@ impl Primary {
     }
 }
 
-/// Records the datacenter of `-primary` and its current servers in the plan. Returns `None` if
-/// nothing has changed. On the first run, `Primary::add` has already filled in the plan.
+/// Sets `plan.primary` to the datacenter that the `-primary` flag points to, with its current
+/// servers. Returns `None` if nothing has changed. When `setup` first creates this datacenter,
+/// `Primary::add` has already set that field.
 pub(super) fn update(
     out: &Folder,
     flags: &Parsed,
@@ -126,7 +130,9 @@ pub(super) fn update(
         return Err(primary.refusal("belongs to another cluster: its CA differs"));
     }
     let token = plan.primary.as_ref().map(|old| old.replication_token);
-    // If `-primary` names this datacenter's own directory, this one has become the primary.
+    // `-primary` names the output directory of the primary datacenter's `setup`. If that is this
+    // datacenter's own directory, this datacenter has become the primary, which is stored as
+    // `None`.
     let new = if primary.plan.datacenter == plan.datacenter {
         None
     } else {

@@ -23,8 +23,8 @@ pub(super) fn check(
     file: &mut File,
 ) -> Result<bool, Failure> {
     let must_confirm = console.input_is_terminal && !flags.bool("yes");
-    // Scripts that invoke the program as `consul` expect Consul's output, which has no such
-    // warning.
+    // Consul does not warn about a snapshot from another datacenter. Scripts that invoke this
+    // program as `consul` expect Consul's output, so they get no warning.
     if console.is_consul() && !must_confirm {
         return Ok(false);
     }
@@ -32,7 +32,8 @@ pub(super) fn check(
     let Ok(datacenters) = runtime.block_on(client.catalog().datacenters().into_future()) else {
         return Ok(false);
     };
-    // The agent lists its own datacenter first. If there is no second one, no mix-up is possible.
+    // The agent lists its own datacenter first. If that is the only one, the snapshot cannot be
+    // from another running datacenter, so there is nothing to warn about.
     let [local, _, ..] = datacenters.as_slice() else {
         return Ok(false);
     };

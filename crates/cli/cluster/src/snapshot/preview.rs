@@ -26,7 +26,9 @@ pub(super) fn show(
         if row.kind == "key" && locked_keys.contains(&row.name) {
             return false;
         }
-        // Added and removed tokens are shown from the report, which also knows which of them stay.
+        // Skip added and removed tokens, because they are printed separately from `report.tokens`.
+        // That list is more accurate: it knows which tokens the restore keeps although the snapshot
+        // lacks them.
         let is_token_added_or_removed = row.kind == "token" && row.change != Change::Changed;
         if is_token_added_or_removed && report.tokens.is_some() {
             return false;

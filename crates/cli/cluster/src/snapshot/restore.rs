@@ -98,8 +98,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if report.is_from_consul && prefix.is_none() {
         console.print(&contents_text(&report));
     }
-    // The remaining notes go to standard error, because scripts read standard output. When the
-    // program is invoked as `consul`, only the notes that require action are printed.
+    // Everything below is printed to standard error, because scripts parse standard output. When
+    // the program is invoked as `consul`, it prints only the warnings that the operator must act
+    // on.
     if console.is_consul() {
         if let Some(tokens) = &report.tokens {
             console.eprint(&token_changes::warnings(tokens));

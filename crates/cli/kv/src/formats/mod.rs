@@ -21,7 +21,8 @@ pub(super) use self::error::FormatError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
     Json,
-    /// A JSON file with a name such as `appsettings.json`. It may have trailing commas.
+    /// JSON in which trailing commas are allowed. This format is used for a `.json` file whose name
+    /// contains "settings", such as `appsettings.json`.
     Settings,
     Yaml,
     Toml,
@@ -74,8 +75,8 @@ impl Format {
     pub fn check(self, content: &[u8]) -> Result<(), FormatError> {
         let text = self.text(content)?;
         match self {
-            // Parsing into a `Value` gives clearer errors, but limits numbers and nesting. It
-            // therefore runs only after the more tolerant parse has failed.
+            // Parsing into a `Value` gives clearer errors, but rejects valid JSON with huge numbers
+            // or deep nesting. It therefore runs only after parsing into `IgnoredAny` has failed.
             Format::Json | Format::Settings => parse_json::<IgnoredAny>(&text)
                 .map(drop)
                 .or_else(|_| parse_json::<serde_json::Value>(&text).map(drop)),
@@ -86,7 +87,8 @@ impl Format {
         }
     }
 
-    /// Returns one key below `stem` for each value in the file.
+    /// Converts a file into key-value pairs, one for each scalar value in it. Each key is `stem`
+    /// (the file's name without its extension) followed by the value's path in the file.
     pub fn spread(self, stem: &str, content: &[u8]) -> Result<Vec<(String, Vec<u8>)>, FormatError> {
         self.check(content)?;
         let text = self.text(content)?;
@@ -145,7 +147,8 @@ impl Format {
     fn decode(self, content: &[u8]) -> Result<String, FormatError> {
         let is_utf16 = content.starts_with(b"\xff\xfe") || content.starts_with(b"\xfe\xff");
         if is_utf16 {
-            // Only libyaml and .NET read UTF-16.
+            // Accept UTF-16 only for formats whose usual parsers can read it: YAML (libyaml) and
+            // JSON (.NET).
             if !matches!(self, Format::Json | Format::Settings | Format::Yaml) {
                 return Err(FormatError::Utf16);
             }

@@ -137,7 +137,8 @@ impl<'a, I: Iterator<Item = Event<'a>>> Reader<I> {
             };
             match first {
                 Event::SequenceStart { .. } if name == "<<" => {
-                    // This copy only enforces the size limit on the merged maps together.
+                    // `<<: [...]` merges several maps. `all` collects them only so that `nest`
+                    // fails if their total size exceeds the limit; its contents are never used.
                     let mut all = Leaves::default();
                     while let Some(other) = self.next(depth)? {
                         nest(&mut all, "", other.clone())?;

@@ -10,22 +10,25 @@ use std::collections::{BTreeSet, HashSet};
 use granit_parser::{ErrorKind, Event, ScanError, StructureStyle, options};
 use tribune_yaml::Parser;
 
-/// Every file may have this many repairs. A longer file may have one for each line, within
-/// [`PARSED_BYTES_MAX`].
+/// How many times the text of any file may be rewritten to get past a harmless syntax error. A file
+/// with more lines than this gets one rewrite for each line, as far as [`PARSED_BYTES_MAX`] allows.
 const REPAIRS_MIN: usize = 256;
-/// Limits the total input of the parser, which reads the whole text again after each repair.
+/// Limits the total bytes parsed for one file. A file may be parsed many times, because parsing
+/// starts over whenever the text is rewritten to get past a harmless syntax error.
 const PARSED_BYTES_MAX: usize = 128 << 20;
-/// Bounds the parser's memory.
+/// The deepest nesting of maps and lists that the parser accepts. This bounds its memory use.
 const NESTING_MAX: usize = 10_000;
-/// The last 256 code points are for private use. They stand in for characters that the parser
-/// refuses in a value.
+/// The start of the last 256 Unicode code points, which are for private use. A character that the
+/// parser rejects in a value is replaced by a placeholder from this range, and restored after
+/// parsing.
 const MASK_START: u32 = 0x10_ff00;
 
 /// YAML that the parser reads without an error.
 #[derive(Debug)]
 pub(super) struct ValidYaml<'a> {
     text: Cow<'a, str>,
-    /// The private-use characters that repairs have put into `text` in place of refused characters.
+    /// The Unicode private-use characters that were put into `text` as placeholders for characters
+    /// that the YAML parser rejects. `events` turns them back into the originals.
     masks: HashSet<char>,
 }
 
@@ -72,7 +75,8 @@ fn private_characters(text: &str) -> HashSet<char> {
 
 fn parser(text: &str) -> Parser<'_> {
     let options = options! {
-        // Files that were joined together have a byte-order mark in the middle.
+        // Accept a byte-order mark in the middle of the text, which appears when files are
+        // concatenated.
         bom_inside_document_as_content: true,
         flow_nesting_limit: NESTING_MAX,
         block_nesting_limit: NESTING_MAX,
@@ -80,14 +84,16 @@ fn parser(text: &str) -> Parser<'_> {
     Parser::new(text, options)
 }
 
-/// Rewrites the text to avoid an error that libyaml would not report. Returns `None` if the error
-/// is a real mistake.
+/// Our YAML parser is stricter than libyaml, which most programs use. If libyaml would accept the
+/// text at `error`, this returns a rewritten text that avoids the error. Returns `None` if the YAML
+/// is really invalid.
 fn repair(text: &str, error: &ScanError) -> Option<String> {
     let (before, after) = text.split_at_checked(error.marker().byte_offset()?)?;
     match error.kind() {
-        // `"a"#comment`
+        // A comment has no space before it, as in `"a"#comment`. Insert one.
         ErrorKind::CommentNotSeparated => Some(format!("{before} {after}")),
-        // `[+, -]` and `[>=1.0]`
+        // An unquoted value starts with `-`, `>` or `|`, as in `[+, -]` or `[>=1.0]`. Replace that
+        // character with a placeholder, which is changed back after parsing.
         ErrorKind::PlainScalarStartsWithDashFlowIndicator
         | ErrorKind::UnexpectedCharacter {
             character: '>' | '|',
@@ -103,17 +109,20 @@ fn repair(text: &str, error: &ScanError) -> Option<String> {
         {
             Some(text.replace(*character, &mask(*character).to_string()))
         }
-        // The `|` of a block is on a line of its own, and is not indented more than its key.
+        // The `|` or `>` that starts a block scalar is on a line of its own, and is not indented
+        // more than its key. Indent it by one more space.
         ErrorKind::SimpleKeyExpected if after.starts_with(['|', '>']) => {
             Some(format!("{before} {after}"))
         }
-        // `*name: 1`, where YAML 1.2 takes the colon for a part of the name.
+        // An alias is used as a key, as in `*name: 1`. YAML 1.2 reads the colon as part of the
+        // alias's name, so insert a space before the colon.
         _ if after.starts_with('*') => {
             let (name, rest) = after.split_at(after.find([':', ' ', '\t', '\r', '\n'])?);
             rest.starts_with(':')
                 .then(|| format!("{before}{name} {rest}"))
         }
-        // JSON that is indented with tabs, as the value of a key.
+        // A value may be JSON that is indented with tabs, which the parser rejects. Get rid of the
+        // tabs that indent lines inside brackets.
         ErrorKind::TabInBlockIndentation => {
             without_tabs_in_brackets(text).filter(|changed| changed != text)
         }

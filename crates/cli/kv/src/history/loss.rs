@@ -14,9 +14,10 @@ use tribune_client::raw;
 
 use crate::requests::{KV, Requests, decode};
 
-/// A version that expires this soon is gone before anyone can react to a warning.
+/// Old values of keys that will expire within this time anyway do not count as lost when the age
+/// limit is lowered. They would be gone before anyone could react to a warning about them.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(60);
-/// The most versions that the servers return at once.
+/// The most entries of key history that the servers return in one response.
 const PAGE_VERSIONS: usize = PUSH_KEYS_MAX;
 
 #[derive(Debug, thiserror::Error)]
@@ -55,8 +56,9 @@ impl NewLimits {
     }
 }
 
-/// Returns whether the limits in `flags` would delete existing versions, or `None` if they would
-/// not. `old` has the current limits for all keys, and `rules` the limits of every prefix.
+/// Checks whether the history limits in `flags` would delete old values of keys. Returns `None` if
+/// they would not, and otherwise whether the loss is certain or only possible. `old` has the
+/// current limits for all keys, and `rules` has the limits of every prefix.
 pub(crate) fn of_new_limits(
     requests: &Requests,
     flags: &Parsed,
@@ -73,7 +75,8 @@ pub(crate) fn of_new_limits(
             .parse()
             .is_ok_and(|old: GoDuration| *age < old.to_std())
     });
-    // The limits on changes and age do not apply below a prefix that has its own limits.
+    // A prefix with its own history limits is exempt from the global limits on the number and the
+    // age of a key's old values.
     let others: Vec<_> = rules
         .iter()
         .filter(|rule| !rule.prefix.is_empty())
@@ -104,8 +107,8 @@ pub(crate) fn of_new_limits(
     });
     match found {
         Some(true) => Some(Loss::Certain),
-        // Finding no version at all proves nothing, because the servers do not tell a client
-        // without a token that they hide keys.
+        // An empty history does not prove that nothing would be deleted. The servers may be hiding
+        // keys, and they do not say so to a client without a token.
         Some(false) if !counts.is_empty() => None,
         _ => Some(Loss::Possible),
     }
@@ -137,7 +140,9 @@ fn has_version(requests: &Requests, mut matches: impl FnMut(KeyVersion) -> bool)
         let first_index = page.first()?.index;
         let last_index = page.last()?.index;
         if first_index == last_index {
-            // One change fills the whole page. Its first keys stand in for the remaining ones.
+            // A single write changed so many keys that it fills the whole page, and the rest of its
+            // keys cannot be requested. Check only the keys on this page, and continue with older
+            // writes.
             before = last_index;
         } else {
             // The page may end in the middle of a change, so that change is left to the next page.

@@ -150,7 +150,8 @@ fn diff(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     let index = flags.text("index");
     if !as_json {
-        // The notes are only hints, so a failure to read the versions is ignored.
+        // Warn if the history has dropped some of a rapid series of changes. This is only a hint,
+        // so a failure to read the history is ignored.
         let (versions, _) = past.recent().unwrap_or_default();
         for note in burst_notes(&versions, index) {
             console.error(&note);

@@ -11,23 +11,27 @@ use tribune_cli_base::Failure;
 
 use crate::requests::{KV, Params, Requests};
 
-/// The history keeps this many changes from the end of a burst.
+/// When a key changes many times in quick succession (a burst), the history keeps only this many of
+/// the last changes.
 const BURST_KEPT: usize = 5;
-/// The notes look at this many versions.
+/// How many of the newest history entries are read to decide whether to warn about dropped changes
+/// or a repeated undo.
 const RECENT_MAX: usize = 100;
-/// The search for older values passes at most this many changes.
+/// The most changes that `further_back` walks back through when it looks for an older index to
+/// suggest to the user.
 const STEPS_BACK_MAX: usize = 16;
 
 /// The history of a key or a prefix.
 pub(crate) struct KeyHistory<'a> {
     pub requests: &'a Requests,
     pub key: &'a str,
-    /// The parameter that makes the key a prefix, if any.
+    /// Extra query parameters for each request: `recurse` if `key` is to be treated as a prefix.
     pub target_params: &'a Params,
 }
 
 impl KeyHistory<'_> {
-    /// Returns the newest versions without their values, and the index of the response.
+    /// Returns the newest entries in the history of the key or prefix, without their values, and
+    /// the index of the response.
     pub fn recent(&self) -> Result<(Vec<KeyVersion>, u64), Failure> {
         self.versions(vec![
             ("limit", RECENT_MAX.to_string()),
@@ -45,7 +49,9 @@ impl KeyHistory<'_> {
         )
     }
 
-    /// Warns that an undo of the newest version would bring back what an undo has reverted.
+    /// Returns a warning if the last change was itself made by `kv undo`, or looks as if it was.
+    /// Undoing it would bring back the values that were just reverted, instead of going further
+    /// back.
     pub fn undo_note(&self, versions: &[KeyVersion]) -> Option<String> {
         let last = versions.first()?;
         let given = last
@@ -55,12 +61,14 @@ impl KeyHistory<'_> {
         let (what, index) = match (given, last.reason.as_str()) {
             (Some(index), _) => ("was an undo", Some(index)),
             (None, UNDO_REASON) => ("was an undo", self.index_before_change(last.index - 1)),
-            // A change without a reason is not an undo. A change with any other reason may be one,
-            // because the user can give an undo a reason.
+            // `kv undo` always records a reason with its change, so a change without one is not an
+            // undo. A change with any other reason may be an undo, because `-reason` replaces the
+            // default text.
             (None, "") => return None,
             (None, _) => {
-                // Look at a key that the change has set. A deletion always restores an earlier
-                // state, because every key was absent once.
+                // Guess whether the change was an undo, by testing whether one of its keys went
+                // back to an earlier value. Skip deleted keys: every key was absent once, so a
+                // deletion would always pass that test.
                 let mut changed = versions
                     .iter()
                     .take_while(|version| version.index == last.index);
@@ -79,8 +87,9 @@ impl KeyHistory<'_> {
         ))
     }
 
-    /// Finds an index before `index` at which the keys differed from their state both before and
-    /// after the change `last`. Repeated undos would only alternate between those two states.
+    /// Finds an index before `index` to suggest as the target of `kv undo`. Repeated undos only
+    /// alternate between two states: the keys just before the change at `last`, and just after it.
+    /// The keys at the returned index differ from both.
     fn further_back(&self, index: u64, last: u64) -> Option<u64> {
         let differs = |from: u64, to: u64| {
             let changes = self.diff(Some(&from.to_string()), vec![("to", to.to_string())]);
@@ -105,8 +114,10 @@ impl KeyHistory<'_> {
             .map(|change| change.index - 1)
     }
 
-    /// Finds an earlier index at which `key` and all other keys were as they are now. Returns
-    /// `None` if there is none, or if the key cannot be written in a URL.
+    /// Tests whether the last change has only restored an earlier state, as an undo does. It finds
+    /// an earlier index at which `key` had its current value, and returns that index if all other
+    /// keys below the prefix had their current values too. Returns `None` otherwise, or if `key`
+    /// cannot be written in a URL.
     fn restored_index(&self, key: &str) -> Option<u64> {
         let of_key = vec![("recurse", "false".to_owned())];
         let past = KeyHistory {
@@ -141,8 +152,8 @@ impl KeyHistory<'_> {
 }
 
 /// Returns the previous version of the same key, if the history has dropped the changes between it
-/// and `version`. Such a gap must be a shortened burst, because otherwise the oldest changes are
-/// dropped first.
+/// and `version`. The history normally drops its oldest entries first. A gap in the middle
+/// therefore means a burst: a rapid series of changes, of which only the last few are kept.
 pub(super) fn burst_start<'a>(
     versions: &'a [KeyVersion],
     version: &KeyVersion,
@@ -155,8 +166,9 @@ pub(super) fn burst_start<'a>(
         .find(|other| other.index < version.index && other.key == version.key)
 }
 
-/// Returns a note for each shortened burst after the index `from`. Without `from`, it covers the
-/// bursts that end with the last change.
+/// Returns a message for each burst (a rapid series of changes to one key) of which the history has
+/// dropped some changes. It covers the bursts after the index `from`. Without `from`, it covers
+/// only the bursts that end with the newest change.
 pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<String> {
     let from = from.and_then(|index| index.parse::<u64>().ok());
     let mut newer = HashMap::<&str, Vec<u64>>::new();

@@ -39,8 +39,9 @@ pub(super) struct Job {
     id: i32,
     processes: Processes,
     adoption: Adoption,
-    /// A program that reads from the terminal has no watchdog, because a watchdog would kill it
-    /// after Ctrl-Z.
+    /// A helper process that kills the program if `lock` is paused or killed, and so stops renewing
+    /// the lock. It is `None` if the program reads from the terminal: Ctrl-Z then pauses `lock`
+    /// too, and the helper would kill a program that the user only meant to suspend.
     watchdog: Option<Watchdog>,
 }
 
@@ -73,7 +74,8 @@ pub(super) fn start(
     });
     let reads_terminal = passes_stdin && io::stdin().is_terminal();
     if !reads_terminal {
-        // Ctrl-Z is caught and ignored: it would pause only this process, which renews the lock.
+        // Ignore Ctrl-Z. It would pause this process but not the child program, which would keep
+        // running while nobody renews the lock.
         drop(signal(SignalKind::from_raw(Signal::TSTP.as_raw()))?);
     }
     let adoption = Adoption::begin();
@@ -152,7 +154,8 @@ pub(super) async fn run(
                 processes.include_detached(&adoption);
                 send(Signal::TERM);
                 is_lost = true;
-                // If this process was suspended, the next holder may be running already.
+                // If this process was suspended, someone else may already hold the lock. So never
+                // give the program time to stop beyond the lock's deadline, which may have passed.
                 let left = deadline().saturating_sub(since_boot());
                 kill_at = Some(Instant::now() + left.min(STOP_TIME_AFTER_LOSS));
             }
@@ -175,7 +178,8 @@ pub(super) async fn run(
     let end = match status {
         _ if is_lost => ProgramEnd::LockLost,
         Ok(status) if status.success() => ProgramEnd::Succeeded,
-        // The watchdog has killed the program while this process was paused.
+        // The lock's deadline has passed, so the program did not fail by itself. The watchdog
+        // process killed it while this process was suspended and could not renew the lock.
         _ if since_boot() >= deadline() => ProgramEnd::LockLost,
         Ok(status) => ProgramEnd::Failed(format!("Error running handler: {}", status_text(status))),
         Err(error) => ProgramEnd::Failed(format!("Error running handler: {}", io_text(&error))),
@@ -206,7 +210,9 @@ async fn wait_for_end(
         was_signalled.set(true);
         processes.send(Signal::KILL);
     }
-    // A program may also answer Ctrl-C with an ordinary exit, while its children clean up.
+    // After a signal, wait for the program's child processes too, which may still be cleaning up.
+    // Do the same if a Ctrl-C could have reached the program unnoticed, because the program may
+    // react to it by exiting normally.
     if was_signalled.get() || processes.hides_interrupts() {
         processes.ended().await;
     }

@@ -17,12 +17,15 @@ use tribune_sorted::SortedMap;
 use super::LockRequest;
 use super::semaphore::{self, CHANGE_WAIT, REQUEST_TIME_MAX, RETRY_PAUSE};
 
-/// The longest wait for an evicted holder, which equals the default lock-delay. Even a holder that
-/// cannot reach the servers has stopped by then. A limit is needed because an application may keep
-/// its session for other work.
+/// How long to wait for the previous holder's session to end, after the lock's key was deleted
+/// while it was held. This equals the default lock-delay, by which even a holder that cannot reach
+/// the servers has stopped its work. Without a limit, the wait might never end, because an
+/// application may keep its session for other purposes.
 const EVICTION_WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// How often the sessions of evicted holders are read. An ordinary handover may take this long too.
+/// How often to check whether a previous holder's session has ended, after the lock's key was
+/// deleted. The interval is short, because a normal release also deletes the key, and may delay the
+/// next holder by this long.
 const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The state of the key `.lock`, as one read has returned it.
@@ -45,16 +48,19 @@ impl Sighting {
     }
 }
 
-/// The holders that have lost their place because `.lock` was deleted.
+/// Tracks the sessions that held the lock or a semaphore slot when the key `.lock` was deleted. The
+/// programs that they protect may still be running.
 #[derive(Default)]
 pub(super) struct EvictedHolders {
     last_sighting: Option<Sighting>,
-    /// The latest time by which each session's program has stopped.
+    /// For each session that has lost the lock, the time after which we assume that its program has
+    /// stopped.
     deadlines: SortedMap<String, Instant>,
 }
 
 impl EvictedHolders {
-    /// Follows the key until this future is dropped. The contender's own requests report errors.
+    /// Watches the lock's key for deletions until this future is dropped. Errors are ignored here,
+    /// because the requests that acquire the lock at the same time report them.
     pub async fn follow(&mut self, request: &LockRequest) -> Infallible {
         let mut index = 0;
         loop {
@@ -68,10 +74,12 @@ impl EvictedHolders {
         }
     }
 
-    /// Returns once no evicted holder can still run its program. Call it while holding the lock.
+    /// Waits until everyone who lost the lock through a deletion of its key has stopped the program
+    /// that the lock protected. Call this after acquiring the lock.
     pub async fn stopped(mut self, request: &LockRequest) {
         if self.last_sighting.is_some() {
-            // The lock may have been granted before `follow` saw the deletion.
+            // Read the lock's key once more. We may have got the lock because that key was deleted,
+            // before `follow` noticed the deletion and recorded whom to wait for.
             while self
                 .read(request, 0)
                 .await
@@ -88,7 +96,8 @@ impl EvictedHolders {
         }
     }
 
-    /// Waits for an index above `after`, notes the key, and returns the index of the response.
+    /// Reads the lock's key with a blocking query for an index above `after`. Records its holders
+    /// and whether it was deleted, and returns the index of the response.
     async fn read(&mut self, request: &LockRequest, after: u64) -> Result<u64, Error> {
         let read = request
             .client

@@ -170,7 +170,8 @@ async fn hold_and_run(
         ))?;
     log_step(console, flags, "Starting handler");
     let deadline = || holding.lease_end() + STOP_TIME_AFTER_LOSS;
-    // This process may have been paused since it got the lock.
+    // This process may have been suspended since it got the lock. Do not start the program if the
+    // lock may have expired in the meantime.
     let (end, interrupt) = if since_boot() >= holding.lease_end() {
         (ProgramEnd::LockLost, None)
     } else {
@@ -253,8 +254,8 @@ impl LockRequest {
                 .map(Holding::Slot));
         }
         let acquire = async {
-            // Acquiring the lock retries after errors, so this request makes a wrong address fail
-            // at once.
+            // Check that the agent is reachable first. `try_acquire` retries after errors, so with
+            // a wrong address it would keep trying instead of failing at once.
             self.client.status().leader().await?;
             self.client
                 .lock(&self.key)
@@ -276,7 +277,8 @@ impl LockRequest {
             Holding::Lock(guard) => guard.release().await?,
         }
         match self.delete_unused_key().await {
-            // The lock is free, and the next contender can use the key as it is.
+            // The lock was released above, and only deleting its key has failed. That is harmless,
+            // because the next holder can use the existing key.
             Err(error) if error.is_transient() => Ok(Cleanup::Failed(error)),
             result => result,
         }

@@ -25,10 +25,12 @@ use super::{Cleanup, LockRequest};
 
 pub(super) const CHANGE_WAIT: Duration = Duration::from_secs(5);
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// Longer than an election. A read that hangs is sent again, or given up.
+/// The timeout of a read request, so that a request that hangs cannot block the command. It is long
+/// enough to outlast a leader election.
 pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
-/// How often a holder tries to leave a list that others keep changing. After that, its slot becomes
-/// free with the lock-delay.
+/// How many times a holder tries to remove itself from the semaphore's list of holders, if
+/// concurrent writes make its check-and-set fail. If it gives up, its slot becomes free once its
+/// session's lock-delay has passed.
 const LEAVE_ATTEMPTS_MAX: usize = 100;
 
 /// The value of the key `.lock`.
@@ -40,7 +42,8 @@ struct Semaphore {
     /// The sessions that hold a key below the prefix. A session that has ended holds none.
     #[serde(skip)]
     contenders: BTreeSet<String>,
-    /// The holders that have lost their own key. Their programs may still be running.
+    /// The sessions in `holders` that are not in `contenders`, because the session has ended or its
+    /// key was deleted. Their programs may still be running.
     #[serde(skip)]
     vanished: BTreeSet<String>,
     /// The index of the key `.lock`, or zero if it does not exist.
@@ -102,17 +105,19 @@ impl Semaphore {
         self.holders.contains_key(session) && !self.vanished.contains(session)
     }
 
-    /// Returns false if the session was not on the list.
+    /// Removes `session` from the semaphore's holders. Returns false if it was not one of them.
     fn remove(&mut self, session: &str) -> bool {
         self.vanished.remove(session);
         self.holders.remove(session).is_some()
     }
 
-    /// Removes the vanished holders whose programs must have stopped by now.
+    /// Frees the slots of holders whose per-session key is gone, once their programs must have
+    /// stopped: the session has ended, and its lock-delay has passed.
     async fn remove_stopped(&mut self, request: &LockRequest, session: &str) -> Result<(), Error> {
         for holder in self.vanished.clone() {
-            // A key that was deleted by hand has no lock-delay, but its session lives until the
-            // program has stopped.
+            // If someone deleted this holder's per-session key by hand, the lock-delay test below
+            // would pass at once. But the holder keeps its session until its program has stopped,
+            // so leave its slot alone while the session exists.
             if is_session_alive(request, &holder).await {
                 continue;
             }
@@ -123,7 +128,8 @@ impl Semaphore {
         Ok(())
     }
 
-    /// Writes the list, or deletes an empty one. Returns false if it has changed since it was read.
+    /// Writes the semaphore's holders to its key with check-and-set, or deletes the key if there
+    /// are no holders. Returns false if someone else has changed the key since it was read.
     async fn store(&self, request: &LockRequest) -> Result<bool, Error> {
         let kv = request.client.kv();
         let write = if self.holders.is_empty() {
@@ -132,7 +138,8 @@ impl Semaphore {
             let value = Value::from(to_json(self, Layout::Compact)).flags(SEMAPHORE_FLAGS);
             kv.cas(&request.key, value, self.modify_index)
         };
-        // Unlike a read, a write has no short timeout: on slow disks, no attempt would ever finish.
+        // Unlike the reads, this write gets no short timeout. On servers with slow disks, every
+        // attempt would exceed it.
         write.await
     }
 }
@@ -170,7 +177,8 @@ impl Slot {
         is_held.map(|_| None)
     }
 
-    /// Waits until the slot is lost, which means that another contender may soon get it.
+    /// Waits until this session loses its slot in the semaphore. Another process may then soon get
+    /// the slot.
     pub async fn lost(&self, request: &LockRequest) {
         let is_removed = async {
             let mut index = 0;
@@ -192,13 +200,15 @@ impl Slot {
         self.0.lease_end()
     }
 
-    /// Frees the slot, and deletes the semaphore unless somebody else holds it.
+    /// Gives up this session's slot in the semaphore. The semaphore's key is deleted if no other
+    /// holder remains.
     pub async fn release(self, request: &LockRequest) -> Result<Cleanup, Error> {
-        // Leave the list before destroying the session. Otherwise the next holder would have to
-        // wait for the session's lock-delay.
+        // Remove the session from the semaphore's holders before destroying it. Otherwise the next
+        // holder would have to wait for the session's lock-delay.
         let left = leave(request, self.0.id()).await;
         let destroyed = self.0.destroy().await;
-        // Either step frees the slot, so the command has succeeded if one of them has.
+        // Leaving the semaphore and destroying the session each free our slot, so it is enough that
+        // one of them has succeeded.
         match (left, destroyed) {
             (Ok(cleanup), _) => Ok(cleanup),
             (Err(error), Ok(())) if error.is_transient() => Ok(Cleanup::Failed(error)),
@@ -242,9 +252,9 @@ async fn compete(request: &LockRequest, session: &str) -> Result<bool, Error> {
             if found.holders.len() > found.limit || !found.store(request).await? {
                 return Ok(false);
             }
-            // Read the list again, because the write succeeds even if the session has just ended. A
-            // transaction could check the session, but operators would then have to allow a second
-            // endpoint for this command.
+            // Read the semaphore again to confirm that we hold a slot, because the write above
+            // succeeds even if our session has just ended. A transaction could check the session
+            // during the write, but this command would then need access to `/v1/txn` as well.
             let confirmed = Semaphore::read(request, 0, CHANGE_WAIT).await?;
             Ok::<_, Error>(confirmed.is_held_by(session))
         };
@@ -257,7 +267,8 @@ async fn compete(request: &LockRequest, session: &str) -> Result<bool, Error> {
     }
 }
 
-/// Takes the session off the list, and deletes the list if that leaves it empty.
+/// Removes `session` from the semaphore's holders, and deletes the semaphore's key if no holder
+/// remains.
 async fn leave(request: &LockRequest, session: &str) -> Result<Cleanup, Error> {
     for _ in 0..LEAVE_ATTEMPTS_MAX {
         let mut found = Semaphore::read(request, 0, CHANGE_WAIT).await?;
@@ -269,7 +280,8 @@ async fn leave(request: &LockRequest, session: &str) -> Result<Cleanup, Error> {
                 Cleanup::KeyInUse
             });
         }
-        // This fails if our session has ended. The next contender then cleans up.
+        // Also remove holders that have died. This fails if our own session has ended, which is
+        // harmless: the next process that wants a slot removes them.
         let _ = found.remove_stopped(request, session).await;
         if found.store(request).await? {
             let is_empty = found.holders.is_empty();
@@ -283,8 +295,9 @@ async fn leave(request: &LockRequest, session: &str) -> Result<Cleanup, Error> {
     Ok(Cleanup::KeyInUse)
 }
 
-/// Tests whether the lock-delay of a vanished holder's key has passed, by locking that key and
-/// deleting it again. We do not use a timer, which would start again with each run of the command.
+/// Returns true if the lock-delay on `key`, the per-session key of a former holder, has passed. It
+/// finds out by locking the key and deleting it again. A local timer would start from zero in each
+/// run of `lock`, so short runs would never see the delay end.
 async fn probe_lock_delay(request: &LockRequest, key: &str, session: &str) -> Result<bool, Error> {
     let kv = request.client.kv();
     let value = Value::default().flags(SEMAPHORE_FLAGS);

@@ -19,16 +19,23 @@ use tribune_os::clock::since_boot;
 use tribune_os::posix::{Pid, Signal};
 use tribune_os::process::{Adoption, POLL_INTERVAL, Processes, program};
 
-/// The first argument of the watchdog. The program's process group, the first deadline, the id of
-/// `lock` and the ids of its other children follow.
+/// The first command-line argument, which makes this executable run as the watchdog of `lock`. The
+/// arguments after it are:
+///
+/// - the process group of the program that the lock protects
+/// - the time at which to kill that program unless the lock is renewed
+/// - the process id of the `lock` command
+/// - the process ids of the command's other children
 pub const ARGUMENT: &str = "--lock-watchdog";
 
-/// The time that a program gets to stop after its lock is lost. A holder that cannot reach the
-/// servers notices the loss 1.5 s before another holder may start.
+/// The time that a program gets to stop after its lock is lost. It must stay below 1.5 s, because a
+/// holder that cannot reach the servers notices the loss only 1.5 s before another holder may
+/// start.
 pub(super) const STOP_TIME_AFTER_LOSS: Duration = Duration::from_secs(1);
 
-/// How often `lock` and its watchdog check the deadline. A single timer would not be enough,
-/// because timers stand still while the machine sleeps.
+/// How often the `lock` command and its watchdog process check whether the lock has expired and the
+/// program must be killed. A single timer would not be enough, because timers stand still while the
+/// machine sleeps.
 pub(super) const DEADLINE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// SIGKILL is repeated because a process may fork meanwhile. The repetitions are limited because
@@ -61,7 +68,8 @@ impl Watchdog {
             ])
             .arg(adoption.adopter.to_string())
             .args(adoption.bystanders.iter().map(i32::to_string))
-            // A signal that stops the group of `lock` must not stop the watchdog.
+            // Give the watchdog its own process group, so that it keeps running if a signal stops
+            // the whole process group of the `lock` command.
             .process_group(0)
             .stdin(OwnedFd::from(other_end))
             .stdout(Stdio::null())
@@ -109,7 +117,8 @@ pub fn main() -> ExitCode {
         return ExitCode::FAILURE;
     };
     let bystanders = (5..usize::MAX).map_while(argument).collect();
-    // After an upgrade, an earlier `lock` may start this watchdog without these arguments.
+    // The adopter and bystander arguments are optional. After the executable is upgraded, a `lock`
+    // command of an older version of Tribune may start this watchdog without them.
     let adoption = argument(4).map(|adopter| Adoption {
         adopter,
         bystanders,
@@ -128,8 +137,9 @@ fn argument<T: std::str::FromStr>(position: usize) -> Option<T> {
 }
 
 async fn watch(group: Pid, mut deadline: Duration, adoption: Option<Adoption>) -> io::Result<()> {
-    // A service manager may signal all processes of a service. Only `lock` acts on that, so the
-    // watchdog listens for these signals and never reads them.
+    // A service manager may send a signal such as SIGTERM to every process of a service. The `lock`
+    // command handles it, and the watchdog must survive it. Installing handlers and never reading
+    // from them makes the watchdog ignore those signals.
     let _signals = Signals::listen();
     let connection = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     connection.set_nonblocking(true)?;
@@ -140,7 +150,8 @@ async fn watch(group: Pid, mut deadline: Duration, adoption: Option<Adoption>) -
     }
     loop {
         let left = deadline.saturating_sub(since_boot());
-        // A deadline arrives in one piece, so the time limit never cuts one in half.
+        // `read_u64` would lose data if the timeout cancelled it after a partial read. That cannot
+        // happen here, because the eight bytes of each deadline arrive together.
         match timeout(left.min(DEADLINE_CHECK_INTERVAL), connection.read_u64()).await {
             Ok(Ok(deadline_ms)) => deadline = Duration::from_millis(deadline_ms),
             Ok(Err(_closed)) => {

@@ -15,7 +15,8 @@ use tribune_base::task::boxed;
 use tribune_client::{Client, Error, raw};
 use tribune_file_sync::inputs::Fetch;
 
-/// Statuses are sent again at this interval, so that a restarted agent soon learns them.
+/// How often the agent is told again which version of the keys this process has applied, so that a
+/// restarted agent soon learns it.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) fn fetch(client: &Client) -> Fetch {
@@ -26,7 +27,8 @@ pub(super) fn fetch(client: &Client) -> Fetch {
     })
 }
 
-/// Sends the current statuses to the agent from a background task.
+/// Runs a background task that keeps telling the local agent which version of the keys this process
+/// has applied, or why it has failed to.
 pub(super) struct Reporter {
     client: Client,
     statuses: watch::Sender<Vec<SyncStatus>>,
@@ -61,8 +63,9 @@ impl Reporter {
         self.statuses.send_replace(statuses.into_iter().collect());
     }
 
-    /// Stops reporting, and makes the agent drop the statuses. After a failure, the agent keeps
-    /// them for a few seconds, so that the leader sees the error.
+    /// Stops the background task, and tells the agent to forget this process's sync statuses. If
+    /// `has_failed` is true, the agent keeps them for a few more seconds. That gives the error time
+    /// to reach the leader, which tracks whether each node has applied its keys.
     pub async fn end(self, has_failed: bool) {
         self.task.abort();
         let statuses = self.statuses.borrow().clone();
@@ -71,8 +74,9 @@ impl Reporter {
     }
 }
 
-/// Sends the statuses, and returns the first error with which the agent refuses one. Other errors
-/// are ignored: if the agent is unreachable, reading the keys reports that.
+/// Tells the agent which version of the keys this process has applied. Returns the first error with
+/// which the agent refuses a status (403 or 429). Other errors are ignored, because the code that
+/// reads the keys already reports an unreachable agent.
 async fn send(client: &Client, statuses: &[SyncStatus], ttl: &str) -> Option<Error> {
     let mut refusal = None;
     for status in statuses {

@@ -102,15 +102,17 @@ struct Runner<'a> {
     signal: Option<Signal>,
     stop_time: Duration,
     program: Option<(Child, Processes)>,
-    /// The variables that the program was last started with, or last signalled about.
+    /// The environment variables computed from the keys when the child program was last started, or
+    /// last sent the `-signal` that announces a change.
     variables: Files,
-    /// The keys that `variables` came from, by prefix. They reveal whether the cluster has lost
-    /// keys.
+    /// For each prefix, the names and the origin of the keys from which `variables` was computed.
+    /// If one of them disappears although nobody deleted it, the cluster has lost data.
     held: HashMap<String, HeldKeys>,
-    /// True until a new process has run for one interval. Its keys are not reported as applied
-    /// before then, because bad values may make it exit at once.
+    /// True during the first `-interval` after the child program starts. Its values are not
+    /// reported to the agent as applied before then, because bad values may make it exit at once.
     is_on_trial: bool,
-    /// The Ctrl-C to pass on after the last report.
+    /// A Ctrl-C that has killed the child program without reaching this process. It is forwarded to
+    /// the calling script or pipeline, once the final status has been sent to the agent.
     interrupt: Option<Interrupt>,
 }
 
@@ -182,8 +184,9 @@ impl Runner<'_> {
         }
     }
 
-    /// Runs and restarts the program until the command ends. Returns the command's result, and
-    /// whether the program has failed on its own instead of being told to stop.
+    /// Runs the child program, and restarts it when the keys change, until `run` has to exit.
+    /// Returns the result of `run`, and whether the child has failed on its own instead of being
+    /// told to stop.
     async fn supervise(
         &mut self,
         console: &mut Console,
@@ -218,7 +221,8 @@ impl Runner<'_> {
                     let Some((_, processes)) = &self.program else {
                         return (Err(Failure::code(1)), false);
                     };
-                    // A terminal sends these to the program too.
+                    // SIGINT and SIGQUIT usually come from the keyboard. Do not forward them if the
+                    // terminal has already sent them to the child program.
                     let is_from_keyboard = [Signal::INT, Signal::QUIT].contains(&signal);
                     if !(is_from_keyboard && processes.shares_interrupts()) {
                         processes.send(signal);
@@ -251,8 +255,9 @@ impl Runner<'_> {
         }
     }
 
-    /// Gives the program the newest keys, by a restart or a signal. Returns false if a signal has
-    /// asked the command to end during the restart.
+    /// Reacts to changed keys by restarting the child program with new variables, or by sending it
+    /// the signal from `-signal`. Returns false if this process was itself told to exit during the
+    /// restart.
     async fn update(
         &mut self,
         console: &mut Console,
@@ -311,7 +316,9 @@ impl Runner<'_> {
         Ok(true)
     }
 
-    /// Returns the next value of `held`, or `None` if the cluster may have lost some keys.
+    /// Checks that no key behind the program's current variables has gone missing without a
+    /// confirmed deletion. Returns the newly read keys to store in `self.held`, or `None` if one
+    /// has gone missing, which suggests that the cluster has lost data.
     fn keys_to_hold(&mut self, console: &mut Console) -> Option<HashMap<String, HeldKeys>> {
         let all = self.inputs.keys.iter().map(|(prefix, keys)| {
             let before = self.held.get(prefix).cloned().unwrap_or_default();
@@ -328,7 +335,8 @@ impl Runner<'_> {
         all.ok()
     }
 
-    /// Reports the newest keys as applied.
+    /// Records that the child program is running with the latest values of the keys, in the
+    /// statuses that are sent to the agent.
     fn confirm(&mut self) {
         self.is_on_trial = false;
         for status in &mut self.statuses {
@@ -343,8 +351,9 @@ impl Runner<'_> {
         }
     }
 
-    /// Reports the newest keys as failed. If the program has ended, no keys count as applied any
-    /// more.
+    /// Records that the latest values of the keys could not be given to the child program, or made
+    /// it fail. The agent is sent `why` as the error. If the child has exited (`has_ended`), the
+    /// version of the keys that it was running with is cleared too.
     fn fail(&mut self, why: &str, has_ended: bool) {
         for status in &mut self.statuses {
             status.failed = self
@@ -417,7 +426,8 @@ impl Runner<'_> {
     }
 }
 
-/// Until there is a program to pass signals on to, only those that end the command matter.
+/// Waits for the next signal. While a child program runs, this includes the signals that are only
+/// forwarded to it. Otherwise it waits only for signals that tell this process to exit.
 async fn next_signal(signals: &mut Signals, has_program: bool) -> Signal {
     if has_program {
         signals.next_any().await

@@ -17,7 +17,8 @@ use super::{PROBES_MAX, StepError};
 use crate::Agent;
 use crate::agent::Params;
 
-/// The kinds of configuration entries that a proxy's plan depends on, apart from intentions.
+/// The kinds of configuration entries that are needed to compute a proxy's listeners, routes and
+/// upstreams. Intentions are read separately.
 const KINDS: [&str; 8] = [
     kind::PROXY_DEFAULTS,
     kind::MESH,
@@ -56,7 +57,8 @@ impl Catalog {
         Ok(catalog)
     }
 
-    /// Reads a route. A response of 404 or `null` gives the type's default, such as an empty list.
+    /// Sends a GET request to the agent's HTTP API, and decodes the response. A response of 404 or
+    /// `null` gives the type's default, such as an empty list.
     pub fn get<T: DeserializeOwned + Default>(
         &self,
         route: &str,
@@ -182,9 +184,11 @@ pub(super) fn failing_check(
     }
 }
 
-/// Describes the worst check of an instance.
+/// Explains why a service instance is unhealthy: it is in maintenance, or else its worst health
+/// check is failing.
 pub(super) fn fault(instance: &CheckServiceNode) -> String {
-    // A sidecar's alias check fails too during maintenance, but lacks the reason.
+    // Look for a maintenance check first, because it has the reason that the operator gave.
+    // Maintenance also makes a sidecar's alias check fail, but that check does not say why.
     if let Some(check) = instance
         .checks
         .iter()

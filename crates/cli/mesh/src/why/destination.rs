@@ -21,7 +21,7 @@ use super::catalog::{Catalog, fault, no_sidecar};
 use super::{PROBES_MAX, PassedStep, StepError};
 use crate::agent::RequestError;
 
-/// A target that gets traffic.
+/// A set of service instances that the call is routed to, with the healthy proxies that receive it.
 pub(super) struct Callee<'a> {
     pub target: &'a Target,
     pub healthy: Vec<CheckServiceNode>,
@@ -31,7 +31,8 @@ pub(super) struct Callee<'a> {
 struct Choice<'a> {
     callee: Callee<'a>,
     is_first: bool,
-    /// True if it gets the traffic only because no other target is ready.
+    /// True if `callee` is a last resort, for example because an operator has drained its
+    /// instances. It gets the traffic only because no other failover target is ready.
     is_drained: bool,
 }
 
@@ -52,11 +53,13 @@ impl Choice<'_> {
     }
 }
 
-/// What the catalog says about one target of a failover.
+/// Whether one target in a failover list (a service's instances in one datacenter) can receive
+/// calls, according to the catalog.
 enum TargetState {
-    /// These proxies take its calls.
+    /// The failover target can receive calls, through these healthy proxies.
     Ready(Vec<CheckServiceNode>),
-    /// These proxies take calls only while no other target is ready.
+    /// These proxies are healthy, but are only a last resort, for example because an operator has
+    /// drained them. They get calls only if no other entry of the failover list is `Ready`.
     Drained(Vec<CheckServiceNode>),
     /// The target's servers do not answer, for this reason. Proxies keep its last known instances.
     Unconfirmed(String),
@@ -251,8 +254,9 @@ fn has_failing_calls(catalog: &Catalog, target: &Target) -> bool {
     })
 }
 
-/// Checks the certificates of the source's sidecars, and of the proxies that receive its call.
-/// Returns the verifier, for further probes.
+/// Connects to the calling service's sidecars and to the proxies that receive its call, and checks
+/// their certificates. Returns the TLS identity that it used, which trusts the mesh's CA, so that
+/// later checks can connect with it too.
 pub(super) fn verify(
     catalog: &Catalog,
     source: &str,
@@ -296,8 +300,9 @@ pub(super) fn verify(
                     unreachable += 1;
                     continue;
                 }
-                // Envoy closes the connection if its application does not listen. That is fine for
-                // a caller, which need not accept connections.
+                // Envoy closes the connection if the application behind it does not listen. That is
+                // no error for the calling service's sidecar (`target` is `None`), because an
+                // application that only makes calls need not listen.
                 Probe::Closed if target.is_none() => continue,
                 Probe::Closed => {
                     "it closes the connection, as Envoy does if its application is down".to_owned()

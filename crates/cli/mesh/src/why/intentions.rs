@@ -110,8 +110,9 @@ fn refusal(proxy: &Registration, inputs: PlanInputs<'_>, call: Call<'_>) -> Opti
         ..
     }) = sites.find(|site| site.service.eq_ignore_ascii_case(call.destination))
     else {
-        // A gateway's plan may lack the service only because this command's token cannot read the
-        // gateway's entry, so only a sidecar is blamed.
+        // The proxy has no inbound listener for the destination. Report that as an error only for a
+        // sidecar. A gateway may merely seem to lack the service, because this command's token
+        // cannot read the gateway's configuration entry.
         return (proxy.service == call.destination)
             .then(|| format!("takes no calls: {}", plan.warnings.join("; ")));
     };
@@ -149,8 +150,9 @@ fn with_intentions(
                     .0
             }
             Ok(None) => continue,
-            // A token for a single service cannot read the wildcard entry, but the `match` route
-            // still shows it those intentions.
+            // A token that is limited to one service cannot read the `service-intentions` entry for
+            // the destination `*`. The intention match endpoint still returns that entry's
+            // intentions, so rebuild the entry from `matches`.
             Err(error) if error.status() == Some(403) => {
                 let all = matches
                     .values()

@@ -39,7 +39,7 @@ on as for a load balancer whose mesh_service is the source.
 /// The number of proxies of each service that are asked for their certificate and their state.
 const PROBES_MAX: usize = 3;
 
-/// Why the command stops at a step.
+/// Why `why connection` stops at one of the checks that it makes along the path of a call.
 enum StepError {
     /// The call fails here.
     Broken(String),
@@ -57,7 +57,7 @@ struct PassedStep<T> {
 #[serde(rename_all = "PascalCase")]
 struct Report {
     steps: Vec<Step>,
-    /// The name of the last step that has failed; empty if none has.
+    /// The name of the last failed check in `steps`, or an empty string if all have passed.
     broken: &'static str,
 }
 
@@ -112,9 +112,9 @@ fn walk(catalog: &Catalog, call: Call<'_>, report: &mut Report) -> Result<(), St
     walk_destination(catalog, call, &caller.proxies, way, report)
 }
 
-/// Checks a call from a source without a sidecar. The catalog does not show whether that source is
-/// a load balancer or lacks its sidecar by mistake. The first step therefore counts as failed, but
-/// the other steps are still checked.
+/// Checks a call from a service that has no sidecar. The missing sidecar may be a mistake, so the
+/// first check ("upstream") is reported as failed. But the caller may also be a load balancer,
+/// which needs no sidecar and looks the same in the catalog, so the remaining checks still run.
 fn walk_without_sidecar(
     catalog: &Catalog,
     call: Call<'_>,

@@ -45,8 +45,9 @@ pub(super) fn find(
     }
 }
 
-/// Returns the route of a load balancer with `mesh_service`, which ignores routers, splitters and
-/// resolvers.
+/// Returns the path of a call that a load balancer makes directly into the mesh, using its
+/// `mesh_service` setting. Load balancers ignore service routers, splitters and resolvers, so the
+/// path is computed without any configuration entries.
 pub(super) fn direct_way(catalog: &Catalog, call: Call<'_>) -> Result<CallPath, StepError> {
     let inputs = PlanInputs {
         entries: &EntryTables::default(),
@@ -55,7 +56,8 @@ pub(super) fn direct_way(catalog: &Catalog, call: Call<'_>) -> Result<CallPath, 
     way_of_sidecar(inputs, &stand_in_sidecar(call), "", call.destination)
 }
 
-/// Returns the route of a native service, which is assumed to route calls as a sidecar would.
+/// Returns the path of a call from a Connect-native service, which joins the mesh without a proxy.
+/// We assume that the service routes its calls as a sidecar would.
 fn native(catalog: &Catalog, call: Call<'_>) -> Result<PassedStep<Caller>, StepError> {
     let way = way_of_sidecar(
         catalog.inputs(&[]),
@@ -73,8 +75,8 @@ fn native(catalog: &Catalog, call: Call<'_>) -> Result<PassedStep<Caller>, StepE
     })
 }
 
-/// Builds a sidecar with the destination as its only upstream, so that a plan can be computed for a
-/// source that has no sidecar.
+/// Builds an imaginary sidecar for a calling service that has none, with the called service as its
+/// only upstream. This lets us compute the call's path with the code for real sidecars.
 fn stand_in_sidecar(call: Call<'_>) -> NodeService {
     let destination_name = call.destination.to_owned();
     let upstream = Upstream {

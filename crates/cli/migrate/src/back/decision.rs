@@ -7,16 +7,18 @@
 use serde::{Deserialize, Serialize};
 use tribune_api::operator::mode::{Mode, ModeReport};
 
-/// What the driver has observed just before it asks for the next step.
+/// The current state of a migration from Tribune back to Consul, from which `next` decides what to
+/// do. It is observed afresh before each step.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Facts {
     pub mode: Mode,
-    /// False once either cluster has seen the other in its gossip pool.
+    /// True while Consul's servers and Tribune's gossip pool have not seen each other.
     pub is_apart: bool,
     /// Whether this process has rehearsed the restore into Consul while Tribune was still serving.
     pub is_rehearsed: bool,
-    /// Whether this process has copied the final data, and Consul still has all of it. While its
-    /// servers are apart, Consul eventually removes the nodes it cannot see, and their sessions.
+    /// Whether this process has restored the paused Tribune cluster's snapshot into Consul, and
+    /// Consul still has all of that data. Until Consul's servers join the gossip pool, they cannot
+    /// see the agents, and so eventually remove those nodes and their sessions.
     pub is_copy_intact: bool,
 }
 
@@ -25,13 +27,17 @@ pub(super) struct Facts {
 pub(super) enum Progress {
     #[default]
     Prepared,
-    /// Recorded just before Tribune, which was serving, is asked to go into standby.
+    /// `migrate back` is about to make Tribune refuse writes, or has already done so. This is saved
+    /// to disk before the request is sent.
     Pausing,
-    /// Tribune's final data has been restored into Consul at least once.
+    /// The snapshot taken after Tribune stopped accepting writes has been restored into Consul at
+    /// least once.
     Copied,
-    /// After `Copied`, an undo has found Consul's servers apart, and is stopping them.
+    /// `migrate back -undo` was run after `Copied`, and is stopping Consul's servers. It has found
+    /// that they had not joined the gossip pool yet.
     Undoing,
-    /// Consul's servers have joined the pool with the final data, even if they are apart again now.
+    /// Consul's servers have received Tribune's data and joined the gossip pool. This state stays
+    /// even if they later lose contact with the pool.
     Joined,
 }
 
@@ -43,9 +49,10 @@ impl Progress {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Rehearses the restore into Consul, and gives Consul's servers the gossip keys of the pool.
+    /// Restores a trial snapshot into Consul while Tribune still accepts writes, to find problems
+    /// early. Also gives Consul's servers the keys of the agents' gossip pool.
     Rehearse,
-    /// Records `Progress::Pausing`, and then puts Tribune into standby, so that writes fail.
+    /// Saves `Progress::Pausing` to disk, and then makes Tribune refuse writes.
     Pause,
     /// Restores Tribune's final snapshot into Consul, and then records `Progress::Copied`.
     Copy,
@@ -101,39 +108,46 @@ pub(super) fn next(facts: Facts, progress: Progress) -> Step {
     }
 }
 
-/// Whether Consul's servers have yet to join the pool. A run that starts after the join cannot tell
-/// how long writes failed, so it does not report that time.
+/// Whether Consul's servers have yet to join the gossip pool. `migrate back` reports how long
+/// writes were unavailable only if it has seen this be true. If it is restarted after the servers
+/// have joined, it cannot know when the outage ended.
 pub(super) fn is_before_join(facts: Facts, progress: Progress) -> bool {
     facts.is_apart && progress != Progress::Joined
 }
 
-/// Whether the mode in `report` can be trusted. After the copy, a server without a leader may have
-/// missed the withdrawal, and Consul may then have newer data than Tribune.
+/// Whether `report.mode` can be trusted to be up to date. Once Tribune's data has been restored
+/// into Consul, the next step hides Tribune's servers from the agents (`Mode::Withdrawn`). A server
+/// without a leader may have missed that change, and Consul may by then have newer data than
+/// Tribune.
 pub(super) fn can_believe(report: &ModeReport, progress: Progress) -> bool {
     let is_before_copy = matches!(progress, Progress::Prepared | Progress::Pausing);
     is_before_copy || report.has_leader || report.mode == Mode::Withdrawn
 }
 
-/// What is known about contact between Consul's new servers and the gossip pool.
+/// Whether the Consul servers that were started for `migrate back` have made contact with Tribune's
+/// gossip pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Contact {
-    /// Consul's servers answer, and neither cluster has seen the other in its pool.
+    /// Consul's servers answer, and they and Tribune's gossip pool have not seen each other.
     Apart,
-    /// One cluster has seen the other in its pool, even if Consul's servers have failed since.
+    /// Consul's servers have seen Tribune's gossip pool, or the pool has seen them. This holds even
+    /// if they have failed since.
     Joined,
     /// Consul's servers do not answer, and Tribune's pool does not list them.
     Silent,
 }
 
-/// Whether Tribune may serve again without losing a write that Consul has accepted.
+/// Whether `migrate back -undo` can hand the datacenter back to Tribune without losing a write that
+/// Consul has accepted.
 pub(super) fn can_undo(mode: Mode, contact: Contact, progress: Progress) -> bool {
     match (progress, contact) {
         (Progress::Joined, _) => mode == Mode::Serving,
         (Progress::Prepared | Progress::Pausing, _) | (_, Contact::Apart) => true,
         _ if mode == Mode::Serving => true,
         (_, Contact::Joined) => false,
-        // Consul's servers are joined to the pool only after Tribune has withdrawn, so they cannot
-        // have accepted writes while Tribune is merely in standby.
+        // `migrate back` joins Consul's servers to the gossip pool only after switching Tribune
+        // from `Standby` to `Withdrawn`. So while the mode is still `Standby`, Consul cannot have
+        // accepted any writes.
         (Progress::Copied, Contact::Silent) => mode == Mode::Standby,
         (Progress::Undoing, Contact::Silent) => true,
     }

@@ -30,8 +30,10 @@ use crate::{interruptible, seconds, since};
 /// at once, and the others learn of them by gossip.
 const JOINS_MAX: usize = 32;
 const JOIN_TIME_MAX: Duration = Duration::from_secs(1);
-/// How often the data is copied at most. Repeating the copy brings back what Consul's leader has
-/// removed in the meantime, but further attempts would not help.
+/// How many times Tribune's data is restored into Consul before giving up. Until Consul's servers
+/// join the gossip pool, their leader removes the nodes that it cannot see, and another restore
+/// brings them back. If nodes are missing after every restore, more attempts would end the same
+/// way.
 const COPIES_MAX: u32 = 3;
 /// How long to wait after the old servers stopped before the new ones join. Consul 1.8.7 refuses a
 /// new port for a member until 30 s after that member has failed.
@@ -52,7 +54,7 @@ struct Driver {
     /// The gossip addresses of the agents to join.
     agents: Vec<SocketAddr>,
     is_rehearsed: bool,
-    /// How many nodes and sessions Tribune had when its data was last copied.
+    /// How many nodes and sessions Tribune had when its data was last restored into Consul.
     copied: Option<Counts>,
     copies: u32,
 }
@@ -108,8 +110,9 @@ pub(super) async fn run(
     }
     let members = consul::members(&tribune.client).await?;
     let mut alive: Vec<_> = members.iter().filter(|member| member.is_alive()).collect();
-    // Join only Consul's client agents, if there are any. Tribune's servers may still be
-    // withdrawing, and Consul's leader would then add them to its Raft configuration.
+    // Choose the agents through which Consul's servers will join the gossip pool, and prefer
+    // Consul's client agents. A Tribune server may still advertise itself as a server at that
+    // point, and Consul's leader would then add it to its own Raft configuration.
     let is_client = |member: &&Member| !member.is_server() && !member.has_tribune_tag();
     if alive.iter().any(is_client) {
         alive.retain(is_client);
@@ -134,8 +137,8 @@ pub(super) async fn run(
     outcome.map_err(|error| incomplete(error, driver.journal.progress))
 }
 
-/// Verifies that Consul's new servers are ready for this migration, and records them in the
-/// journal. Returns the oldest Consul version among them.
+/// Verifies that the Consul servers which are to take over from Tribune are ready, and saves them
+/// in `journal`, the progress file of `migrate back`. Returns the oldest Consul version among them.
 async fn check(
     directory: &Directory,
     journal: &mut Journal,
@@ -153,8 +156,9 @@ async fn check(
             consul::address(consul)
         ))
     };
-    // Check this before waiting for a healthy cluster, because servers that have joined the pool
-    // too early may never become healthy.
+    // Consul's servers must not be in the gossip pool before they have Tribune's data. If they are,
+    // their cluster may never become healthy, so check this first instead of timing out in
+    // `await_ready`.
     if must_be_apart && !servers::alive_in_pool(report).is_empty() {
         return Err(not_apart());
     }
@@ -168,7 +172,8 @@ async fn check(
     Ok(version)
 }
 
-/// Removes the marker query and the journal once `migrate back` has passed its final checks.
+/// Cleans up after a successful `migrate back`. It deletes the command's progress file, and the
+/// prepared query that marked Consul's servers as having Tribune's data.
 pub(super) async fn conclude(
     console: &mut Console,
     directory: &Directory,
@@ -204,7 +209,8 @@ pub(super) async fn despite_election<T>(
     restore().await
 }
 
-/// Says that the way back is unfinished, and how to continue unless `error` has its own advice.
+/// Adds to `error` that the migration back to Consul is unfinished. It also says how to continue,
+/// unless `error` has its own advice.
 fn incomplete(error: WayBackError, progress: Progress) -> Failure {
     let advice = match error {
         WayBackError::WithAdvice(_) => "",
@@ -290,9 +296,10 @@ impl Driver {
         Ok(nodes >= wanted.nodes && sessions >= wanted.sessions)
     }
 
-    /// Restores into Consul while Tribune still serves, so that data that Consul cannot restore, or
-    /// a token that lacks a permission, fails before writes are paused. The permissions are tested
-    /// after the restore, because only then does the token have its real policies in Consul.
+    /// Restores a trial snapshot into Consul while Tribune still accepts writes. If Consul rejects
+    /// the data, or the operator's token lacks a permission, the command then fails before it
+    /// causes an outage. The permissions are tested after the restore, because only then does the
+    /// token have its real policies in Consul.
     async fn rehearse(&mut self, console: &mut Console) -> Result<(), Failure> {
         let converted = self.convert(self.tribune.snapshot().await?).await?;
         super::show_losses(console, &converted.losses);
@@ -328,7 +335,8 @@ impl Driver {
             ));
         }
         if !self.is_rehearsed {
-            // An earlier run gave Consul's servers the pool's keys, but they may have been wiped.
+            // An earlier run of this command gave Consul's servers the gossip keys of the pool. Do
+            // it again, in case the servers' data directories have been erased since.
             self.adopt_pool_keys().await?;
         }
         self.forget_marker()?;
@@ -348,8 +356,10 @@ impl Driver {
         self.directory.store(JOURNAL, &self.journal)
     }
 
-    /// Records in the journal that the marker query is gone. Call this before a restore removes the
-    /// marker, so that a run after a kill does not mistake these servers for different ones.
+    /// Saves to disk that Consul's servers lack the prepared query that marks them as having
+    /// Tribune's data. Call this before each restore, which removes that query. Otherwise, if this
+    /// command is killed and run again, it would miss the query and conclude that the servers were
+    /// replaced.
     fn forget_marker(&mut self) -> Result<(), Failure> {
         if self.journal.is_marked {
             self.journal.is_marked = false;
@@ -381,9 +391,12 @@ impl Driver {
             .map_err(failed("Cannot restore into Consul"))
     }
 
-    /// Replaces the temporary gossip key of Consul's servers with the keys of the pool, after which
-    /// only their port keeps them apart. Listing the keys needs a reply from every agent, so this
-    /// is done before writes are paused if possible.
+    /// Gives Consul's servers the keys of the agents' gossip pool, in place of the temporary key
+    /// that they were started with to keep them out of it. Afterwards, only their different gossip
+    /// port keeps them out.
+    ///
+    /// Listing the keys needs a reply from every agent, so this is done before writes are paused if
+    /// possible.
     async fn adopt_pool_keys(&self) -> Result<(), Failure> {
         let Some(temporary) = &self.journal.temporary_key else {
             return Ok(());
@@ -407,9 +420,10 @@ impl Driver {
         Ok(())
     }
 
-    /// Withdraws Tribune's servers, and returns as soon as that change is committed. Tribune sends
-    /// its response only once its servers have rejoined the pool as client agents, and waiting for
-    /// that would leave the agents without a server for longer.
+    /// Hides Tribune's servers from Consul's agents, and returns as soon as that change of mode is
+    /// committed. It does not wait for Tribune's response, which comes only once the servers have
+    /// rejoined the gossip pool as client agents. Waiting would leave the agents without a server
+    /// for longer.
     async fn withdraw(&self) -> Result<(), Failure> {
         let committed = async {
             while self.tribune.report().await?.mode != Mode::Withdrawn {
@@ -428,9 +442,11 @@ impl Driver {
         self.directory.store(JOURNAL, &self.journal)
     }
 
-    /// Joins Consul's servers to the agents, and returns the time of the last successful join.
-    /// There is no retry here: Consul may lose part of the copy while it is apart, so the caller
-    /// has to check the copy before it tries again.
+    /// Makes Consul's servers join the gossip pool through `self.agents`, and returns the time of
+    /// the last successful join.
+    ///
+    /// It does not retry. While Consul's servers are outside the pool, they may remove restored
+    /// nodes and sessions, so the caller must check that data before it tries again.
     async fn join(&self) -> Option<u64> {
         let joins = self.agents.iter().map(async |address| {
             let join = self.consul.put(&format!("/v1/agent/join/{address}"), "");
@@ -441,7 +457,8 @@ impl Driver {
 
     async fn finish(&mut self, console: &mut Console) -> Result<(), Failure> {
         console.line("Cleaning up");
-        // Repeating the withdrawal waits until Tribune's servers no longer appear as servers.
+        // If Tribune's servers still advertise themselves as servers to Consul's agents, set the
+        // mode again. That request returns only once they have stopped doing so.
         if target::is_offered(&self.tribune.report().await?) {
             self.tribune.set(Mode::Withdrawn, Vec::new()).await?;
         }
@@ -465,8 +482,8 @@ impl Driver {
         conclude(console, &self.directory, &self.journal, &self.consul).await
     }
 
-    /// Removes Tribune's servers from Consul's Raft configuration. Consul's leader adds them if it
-    /// learns of them before they have withdrawn.
+    /// Removes Tribune's servers from Consul's Raft configuration. Consul's leader adds any Tribune
+    /// server that it sees in gossip while that server still advertises itself as a Consul server.
     async fn remove_tribune_peers(&self) -> Result<(), Failure> {
         let tribune_servers = self.tribune.report().await?.servers;
         let raft: RaftConfiguration =

@@ -24,11 +24,11 @@ use crate::listed;
 use crate::plan::survey::NewToken;
 use crate::servers::{self, Liveness, POLL_INTERVAL, Servers};
 
-/// A key that serves as a lock on the empty servers: only the `migrate back` that creates it may
-/// restore into them. The restore removes the key.
+/// A KV key that reserves the newly started Consul servers for one migration. Only the `migrate
+/// back` that creates the key may restore a snapshot into them. The restore removes the key.
 const CLAIM_PATH: &str = "/v1/kv/tribune-migrate-back";
 
-/// Whether neither cluster sees the other in its gossip pool.
+/// Returns true if Consul's servers and Tribune's gossip pool do not see each other.
 pub(super) async fn is_apart(consul: &Client, report: &ModeReport) -> Result<bool, Failure> {
     Ok(!sees_pool(consul).await? && servers::alive_in_pool(report).is_empty())
 }
@@ -39,8 +39,9 @@ async fn sees_pool(consul: &Client) -> Result<bool, Failure> {
     Ok(consul::members(consul).await?.iter().any(is_foreign))
 }
 
-/// Finds Consul's running servers when the journal has not recorded them yet. They may refuse the
-/// operator's token, so this also probes the addresses that Consul's servers had before the move.
+/// Finds the running Consul servers for `migrate back -undo`, when the command has not saved a list
+/// of them yet. Asking Consul for its members may fail, because it may refuse the operator's token.
+/// So this also probes the addresses that Consul's servers had before the migration to Tribune.
 pub(super) async fn find(
     consul: &Client,
     directory: &Directory,
@@ -71,8 +72,9 @@ pub(super) async fn find(
         .collect_map())
 }
 
-/// Returns a warning if any of Consul's new servers is not running. A run that resumes while writes
-/// are paused shows it, because waiting for those servers prolongs the outage.
+/// Returns a warning if any of Consul's new servers is not running. `migrate back` prints the
+/// warning when it is restarted while Tribune refuses writes, because waiting for those servers
+/// prolongs the outage.
 pub(super) async fn warning_of_absent(new_servers: &Servers) -> Option<String> {
     let mut absent = servers::probe(new_servers, &[]).await;
     absent.retain(|_, liveness| *liveness != Liveness::Running);
@@ -86,9 +88,11 @@ pub(super) async fn warning_of_absent(new_servers: &Servers) -> Option<String> {
     ))
 }
 
-/// Waits until Consul's cluster is healthy and accepts the operator's token. After the join, having
-/// a leader is enough: the leader may have added Tribune's servers to Raft, which makes the cluster
-/// unhealthy until the last step removes them.
+/// Waits until Consul's cluster is healthy and accepts the operator's token.
+///
+/// Once Consul's servers have joined the gossip pool, having a leader is enough. That leader may
+/// have added Tribune's servers to Raft, which makes the cluster unhealthy until `migrate back`
+/// removes them at its end.
 pub(super) async fn await_ready(
     consul: &Client,
     directory: &Directory,
@@ -128,8 +132,9 @@ async fn needs_token(consul: &Client) -> bool {
         .is_err_and(|error| error.status() == Some(403))
 }
 
-/// Bootstraps the ACL system of Consul's empty cluster, and adds the operator's token to it.
-/// Returns the reason to report if the cluster does not become ready in time.
+/// Bootstraps the ACL system of the newly started Consul cluster, and adds the operator's token to
+/// it. The `Ok` value says why the cluster is not ready yet, for the caller to show if its wait
+/// times out.
 async fn add_token(
     consul: &Client,
     directory: &Directory,
@@ -158,13 +163,15 @@ async fn add_token(
             directory.store(JOURNAL, journal)?;
             token.secret
         }
-        // The operator's token works after all. A new leader may just have created it from the
+        // Consul has refused the bootstrap, but by now accepts the operator's token, so there is
+        // nothing to add. A newly elected leader may just have created that token from the
         // management token in its configuration.
         Err(error) if error.status() == Some(403) && !needs_token(consul).await => {
             return Ok(error.to_string());
         }
         Err(error) if error.status() == Some(403) => match &journal.bootstrap_token {
-            // An earlier attempt has bootstrapped the cluster, and the journal has its token.
+            // An earlier attempt has already bootstrapped the ACL system, and saved the bootstrap
+            // token. Use that token.
             Some(secret) => secret.clone(),
             None => {
                 return Err(Failure::text(format!(
@@ -187,14 +194,16 @@ async fn add_token(
         .token(bootstrap_token)
         .await;
     added.map_err(failed(cannot))?;
-    // Forget the bootstrap token. The restore removes it, so it must not be tried afterwards.
+    // The ACL bootstrap token has done its job. Forget it, so that it is not tried again after the
+    // restore of Tribune's snapshot has deleted it from Consul.
     journal.bootstrap_token = None;
     directory.store(JOURNAL, journal)?;
     Ok("it does not accept your token yet".to_owned())
 }
 
-/// Records Consul's servers in the journal, and returns the oldest version among them. Fails unless
-/// they are the servers that the journal already knows, or new and empty ones.
+/// Records Consul's servers in `journal`, the saved progress of `migrate back`, and returns the
+/// oldest Consul version among them. Fails unless they are the servers that were recorded before,
+/// or new servers without any data.
 pub(super) async fn adopt(
     consul: &Client,
     tribune: &AgentInfo,
@@ -299,13 +308,16 @@ async fn check_settings(
     Ok(())
 }
 
-/// Whether Consul's servers still have the copy of Tribune's data, or are about to get it again.
+/// Returns true if Consul's servers still have the data that `migrate back` restored into them from
+/// Tribune. It also returns true if a restore was interrupted and can simply be repeated.
 async fn have_data(
     consul: &Client,
     report: &ModeReport,
     journal: &Journal,
 ) -> Result<bool, Failure> {
-    // An interrupted second copy leaves no marker. Servers that are still apart get another copy.
+    // Each restore removes the prepared query that marks the servers as having Tribune's data. So
+    // the query is missing if a repeated restore was interrupted. That is fine while the servers
+    // are outside the gossip pool, because the restore will run again.
     let awaits_copy = !journal.is_marked && journal.progress == Progress::Copied;
     if awaits_copy && is_apart(consul, report).await? {
         return Ok(true);
@@ -313,8 +325,9 @@ async fn have_data(
     marker::exists(consul, &journal.id).await
 }
 
-/// Fails if `retry_join` could make a server join the pool too early. Only the server at
-/// `-http-addr` is checked, because the HTTP APIs of the others may not be reachable.
+/// Fails if `retry_join` could make one of Consul's servers join the agents' gossip pool before it
+/// has Tribune's data. Only the server at `-http-addr` is checked, because the HTTP APIs of the
+/// others may not be reachable.
 fn check_retry_join(server: &AgentInfo, members: &[Member], port: u16) -> Result<(), Failure> {
     let hosts: Vec<_> = members.iter().map(|member| member.addr.as_str()).collect();
     let entries = server
@@ -337,8 +350,9 @@ fn check_retry_join(server: &AgentInfo, members: &[Member], port: u16) -> Result
     )))
 }
 
-/// Whether an entry of `retry_join` may lead to an agent in the pool. An entry without a port
-/// cannot, because Consul 1.8.7 then uses its own gossip port, which no agent in the pool has.
+/// Whether an entry in a Consul server's `retry_join` may lead to an agent in Tribune's gossip
+/// pool. An entry without a port cannot. Consul 1.8.7 then uses the server's own gossip port, and
+/// `migrate back` has chosen that port to differ from every agent's.
 fn may_reach_pool(entry: &str, own_hosts: &[&str], own_port: u16) -> bool {
     let Some((host, port)) = entry.rsplit_once(':') else {
         return false;
@@ -348,7 +362,8 @@ fn may_reach_pool(entry: &str, own_hosts: &[&str], own_port: u16) -> bool {
     has_other_port && !is_bare_address && !own_hosts.contains(&host.trim_matches(['[', ']']))
 }
 
-/// Fails unless Consul's servers are empty, and then reserves them for the migration `id`.
+/// Fails if Consul's cluster has any KV keys, or any nodes besides its own servers. Otherwise it
+/// reserves the cluster for the migration `id`.
 async fn claim(consul: &Client, raft: &RaftConfiguration, id: &str) -> Result<(), Failure> {
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]

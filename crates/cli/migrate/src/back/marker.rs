@@ -36,7 +36,8 @@ struct StoredQuery {
     name: String,
 }
 
-/// Creates the prepared query that marks Consul's servers. The next restore removes it.
+/// Creates the prepared query that marks Consul's servers as having received Tribune's data.
+/// Restoring another snapshot into them removes the query.
 pub(super) async fn create(consul: &Client, journal_id: &str) -> Result<(), Failure> {
     let cannot = "Cannot create a prepared query that marks Consul's servers";
     let service = QueriedService {
@@ -53,8 +54,9 @@ pub(super) async fn create(consul: &Client, journal_id: &str) -> Result<(), Fail
         .map_err(consul::failed_without(cannot, PERMISSION))
 }
 
-/// Tests that the token may create and delete the marker. The test uses a different name, because
-/// servers that have only the data of a rehearsal must never have the real marker.
+/// Tests that the token may create and delete a prepared query, as `migrate back` later does to
+/// mark Consul's servers as having Tribune's final data. The test query has a different name, so
+/// that servers with only a trial snapshot never look as if they had the final data.
 pub(super) async fn rehearse(consul: &Client, journal_id: &str) -> Result<(), Failure> {
     let id = format!("{journal_id}-rehearsal");
     create(consul, &id).await?;
@@ -65,7 +67,8 @@ pub(super) async fn exists(consul: &Client, journal_id: &str) -> Result<bool, Fa
     Ok(find(consul, journal_id).await?.is_some())
 }
 
-/// Deletes the marker, and returns whether it existed.
+/// Deletes the prepared query that marks Consul's servers as having Tribune's data. Returns whether
+/// it existed.
 pub(super) async fn remove(consul: &Client, journal_id: &str) -> Result<bool, Failure> {
     let Some(query) = find(consul, journal_id).await? else {
         return Ok(false);
@@ -81,7 +84,8 @@ pub(super) async fn remove(consul: &Client, journal_id: &str) -> Result<bool, Fa
     Ok(true)
 }
 
-/// Looks up the marker with a consistent read, since a new leader may not have applied it yet.
+/// Looks up the prepared query that marks Consul's servers as having Tribune's data. The read is
+/// consistent, because a new leader may not have applied the query's creation yet.
 async fn find(consul: &Client, journal_id: &str) -> Result<Option<StoredQuery>, Failure> {
     let body = consul.get(PATH).consistent().timeout(ANSWER_TIME_MAX).await;
     let queries = body.and_then(|body| consul::decode::<Option<Vec<StoredQuery>>>(PATH, &body));

@@ -90,9 +90,11 @@ If the command is interrupted, run it again to continue, or add -undo.
     ..Command::FOR_AGENT
 };
 
-/// The first candidate for the new gossip port. It is close to Consul's ports, but not one of them.
+/// The lowest gossip port that `migrate back` picks for the Consul servers that it prepares. It is
+/// close to Consul's default ports, but not one of them.
 const GOSSIP_PORT_MIN: u16 = 8311;
-/// A gossip port between `GOSSIP_PORT_MIN` and this one may stem from an earlier `migrate back`.
+/// Gossip ports in use from `GOSSIP_PORT_MIN` up to this one are assumed to have been picked by an
+/// earlier `migrate back`. `choose_port` picks a port above them.
 const GOSSIP_PORT_USUAL_MAX: u16 = 8399;
 const JOURNAL: &str = "back.journal";
 /// The configuration file for Consul's servers. Its name sorts last, because Consul reads the files
@@ -108,19 +110,25 @@ struct Journal {
     /// The gossip key with which Consul's servers start. `None` if the pool has no encryption.
     temporary_key: Option<String>,
     gossip_port: u16,
-    /// The wall-clock time since which all agents have known that the old servers are stopped.
+    /// The wall-clock time since which all agents have known that the original Consul servers,
+    /// which Tribune replaced, are stopped.
     stopped_ms: u64,
-    /// The first token of Consul's empty cluster, if this command has bootstrapped it.
+    /// The ACL bootstrap token of the new Consul cluster, if this command has bootstrapped its ACL
+    /// system.
     bootstrap_token: Option<String>,
-    /// Consul's servers. They are recorded once they are verified to be empty, or by an undo.
+    /// The Consul servers that are to take over from Tribune. This is filled in once they are known
+    /// to have no data of their own, or when `migrate back -undo` looks for servers to stop.
     servers: Servers,
-    /// The Raft ids of Consul's servers, once they are verified to be empty.
+    /// The Raft ids of the new Consul servers. This stays empty until they are known to have no
+    /// data of their own.
     server_ids: Vec<String>,
-    /// True only while Consul's servers have the prepared query that marks them as holding the copy
-    /// of Tribune's data.
+    /// True if `migrate back` has restored Tribune's data into Consul's servers, and has marked
+    /// them with a prepared query. It is reset before each further restore, which removes that
+    /// query.
     #[serde(default)]
     is_marked: bool,
-    /// True once the final checks have passed, so that only the marker query remains to be removed.
+    /// True once `migrate back` has verified that the agents reach Consul's servers. Only the
+    /// cleanup then remains.
     #[serde(default)]
     is_verified: bool,
     /// The wall-clock time at which Tribune was asked to stop accepting writes.
@@ -153,8 +161,9 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 let tribune = tribune.with_retries(crate::timeout(flags, false)?);
                 undo(console, flags, &directory, journal, &tribune, &consul).await
             }
-            // `has_returned` rules out servers that were wiped after the checks had passed, since
-            // those would not be in the pool.
+            // An earlier run has verified the migration, so only the cleanup is left.
+            // `has_returned` guards against Consul servers whose data was erased since then,
+            // because they would not be in the gossip pool.
             Some(journal) if journal.is_verified && has_returned => {
                 driver::conclude(console, &directory, &journal, &consul).await
             }
@@ -182,10 +191,10 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     })
 }
 
-/// Why a way back stopped before it was complete.
+/// Why the migration from Tribune back to Consul stopped before it was complete.
 #[derive(Debug)]
 enum WayBackError {
-    /// Running the command again can continue the way back.
+    /// Running `migrate back` again can continue the migration.
     Resumable(Failure),
     /// Running the command again would not help. The message says what to do instead.
     WithAdvice(String),
@@ -209,8 +218,10 @@ impl WayBackError {
 const NO_CONSUL_LEADER: &str = "No way back is under way in this directory, and Consul's leader \
     does not answer. To give up an unfinished move, use `migrate run -undo`";
 
-/// Returns the error message for a Tribune cluster that is not serving. It has extra advice for
-/// servers rebuilt with `start_in_standby`, which are withdrawn although no move is under way.
+/// Returns the error message for a Tribune cluster that refuses writes. If the cluster is hidden
+/// from Consul's agents (`Mode::Withdrawn`) and no Consul server is alive, the message has extra
+/// advice. Servers that were reinstalled without data and have `start_in_standby` begin in that
+/// mode, although no migration is under way.
 fn not_serving(report: &ModeReport) -> String {
     let halt = Halt::NotServing;
     if report.mode != Mode::Withdrawn || !servers::alive_in_pool(report).is_empty() {
@@ -222,8 +233,9 @@ fn not_serving(report: &ModeReport) -> String {
     )
 }
 
-/// Fails if a `migrate back` has paused Tribune and is unfinished. A move must not start then,
-/// because Consul may have only the older data from the rehearsal of the restore.
+/// Fails if an unfinished `migrate back` has made Tribune refuse writes. A migration from Consul to
+/// Tribune must not start then, because Consul may have only an outdated trial snapshot of
+/// Tribune's data.
 pub(crate) fn refuse_if_under_way(directory: &Directory) -> Result<(), Failure> {
     match directory
         .load::<Journal>(JOURNAL)?
@@ -237,8 +249,9 @@ pub(crate) fn refuse_if_under_way(directory: &Directory) -> Result<(), Failure> 
     }
 }
 
-/// Removes the marker and the journal of a `migrate back` that has joined Consul's servers to the
-/// pool, but has not passed its final checks. A new move makes them obsolete.
+/// Cleans up after a `migrate back` that joined Consul's servers to the gossip pool, but never
+/// finished. It deletes that command's progress file, and the prepared query with which it marked
+/// the servers. Both are obsolete once a new migration to Tribune starts.
 pub(crate) async fn forget_if_joined(
     directory: &Directory,
     consul: &Client,
@@ -399,15 +412,17 @@ struct Ports {
     serf_lan: u16,
 }
 
-/// Chooses the new gossip port of Consul's servers. It must not be in `used`, because agents may
-/// try to join any port that a member uses or has used.
+/// Chooses a gossip port for Consul's new servers that is not in `used`. Agents may try to join any
+/// port that a member uses or has used, and would then pull the servers into the gossip pool before
+/// they have Tribune's data.
 fn choose_port(given: Option<&str>, used: &BTreeSet<u16>) -> Result<u16, Failure> {
     let is_new = |port: &u16| *port > 0 && !used.contains(port);
     let port = match given {
         Some(text) => text.parse().ok().filter(is_new),
         None => {
-            // Start at the highest port of an earlier `migrate back`, since `retry_join` may still
-            // name the lower ones too.
+            // If an earlier `migrate back` has picked a port, search upwards from the highest one
+            // in `used`. A lower port may look free, but still be named in some agent's
+            // `retry_join`.
             let last = used
                 .range(GOSSIP_PORT_MIN..=GOSSIP_PORT_USUAL_MAX)
                 .next_back();
@@ -459,7 +474,8 @@ fn contact_in_pool(report: &ModeReport, new_servers: &Servers) -> Contact {
     }
 }
 
-/// Fails if an undo could lose writes that Consul has accepted, unless `-force` is given.
+/// Fails if `migrate back -undo`, which returns to Tribune's data, could lose writes that Consul
+/// has accepted. `-force` skips this check.
 fn check_undo(
     flags: &Parsed,
     mode: Mode,
@@ -481,7 +497,8 @@ async fn undo(
     tribune: &Tribune,
     consul: &Client,
 ) -> Result<(), Failure> {
-    // Once Tribune was paused, it needs a leader in order to serve after Consul's servers stop.
+    // If `migrate back` has made Tribune refuse writes, only a Tribune leader can enable them
+    // again. So make sure that there is a leader before stopping Consul's servers.
     let needs_leader = journal.progress != Progress::Prepared;
     let report = tribune
         .believable_report(|report| report.has_leader || !needs_leader)
@@ -489,8 +506,9 @@ async fn undo(
     if report.mode != Mode::Serving && journal.progress == Progress::Prepared {
         return Err(Failure::text(Halt::NotServing.to_string()));
     }
-    // Only a withdrawn cluster can lose the agents to another one. Before the withdrawal, refusing
-    // the undo would only prolong the outage.
+    // In `Mode::Withdrawn`, Consul's agents do not know this cluster's servers, and could end up
+    // with another Tribune cluster in the gossip pool. In the other modes they still know them, so
+    // failing here would only prolong the outage.
     if report.mode == Mode::Withdrawn {
         tribune.refuse_other_clusters().await?;
     }
@@ -511,8 +529,9 @@ async fn undo(
         let found = fresh::find(consul, directory, &report, journal.gossip_port).await?;
         journal.servers.extend(found);
     }
-    // Do not watch servers that the pool already lists. A server with such a name may have failed
-    // before the new ones were found to be apart, so its entry does not show that they joined.
+    // The loop below watches for the servers in `watched` to appear in the gossip pool. Leave out
+    // the names that the pool already lists. Such an entry may belong to a failed, older server
+    // with the same name, so it does not show that the new server has joined.
     let mut watched = journal.servers.clone();
     watched.retain(|name, _| {
         report
@@ -537,8 +556,9 @@ async fn undo(
             let running = stops
                 .ask_for_rest(console, &journal.servers, flags.list("stopped"), is_stopped)
                 .await?;
-            // Check again in every round. Once Consul's servers have the pool's gossip key, any
-            // agent can pull them into the pool until they have stopped.
+            // Check on every iteration that Consul cannot have accepted writes. Once its servers
+            // have the gossip key of the agents' pool, any agent can join them to that pool for as
+            // long as they are running.
             let report = self::report(tribune, journal.progress).await?;
             let contact = contact_in_pool(&report, &watched);
             check_undo(flags, report.mode, contact, journal.progress)?;
