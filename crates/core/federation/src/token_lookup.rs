@@ -13,13 +13,15 @@ use crate::context::command;
 /// The next step in looking up an unknown token.
 #[derive(Debug)]
 pub enum Lookup {
-    /// The lookup is over: the token has either arrived, or will never be copied.
+    /// There is nothing more to do. The token is already in this datacenter, or will never be
+    /// replicated from the primary.
     Done,
-    /// The replication stream will deliver the token, or a policy that the token needs.
+    /// Wait for replication from the primary, which will deliver the unknown token or a policy that
+    /// the token needs.
     Wait,
     Store(Command),
-    /// The replication stream is already past the primary's answer, so the token may have been
-    /// deleted since.
+    /// Ask the primary for the token again. Replication has already delivered changes that are
+    /// newer than the primary's answer, so the token may have been deleted since that answer.
     AskAgain,
 }
 
@@ -36,7 +38,8 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
     let Some(token) = answer.rows.first() else {
         return Lookup::Done;
     };
-    // Just after the start or an upgrade, the leader is about to add the stream.
+    // Just after a datacenter has started or been upgraded, its ACL replication may not be set up
+    // yet. The leader is about to set it up, so a secondary waits.
     let Some(stream) = copies.streams().get(&CopyScope::Access) else {
         return if context.is_primary() {
             Lookup::Done
@@ -76,8 +79,9 @@ fn is_local_here(context: ServerContext<'_>, id: &RowId) -> bool {
     context.view.acl().get(*kind, id).is_some()
 }
 
-/// Decides the next step for a token from a primary that records no lineage. The token is not
-/// stored until all its policies and roles are here, because a missing one may deny something.
+/// Decides what to do with a token that was fetched from a primary that runs an older version of
+/// Tribune. The token is not stored until all its policies and roles have been replicated, because
+/// a missing one may deny something.
 pub fn earlier_step(context: ServerContext<'_>, token: &AclRow) -> Lookup {
     let tables = context.view.acl();
     let is_missing =

@@ -19,71 +19,83 @@ use tribune_state::copies::{
     VersionedRow,
 };
 
-/// How the history of a source relates to the rows that a copy holds.
+/// Whether the rows that this datacenter has replicated so far share a history with the current
+/// data of the source datacenter. This determines which of the source's writes are trusted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SourceRelation {
-    /// The copy has nothing to lose by trusting the source: the two share a history, this is the
-    /// first copy, or the source already has every row of the copy.
+    /// Replicating from the source datacenter cannot lose local data. Either the two datacenters
+    /// share a history, or this is the first replication, or the source already has every local
+    /// row.
     Related,
-    /// An earlier version of Tribune copied the rows from this source without recording lineage.
+    /// An older version of Tribune replicated the local rows from the same source datacenter. That
+    /// version did not record which of the source's writes it had seen.
     Unrecorded,
-    /// The source was restored from an unrelated backup. Only its writes in the given era, which
-    /// began with the restore, are known to be new.
+    /// The datacenter that this one replicates from was restored from an unrelated backup. Only its
+    /// writes since that restore are known to be new. The `Era` identifies that part of its log.
     RestoredFromElsewhere(Era),
-    /// The source has lost its data, or belongs to another cluster.
+    /// The datacenter that this one replicates from has lost its data, or is a different cluster
+    /// than before.
     Foreign,
 }
 
-/// What the source's answer says about one row.
+/// The state of one row in the source datacenter, according to its reply to a replication request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SourceState<'a> {
     Present(&'a VersionedRow),
-    /// The source reports that the given write deleted the row.
+    /// The source datacenter reports that it has deleted this row. The value identifies the write
+    /// that deleted it.
     Deleted(EpochIndex),
-    /// The source lacks the row, but reports no deletion. It may never have had the row.
+    /// The source datacenter lacks this row, but reports no deletion. It may never have had the
+    /// row.
     Absent,
 }
 
-/// One row, as the copy and the source each have it.
+/// The two versions of a replicated row: the local one (`copy`), and the one in the datacenter that
+/// it is replicated from (`source`).
 pub(crate) struct RowPair<'a> {
     pub id: &'a RowId,
     pub copy: Option<&'a VersionedRow>,
     pub source: SourceState<'a>,
-    /// The conflict that the copy recorded when it last kept its own side of this row.
+    /// The unresolved replication conflict for this row, if any. It was recorded when this
+    /// datacenter last kept its own version instead of taking the source datacenter's.
     pub open_conflict: Option<&'a Conflict>,
 }
 
-/// What a copy does with a row that differs from the source's.
+/// What a replicating datacenter does when its version of a row differs from the version in the
+/// source datacenter.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// The copy takes the source's row, or its deletion.
+    /// Make the local row match the source datacenter, by overwriting or deleting it.
     Follow,
-    /// The copy takes the source's row or its deletion, although that may undo a write. It records
-    /// the row that it loses as a conflict.
+    /// Make the local row match the source datacenter, although that may undo a write. The
+    /// discarded local version is recorded as a conflict, for an operator to review.
     Overrule,
-    /// The copy leaves its row as it is, and records a conflict.
+    /// Leave the local row as it is, and record the difference as a conflict for an operator to
+    /// resolve.
     Keep,
-    /// The copy keeps its intentions, but applies some of the source's changes to them. The value
-    /// is the resulting entry, or `None` if no intention is left.
+    /// Merge the local `service-intentions` entry with the source datacenter's, instead of choosing
+    /// one as a whole. The value is the merged entry, or `None` if no intention is left.
     Merge(Option<EntryRow>),
 }
 
-/// The facts that apply to all rows in one answer from the source.
+/// The context for comparing local rows with the rows in one replication reply from the source
+/// datacenter. It is the same for every row in the reply.
 pub(crate) struct Comparison<'a> {
     pub relation: SourceRelation,
     pub copies: &'a CopyTables,
     pub seen_by_copy: Lineage,
     pub seen_by_source: &'a Lineage,
-    /// The intentions that the source has deleted, except for the deletions that the copy has
-    /// already seen and applied.
+    /// The intentions that the source datacenter has deleted, except for deletions that this
+    /// datacenter has already replicated.
     pub deleted_intentions: SortedSet<&'a IntentionId>,
-    /// True if the answer contains only the changes since the previous answer. Every row without a
-    /// conflict was then equal on both sides before these changes.
+    /// True if the source datacenter has sent only the changes since its previous reply. Before
+    /// these changes, every row was equal in both datacenters, unless a conflict is recorded for
+    /// it.
     pub is_incremental: bool,
 }
 
 impl Comparison<'_> {
-    /// Decides what the copy does with a row that is not the same on both sides.
+    /// Decides what to do with a local row that differs from the row in the source datacenter.
     pub fn verdict(&self, pair: &RowPair<'_>) -> Verdict {
         if self.is_ordinary_change(pair) {
             return Verdict::Follow;
@@ -100,13 +112,14 @@ impl Comparison<'_> {
         self.apply_source_deletions(pair, verdict)
     }
 
-    /// Returns true if the source's row is a write that the copy has not seen.
+    /// Returns true if this datacenter has not yet seen the write that produced `source_row` in the
+    /// source datacenter.
     pub fn is_new(&self, id: &RowId, source_row: &VersionedRow) -> bool {
         !self.seen_by_copy.knows(id, source_row.version.changed)
     }
 
-    /// Returns true if the copy's row is known to come from this source, so that the copy can
-    /// follow without comparing versions.
+    /// Returns true if the local row is known to have been replicated from the current source
+    /// datacenter. The source's change can then be applied without comparing versions.
     fn is_ordinary_change(&self, pair: &RowPair<'_>) -> bool {
         if pair.open_conflict.is_some() {
             return false;
@@ -114,28 +127,31 @@ impl Comparison<'_> {
         if self.is_incremental {
             return true;
         }
-        // Rows that were copied without lineage have no versions to compare. The copy trusts the
-        // source, except that it does not take back a revoked token.
+        // Rows that an older version of Tribune replicated have no version numbers to compare. So
+        // the source datacenter's row is accepted, unless that would bring back a revoked token.
         self.relation == SourceRelation::Unrecorded && !self.copies.was_revoked(pair.id)
     }
 
-    /// Returns true if the copy holds the row, and the source has seen that version of it.
+    /// Returns true if the row exists locally, and the source datacenter has seen the write that
+    /// last changed the local row.
     fn source_has_seen_version(&self, pair: &RowPair<'_>) -> bool {
         pair.copy
             .is_some_and(|copy| self.seen_by_source.knows(pair.id, copy.version.changed))
     }
 
-    /// Returns true if the source has seen the write that created the copy's row. If such a source
-    /// lacks the row now, it must have deleted it.
+    /// Returns true if the source datacenter has seen the write that created the local row. If so,
+    /// and the source lacks the row, then the source must have deleted it.
     fn source_has_seen_creation(&self, pair: &RowPair<'_>) -> bool {
         pair.copy
             .is_some_and(|copy| self.seen_by_source.knows(pair.id, copy.version.created))
     }
 
-    /// Returns true if the source holds its row in full knowledge of the copy's version.
+    /// Returns true if the source datacenter has seen the local version of the row, and
+    /// `source_row` takes that version into account. Replacing the local row then loses no write by
+    /// accident.
     fn supersedes_copy(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> bool {
-        // A restore can add permissions to a token without changing its version, so equal versions
-        // do not prove that the source has seen the copy's token.
+        // A restore can add permissions to a token without changing its version. So equal versions
+        // do not prove that the source datacenter has seen the token as it is stored locally.
         let is_token = matches!(pair.id, RowId::Acl(AclKind::Token, _));
         let has_same_version = pair
             .copy
@@ -146,8 +162,9 @@ impl Comparison<'_> {
         self.source_has_seen_version(pair) && !is_other_branch(pair.copy, source_row)
     }
 
-    /// Returns false for a write that the copy has not seen, but that may still be older than the
-    /// copy's rows, because it comes from an unrelated history.
+    /// Returns true if a write from the source datacenter can be assumed to be recent when this
+    /// datacenter sees it for the first time. A write from an unrelated cluster or backup cannot,
+    /// because it may be older than the local rows.
     fn trusts(&self, write: EpochIndex) -> bool {
         match self.relation {
             SourceRelation::Related | SourceRelation::Unrecorded => true,
@@ -156,19 +173,22 @@ impl Comparison<'_> {
         }
     }
 
-    /// Decides about a row that the source has. `is_later` is the result of `supersedes_copy`.
+    /// Decides whether to take, reject or merge `theirs`, the source datacenter's version of a row.
+    /// `is_later` is the result of `supersedes_copy`.
     fn for_write(&self, pair: &RowPair<'_>, theirs: &VersionedRow, is_later: bool) -> Verdict {
         let verdict = if !is_later {
             self.for_conflicting_write(pair, theirs)
         } else if self.is_new(pair.id, theirs) {
             Verdict::Follow
         } else {
-            // The source has seen the copy's version, and yet it holds an older one.
+            // The source datacenter has seen the local version of the row, but has kept an older
+            // version.
             Verdict::Overrule
         };
 
-        // Lineage tracks whole entries, so it misses the deletion of a single intention. Whatever
-        // the verdict is, an allowing intention that either side has deleted must stay deleted.
+        // Writes are tracked per configuration entry, so the comparison above misses the deletion
+        // of a single intention within an entry. Whichever entry was chosen, an `allow` intention
+        // that either datacenter has deleted must stay deleted.
         let Some(source_entry) = intentions(Some(theirs)) else {
             return verdict;
         };
@@ -197,15 +217,18 @@ impl Comparison<'_> {
         }
     }
 
-    /// Decides about a source row that does not supersede the copy's row, or that the copy lacks.
+    /// Decides whether to take, reject or merge the source datacenter's row in two cases: the row
+    /// does not exist locally, or the source's row may not take the local version into account.
     fn for_conflicting_write(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> Verdict {
-        // The copy has already seen this write, so its own state is the more recent one.
+        // This datacenter has seen the write that produced `source_row` before, so the local state
+        // is the more recent one.
         if !self.is_new(pair.id, source_row) {
             return Verdict::Keep;
         }
 
         let is_trusted = self.trusts(source_row.version.changed);
-        // A change to a row that was deleted here must not bring the row back.
+        // If this datacenter has deleted the row, an update from the source datacenter must not
+        // bring it back.
         let may_revive_row = self.may_have_deleted(pair, source_row);
         let is_new_row = pair.copy.is_none() && !may_revive_row;
         if is_trusted && is_new_row {
@@ -234,25 +257,28 @@ impl Comparison<'_> {
         }
         match pair.open_conflict {
             Some(conflict) if only_relabels(conflict, source_row, pair.copy) => Verdict::Keep,
-            // The operator was told about the conflict, and has written the row since then.
+            // The operator was told that the two datacenters disagree on this row, and has since
+            // written it in the source datacenter. That write counts as the operator's decision.
             Some(_) => Verdict::Follow,
-            // Any change to an ACL row may remove a permission, so it takes effect.
+            // The source datacenter's change to an ACL row may revoke a permission. Ignoring it
+            // would be unsafe, so it overwrites the conflicting local version.
             None if is_acl_row(pair.id) => Verdict::Overrule,
             None => Verdict::Keep,
         }
     }
 
-    /// Decides about a row whose deletion the source reports.
+    /// Decides whether to delete a local row that the source datacenter reports as deleted.
     fn for_deleted_row(&self, pair: &RowPair<'_>, deletion: EpochIndex) -> Verdict {
         if self.source_has_seen_version(pair) {
             return Verdict::Follow;
         }
 
-        // A copy can learn the lineage of a deletion from a third datacenter and still hold the
-        // row, so even a deletion that is not new may have to be applied.
+        // This datacenter may have heard of the deletion through a third datacenter, and still have
+        // the row. So even a deletion that it has seen before may have to be applied.
         let is_new_deletion = !self.seen_by_copy.knows(pair.id, deletion);
         if is_acl_row(pair.id) {
-            // An ACL id identifies a single row, so whoever deleted that id meant the copy's row.
+            // ACL ids are unique, so the row that the source datacenter deleted is the same as the
+            // local one. The local row is therefore deleted in both cases.
             return if is_new_deletion {
                 Verdict::Follow
             } else {
@@ -268,12 +294,14 @@ impl Comparison<'_> {
         Verdict::Keep
     }
 
-    /// Decides about a row that the source lacks without reporting a deletion. Only the source's
-    /// lineage can tell whether it has deleted the row or never had it.
+    /// Decides whether to delete a local row that is missing in the source datacenter, which
+    /// reports no deletion. The source may have deleted the row, or never had it. Only its record
+    /// of the writes that it has seen can tell which.
     fn for_absent_row(&self, pair: &RowPair<'_>) -> Verdict {
         if self.source_has_seen_version(pair) {
-            // If a conflict is open, the source has settled the same difference in its own way,
-            // and was then promoted.
+            // The source datacenter has seen this row and dropped it. If a conflict is still
+            // recorded here, the source resolved the same conflict in its own way, and was then
+            // promoted to primary.
             return if pair.open_conflict.is_some() {
                 Verdict::Overrule
             } else {
@@ -281,13 +309,15 @@ impl Comparison<'_> {
             };
         }
 
-        // The source has deleted an earlier version of this ACL row, which counts as a revocation.
+        // The source datacenter once had this ACL row, so it must have deleted it. That revokes
+        // access, so the local row is deleted too, although the source never saw its latest change.
         if is_acl_row(pair.id) && self.source_has_seen_creation(pair) {
             return Verdict::Overrule;
         }
 
-        // The source still had the row when the conflict was recorded. That proves a deletion only
-        // if the source remembers that write, because another restore could have lost the row too.
+        // If the source datacenter had the row when a conflict was recorded for it, it may have
+        // deleted the row since. But a restore from a backup could also have lost the row. So
+        // assume a deletion only if the source's history still includes the write of that row.
         let has_deleted_conflicting_row = previous_source_row(pair)
             .is_some_and(|row| self.seen_by_source.knows(pair.id, row.version.changed));
         if has_deleted_conflicting_row {
@@ -296,9 +326,11 @@ impl Comparison<'_> {
         Verdict::Keep
     }
 
-    /// Decides about a row that the source has deleted without having seen the copy's version.
+    /// Decides what to keep of a local row that the source datacenter has deleted without having
+    /// seen the latest local change.
     fn for_conflicting_deletion(&self, pair: &RowPair<'_>) -> Verdict {
-        // A deletion that follows a reported conflict counts as the operator's decision.
+        // If a conflict was already reported for this row, assume that the operator deleted the row
+        // in the source datacenter in order to resolve that conflict.
         let is_operator_decision =
             pair.open_conflict.is_some() && self.relation != SourceRelation::Foreign;
 
@@ -321,8 +353,8 @@ impl Comparison<'_> {
         Verdict::Merge(merge::only_denies(copy_entry))
     }
 
-    /// Returns true if the copy lacks an ACL row or a configuration entry, and the reason may be
-    /// that it was deleted here.
+    /// Returns true if an ACL row or a configuration entry is missing in this datacenter, and may
+    /// have been deleted here rather than not yet replicated.
     fn may_have_deleted(&self, pair: &RowPair<'_>, source_row: &VersionedRow) -> bool {
         if pair.copy.is_some() || matches!(pair.id, RowId::Key(_)) {
             return false;
@@ -333,7 +365,8 @@ impl Comparison<'_> {
             || !self.trusts(created)
     }
 
-    /// Returns true if an intention was deleted here, and the source's entry may not reflect that.
+    /// Returns true if this datacenter has deleted `intention`, and the source datacenter's entry
+    /// (`source_row`) may not take that deletion into account.
     fn source_missed_deletion(
         &self,
         pair: &RowPair<'_>,
@@ -348,8 +381,9 @@ impl Comparison<'_> {
         }
     }
 
-    /// Adjusts the verdict for a row that the source lacks. If the copy would keep an entry of
-    /// intentions, that entry still loses the allowing intentions that the source has deleted.
+    /// Adjusts `verdict` for a row that is missing in the source datacenter. If `verdict` keeps a
+    /// local `service-intentions` entry, the `allow` intentions that the source has deleted are
+    /// still removed from that entry.
     fn apply_source_deletions(&self, pair: &RowPair<'_>, verdict: Verdict) -> Verdict {
         let kept_entry = match &verdict {
             Verdict::Follow | Verdict::Overrule => None,
@@ -364,8 +398,8 @@ impl Comparison<'_> {
         }
     }
 
-    /// Returns `entry` without the allowing intentions that the source has deleted and has not
-    /// written again.
+    /// Returns `entry` without the `allow` intentions that were deleted in the datacenter that this
+    /// one replicates from. An intention stays if that datacenter has written it again.
     fn without_source_deletions(
         &self,
         entry: &EntryRow,
@@ -378,7 +412,8 @@ impl Comparison<'_> {
     }
 }
 
-/// Builds the conflict that a copy records when it keeps its own side of a row.
+/// Builds the conflict record for an operator, for when this datacenter keeps its own version of a
+/// row instead of the source datacenter's. `has_copy` is true if the row exists locally.
 pub(crate) fn conflict(has_copy: bool, source: Option<&VersionedRow>) -> Conflict {
     let kind = match (has_copy, source) {
         (true, None) => ConflictKind::OnlyHere,
@@ -391,13 +426,15 @@ pub(crate) fn conflict(has_copy: bool, source: Option<&VersionedRow>) -> Conflic
     }
 }
 
-/// Returns the row that the source had when the open conflict was recorded.
+/// If a replication conflict is recorded for this row, returns the version that the source
+/// datacenter had at the time of the conflict.
 fn previous_source_row<'a>(pair: &RowPair<'a>) -> Option<&'a VersionedRow> {
     pair.open_conflict?.other.as_ref()
 }
 
-/// Returns true if the source has changed only the name or the description of an ACL row since the
-/// conflict was recorded, and the permissions still differ. Such a write settles nothing.
+/// Returns true if, since `conflict` was recorded, the source datacenter has changed only the name
+/// or the description of an ACL row. The permissions must also still differ from those of the local
+/// row (`copy`). Such a cosmetic edit does not count as resolving the conflict.
 fn only_relabels(
     conflict: &Conflict,
     source_row: &VersionedRow,
@@ -426,8 +463,11 @@ fn has_same_details(row: &AclRow, other: &AclRow) -> bool {
     with_other_details.has_content_of(row)
 }
 
-/// Returns true if the source's row is on a branch that the copy's row is not on. Such a row may
-/// lack writes that the source's lineage includes. Branch 0 means that a row has never branched.
+/// Returns true if `source_row` may lack writes to the local row, even though the source datacenter
+/// has seen those writes.
+///
+/// When a datacenter rejects a replicated write, it gives its own row a random `branch` number,
+/// which later versions inherit. The number is 0 if that has never happened.
 fn is_other_branch(copy: Option<&VersionedRow>, source_row: &VersionedRow) -> bool {
     let source_branch = source_row.version.branch;
     let copy_branch = copy.map_or(0, |copy| copy.version.branch);

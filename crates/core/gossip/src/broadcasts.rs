@@ -106,8 +106,10 @@ impl Broadcasts {
     }
 
     /// Returns the next messages that fit into `free` bytes, counting a length prefix for each.
-    /// Topics after `last` are skipped. A message leaves the queue once it has been sent as many
-    /// times as `sends_max` returns for its topic.
+    ///
+    /// Each message has a category, its `Topic`. Categories are sent in the order of that enum, up
+    /// to and including `last`. A message leaves the queue once it has been sent as many times as
+    /// `sends_max` returns for its category.
     pub fn take(
         &mut self,
         mut free: usize,
@@ -126,7 +128,9 @@ impl Broadcasts {
                 selected.push(position);
                 from = Bound::Excluded(position);
             } else {
-                // Skip the messages with the same topic and send count that are also too long.
+                // This message does not fit into the remaining space. The queue is sorted by
+                // category, send count and descending length, so jump past the neighbors that do
+                // not fit either.
                 let first = Position {
                     bytes: Reverse(bytes_max),
                     id: Reverse(u64::MAX),

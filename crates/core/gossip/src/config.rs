@@ -76,9 +76,10 @@ pub struct Timing {
     /// How often this node exchanges its whole state with one other node. The interval grows in
     /// pools of more than 32 nodes.
     pub push_pull_interval: Duration,
-    /// The number of probe intervals that a suspected node has to answer, which is multiplied by
-    /// the base-32 logarithm of the pool size. Until other nodes confirm the suspicion, the time is
-    /// `suspicion_max_mult` times as long. Default: 3 (memberlist: 4, with a base-10 logarithm).
+    /// Sets how long a suspected node has to answer before it is declared dead. The time is
+    /// `suspicion_mult` probe intervals, multiplied by the base-32 logarithm of the pool size (at
+    /// least 1). Until other nodes confirm the suspicion, the time is `suspicion_max_mult` times as
+    /// long. Default: 3 (memberlist: 4, with a base-10 logarithm).
     pub suspicion_mult: u32,
     pub suspicion_max_mult: u32,
     /// A broadcast is sent this many times, multiplied by the base-10 logarithm of the pool size.

@@ -34,8 +34,8 @@ pub(crate) fn send_to_all(state: &mut State, parts: Vec<Vec<u8>>) {
     }
 }
 
-/// Sends queued broadcasts on their own, in several packets if necessary. Topics after `last` are
-/// skipped.
+/// Sends queued broadcasts in dedicated packets, rather than piggybacked on probes. Only the
+/// message categories up to and including `last`, in the order of the `Topic` enum, are sent.
 fn send_broadcasts(state: &mut State, to: SocketAddr, last: Topic) {
     let capacity = packet_capacity(state);
     let mut parts = Vec::new();
@@ -111,9 +111,9 @@ pub(crate) fn on_due(state: &mut State) {
         .nodes
         .next_for_gossip(state.timing.gossip_nodes, is_wanted)
     {
-        // A member that another node has removed receives only the messages that it must refute if
-        // it is still running. An event has few retransmissions, and each one that goes to a
-        // stopped node is wasted.
+        // A member that was forced to leave has probably stopped. It gets only liveness messages
+        // and join or leave intents, so that it can refute its removal if it is still running. It
+        // gets no events, because that would waste their few retransmissions.
         let last = if state.members.has_left(&name) {
             Topic::Intent
         } else {
@@ -128,7 +128,8 @@ fn take_broadcasts(state: &mut State, free: usize, last: Topic) -> Vec<Vec<u8>> 
     // The number of decimal digits in the pool size stands in for its base-10 logarithm.
     let digits = (others + 1).ilog10() + 1;
     let mult = state.timing.retransmit_mult;
-    // In a small pool, a broadcast is sent often enough to go to every node once.
+    // As in memberlist, a broadcast is sent `mult * digits` times. In a small pool, that is raised
+    // to one send for each other node, up to `2 * mult` sends.
     let sends_max = (mult * digits).max(others.min(2 * mult));
     state.broadcasts.take(free, last, |topic| {
         if topic == Topic::OldLiveness {

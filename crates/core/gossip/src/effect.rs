@@ -74,7 +74,8 @@ pub enum Notice {
     Refused { from: SocketAddr, error: WireError },
 }
 
-/// Identifies an exchange that this node began.
+/// Identifies a TCP request that this node has sent to another node, so that the reply can be
+/// matched to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ExchangeId(pub(crate) u64);
 

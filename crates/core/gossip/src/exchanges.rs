@@ -111,8 +111,9 @@ fn ping_namesake(state: &mut State, to: SocketAddr, conflict: Conflict) {
     open(state, to, message, Purpose::CheckConflict(conflict, to));
 }
 
-/// Continues a conflict check after `from` has answered. The new address is pinged first, and then
-/// the known address, unless that is this node's own.
+/// Handles a ping reply while checking whether two running nodes have the same name. The newcomer
+/// (`conflict.other`) is pinged first, and then the known holder of the name (`conflict.address`),
+/// unless the holder is this node. If both are running, the conflict is reported.
 fn on_namesake_answer(state: &mut State, from: SocketAddr, conflict: Conflict) {
     if from == conflict.address || conflict.name == state.local.name {
         let Conflict {
@@ -154,7 +155,8 @@ fn open(state: &mut State, to: SocketAddr, message: Vec<u8>, purpose: Purpose) {
     });
 }
 
-/// Handles the end of an exchange that this node opened: either the reply, or why there is none.
+/// Handles the outcome of a TCP request that this node sent to another node: either the reply, or
+/// the reason why there is none.
 pub(crate) fn on_reply(state: &mut State, id: ExchangeId, reply: Result<&[u8], String>) {
     let Some(purpose) = state.exchanges.open.remove(&id) else {
         return;
@@ -247,8 +249,9 @@ pub(crate) fn on_request(state: &mut State, from: SocketAddr, request: &[u8]) ->
         Ok(reply) => reply?,
         Err(error) => {
             state.notice(Notice::Refused { from, error });
-            // Only a key mismatch is explained to the sender. A node of another pool learns
-            // nothing.
+            // The sender gets an error message only if its encryption does not match this node's.
+            // After any other error, such as a request meant for another pool, the connection is
+            // closed without a reply.
             let is_key_mismatch = matches!(
                 error,
                 WireError::NoKey | WireError::NotEncrypted | WireError::OtherKey
@@ -279,8 +282,9 @@ fn answer(state: &mut State, request: &[u8]) -> Result<Option<Vec<u8>>, WireErro
             }
             let reply = describe(state, request.is_join);
             merge(state, &request, Topic::Liveness)?;
-            // A new node that knows only itself says nothing about the pool. When its first packet
-            // arrives, this node asks it for what it has learned by then.
+            // A sender that lists only itself has told this node nothing about the pool, so this
+            // node does not count as joined yet. It requests the sender's state again when the
+            // first UDP packet from the sender arrives.
             if request.nodes.len() > 1 && partner_of(state, &request).is_some() {
                 mark_joined(state);
             }
@@ -333,9 +337,12 @@ fn describe(state: &State, is_join: bool) -> Vec<u8> {
     .encode()
 }
 
-/// Returns the first address in a push/pull message if none of its nodes has an allowed address.
-/// The sender may have connected from an address other than the one that it advertises, and it must
-/// not learn about the pool.
+/// If no node in a push/pull message has an address in the allowed networks, returns the first
+/// address, so that the request can be refused.
+///
+/// Checking the connection's address is not enough, because a forbidden node may connect from an
+/// address other than the one that it advertises. The reply would then reveal the pool's members to
+/// it.
 fn forbidden_address(state: &mut State, other: &PushPull<'_>) -> Option<IpAddr> {
     for entry in &other.nodes {
         if state.allows(entry.node.address.ip()) {
@@ -406,7 +413,8 @@ fn check_tags(state: &State, other: &PushPull<'_>) -> Result<(), JoinConflict> {
     Ok(())
 }
 
-/// Checks that no new node has a different value for `tag` than this node.
+/// Checks that the nodes which a join would add to the pool agree with this node on the value of
+/// `tag`. A node that lacks the tag passes.
 fn check_shared_tag(
     state: &State,
     tag: &'static str,
@@ -476,9 +484,11 @@ fn check_unique_tag(
     Ok(())
 }
 
-/// Handles a reply that lists this node's name at a different address. This node then announces a
-/// higher incarnation than that entry has, so that the pool switches to the new address once the
-/// old one has failed. If the entry is still alive, it is reported as the holder of the name.
+/// Handles the case that a push/pull reply lists this node's name at a different address. This node
+/// then announces itself with a higher incarnation, so that the pool switches to this node's
+/// address once the listed one has failed.
+///
+/// If the listed node is still alive, the pool's caller is told which address is using the name.
 fn reclaim_own_name(state: &mut State, reply: &PushPull<'_>) {
     let namesake = reply
         .nodes
@@ -512,8 +522,9 @@ fn partner_of(state: &State, sent: &PushPull<'_>) -> Option<NodeName> {
     sent.nodes.first().map(|entry| entry.node.node.into())
 }
 
-/// Merges another node's state into this node's state. Any live nodes that are new to this node are
-/// broadcast under `topic`, which reflects whether the rest of the pool already knows them.
+/// Merges another node's state into this node's state. Live nodes that this node did not know are
+/// broadcast with the priority `topic`. Callers pass a low priority if the rest of the pool
+/// probably knows those nodes already.
 fn merge(state: &mut State, other: &PushPull<'_>, topic: Topic) -> Result<(), WireError> {
     let user_state = match other.user_state {
         // A node that runs memberlist without serf sends no user state.
@@ -534,7 +545,9 @@ fn merge(state: &mut State, other: &PushPull<'_>, topic: Topic) -> Result<(), Wi
         match liveness {
             Liveness::Alive => liveness::on_alive(state, node, topic),
             Liveness::Left => liveness::on_dead(state, &accusation(node.node)),
-            // The node may still be reachable from here, so it gets a chance to refute the claim.
+            // The sender considers the listed node suspect or dead, but that node may still be
+            // reachable from here. So it is only suspected, which gives it a chance to refute the
+            // accusation.
             Liveness::Suspect | Liveness::Dead => {
                 liveness::on_suspect(state, &accusation(&own_name));
             }
@@ -543,7 +556,8 @@ fn merge(state: &mut State, other: &PushPull<'_>, topic: Topic) -> Result<(), Wi
     members::merge(state, &user_state)
 }
 
-/// Records that this node has received another node's state, and reports that the first time.
+/// Records that this node has received another node's full state. The first call also emits
+/// `Effect::KnowsPool`.
 fn mark_joined(state: &mut State) {
     if !state.exchanges.has_joined {
         state.exchanges.has_joined = true;

@@ -23,8 +23,9 @@ use crate::wire::query::{
 /// Source: Consul 2.1 documentation, `keyring`.
 pub const RELAY_FACTOR_MAX: u8 = 5;
 
-/// Sends a key request to this member itself. The request also goes to all other members if both
-/// incoming and outgoing messages must be encrypted.
+/// Starts a keyring request, such as installing or listing gossip keys. This member always handles
+/// the request itself. The other members get it only if encryption is enforced in both directions,
+/// because a request may contain a key.
 pub(crate) fn ask(state: &mut State, id: u32, request: KeyRequest, relay_factor: u8) {
     let time = state.members.queries.clock.now();
     let asker = QueryOrigin {
@@ -55,8 +56,9 @@ pub(crate) fn on_query(state: &mut State, query: &QueryMessage<'_>) -> bool {
 
 fn may_pass_on(keyring: &Keyring, action: KeyAction) -> bool {
     if keyring.keys.is_empty() {
-        // Forwarding a list request is harmless: the request contains no key, and a member without
-        // keys cannot make it look authentic by encrypting it.
+        // Without encryption, an outsider may have forged the request. A request to list the keys
+        // is still safe to forward, because it contains no key. This member also forwards it in
+        // plain text, so a forged request cannot pass for an authenticated one.
         return action == KeyAction::List;
     }
     keyring.is_strict()

@@ -156,8 +156,9 @@ pub(crate) fn suspect(state: &mut State, accusation: &Accusation<'_>) -> bool {
     is_new
 }
 
-/// Sets the timer of a suspicion, early enough to leave time for the final probes before the
-/// deadline. Does nothing once those probes have begun.
+/// Sets the timer for the suspected node `name`. A suspect gets a few last probes before it is
+/// declared dead, so the timer fires early enough to leave time for them. Does nothing once those
+/// probes have begun.
 fn schedule_suspicion(state: &mut State, name: &str) {
     let suspicion = state
         .nodes
@@ -183,9 +184,9 @@ fn schedule_suspicion(state: &mut State, name: &str) {
     state.timers.set(Timer::Suspicion(name.into()), at);
 }
 
-/// Recomputes the deadlines of all suspicions after the number of live nodes has changed. That
-/// matters only if few nodes are alive, because a suspicion may then be waiting for a confirmation
-/// from exactly the node that has changed.
+/// Recomputes the deadlines of all suspicions after the number of live nodes has changed. A
+/// deadline depends on how many live nodes could still confirm the suspicion. Only a few
+/// confirmations count, so nothing changes as long as many nodes are alive.
 fn reschedule_suspicions(state: &mut State) {
     if !state.timers.has_suspicion() {
         return;
@@ -237,8 +238,9 @@ pub(crate) fn on_suspicion_over(state: &mut State, name: &str) {
         .is_some_and(|suspicion| suspicion.has_other_accuser(&from));
     on_dead(state, &accusation);
     if !is_confirmed && state.nodes.get(name).is_some_and(Node::is_gone) {
-        // Nobody has confirmed the suspicion, so this node may be the one that is cut off. It
-        // therefore broadcasts only a suspicion, which the accused node still has time to refute.
+        // No other node has confirmed the suspicion, so this node may be the one that is cut off.
+        // It therefore broadcasts a suspect message instead of a dead message, which leaves the
+        // accused node time to refute it.
         spread(state, &Message::Suspect(accusation));
     }
 }
@@ -261,8 +263,9 @@ pub(crate) fn on_dead(state: &mut State, accusation: &Accusation<'_>) {
     let has_left = accusation.from == accusation.node;
     let is_doubtful = accusation.incarnation != node.incarnation || node.suspicion.is_some();
     if has_left && is_doubtful {
-        // The leave message may come from a different node with the same name, or be a delayed copy
-        // of such a message. So the known node is only suspected, and can refute that.
+        // This leave message is doubtful: its incarnation differs from the recorded one, or the
+        // node is already suspected. It may come, possibly late, from another node with the same
+        // name. So the node is only suspected, and can refute that if it is still running.
         let from = state.local.name.clone();
         let suspicion = Accusation {
             from: &from,
@@ -290,7 +293,8 @@ pub(crate) fn on_dead(state: &mut State, accusation: &Accusation<'_>) {
         members::schedule_reconnect(state);
     }
 
-    // The name is free now, so a node that recently claimed it from another address can have it.
+    // The node that had this name has failed or left. If another node recently announced the same
+    // name from a different address, accept that announcement.
     if let Some(claim) = name_claim
         && state.now < claim.received_at + CLAIM_AGE_MAX
         && let Ok(Message::Alive(alive)) = Message::decode(&claim.message)
@@ -305,8 +309,8 @@ fn on_accused(state: &mut State, accusation: &Accusation<'_>) {
         return;
     }
     if !is_later(state.local.incarnation, accusation.incarnation) {
-        // A claim under this node's own name concerns an earlier process of this node, and is not a
-        // sign that this process is slow.
+        // If the accuser has this node's own name, the message is about an earlier process of this
+        // node. It is then no sign that this process is slow.
         if *accusation.from != *state.local.name {
             state.change_awareness(1);
             state.notice(Notice::Accused {
@@ -364,12 +368,14 @@ pub(crate) fn is_alive(node: &Node) -> bool {
     node.state == NodeState::Alive
 }
 
-/// The accuser's name in a dead message that a node sends about itself to make Consul's agents
-/// drop it for a moment (see `leave::urgent`). Tribune's agents ignore such a message.
+/// The accuser's name in the dead message with which a server pretends to have failed. The server
+/// does so to make Consul's agents remove it from their server lists (see `leave::urgent`).
+/// Tribune's agents ignore dead messages with this accuser.
 pub(crate) const ABSENCE: &str = "tribune:absence";
 /// How many times a suspect is probed just before it is declared dead. One probe is not enough,
 /// because either the ping or its ack can be lost.
 const FINAL_PROBES: u32 = 2;
-/// How long a claim to another node's name stays valid. This is two push/pull intervals, within
-/// which a node that is still running repeats its claim.
+/// If a node announces a name that is in use at another address, the announcement is kept this
+/// long, in case the name becomes free. This is two push/pull intervals, within which a running
+/// node repeats its announcement.
 const CLAIM_AGE_MAX: Duration = Duration::from_secs(60);

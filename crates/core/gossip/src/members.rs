@@ -29,7 +29,8 @@ pub(crate) struct Members {
     listed: SortedMap<NodeName, ListedMember>,
     /// For each listed member that has failed or left, the time at which it did so.
     gone_at: SortedMap<NodeName, Duration>,
-    /// The latest intent about each node that is not known yet.
+    /// Join and leave intents that arrived before this node knew the member that they are about.
+    /// Only the latest intent for each name is kept.
     early_intents: SortedMap<NodeName, EarlyIntent>,
     /// The clock that orders join and leave intents.
     pub clock: LamportClock,
@@ -100,7 +101,8 @@ impl Default for LamportClock {
 #[derive(Debug, Default)]
 pub(crate) struct SeenMessages {
     pub clock: LamportClock,
-    /// The Lamport time and the hash of each remembered message.
+    /// The Lamport time and the hash of each recent event or query, by which duplicates are
+    /// recognized.
     known: SortedSet<(LamportTime, u64)>,
 }
 
@@ -295,7 +297,8 @@ pub(crate) fn recall(state: &mut State, description: NodeDescription) {
         .push(Effect::Member(MemberEvent::Updated, member));
 }
 
-/// Removes a member that [`recall`] has listed, unless the member has been alive since then.
+/// Removes a member that [`recall`] restored to the member list after this node restarted. Does
+/// nothing if the member has been seen alive since the restart.
 pub(crate) fn forget(state: &mut State, name: &str) {
     if state
         .members
@@ -342,8 +345,9 @@ pub(crate) fn on_leave_intent(state: &mut State, intent: &LeaveIntent<'_>) -> bo
         return state.members.remember(intent.node, early);
     };
     if *intent.node == *state.local.name && state.local.stage.is_member() {
-        // This node is not leaving, so it refutes the intent. That includes an intent with the same
-        // time as this node's latest one, because some nodes may have seen only the leave intent.
+        // This node is not leaving, so it refutes the leave intent with a newer join intent. It
+        // does so even if its last join intent has the same Lamport time as the leave intent,
+        // because some nodes may have seen only the leave intent.
         if time >= listed.status_time {
             spread_join_intent(state);
         }
@@ -379,8 +383,9 @@ pub(crate) fn on_join_intent(state: &mut State, intent: &JoinIntent<'_>) -> bool
         return false;
     }
     if *intent.node == *state.local.name && state.local.stage.is_member() {
-        // This process did not send the intent, although it carries this node's name. Other nodes
-        // may know a later leave intent too, so this node broadcasts a newer join intent.
+        // This join intent carries this node's name, but this process did not send it. Other nodes
+        // may also hold a leave intent for the name that this process has not seen. To override
+        // that, this node broadcasts a newer join intent.
         spread_join_intent(state);
         return false;
     }
@@ -434,13 +439,14 @@ pub(crate) fn merge(state: &mut State, other: &SerfState<'_>) -> Result<(), Wire
             continue;
         }
         let is_present = state.nodes.get(node).is_some_and(|node| !node.is_gone());
-        // No leave intent is stored for a member that this node has never seen: if that member
-        // appears later, it has rejoined.
+        // The sender lists this member as left. Ignore that if the member is still running, or is
+        // unknown here. If an unknown member appears later, it has rejoined, and a stored leave
+        // intent would wrongly mark it as leaving.
         if is_present || !state.members.listed.contains_key(node) {
             continue;
         }
-        // The time must be later than that of the original leave intent, because this node may
-        // already know that intent and would ignore a repetition.
+        // Mark the member as left, as the sender has. This node may have seen the intent that the
+        // member sent when it left, and would ignore a repetition. So use a later Lamport time.
         let intent = LeaveIntent {
             time: time.saturating_add(2),
             node,
@@ -465,7 +471,8 @@ pub(crate) fn update_self(state: &mut State, status: MemberStatus) {
         .push(Effect::Member(MemberEvent::Updated, listed.member.clone()));
 }
 
-/// Removes the nodes and members that failed or left long ago, and expired early intents.
+/// Periodically forgets the nodes that failed or left long ago, both in the failure detector and in
+/// the member list. Also drops old join and leave intents about nodes that never appeared.
 pub(crate) fn on_reap_due(state: &mut State) {
     state.start_timer(Timer::Reap, REAP_INTERVAL);
     let now = state.now;
@@ -549,8 +556,9 @@ pub(crate) fn schedule_reconnect(state: &mut State) {
 /// be contacted at all in about one interval out of three.
 const RECONNECTS_PER_INTERVAL: usize = 4;
 
-/// Picks a failed member to reconnect to. The larger the pool is, the more often a node skips its
-/// turn, so that the total number of attempts stays the same.
+/// Picks a failed member to reconnect to, or returns `None` to skip this interval. Each node skips
+/// more often in a larger pool, so that the number of attempts by all nodes together does not grow
+/// with the pool.
 pub(crate) fn on_reconnect_due(state: &mut State) -> Option<SocketAddr> {
     schedule_reconnect(state);
     let Members {
@@ -599,7 +607,8 @@ fn is_gone(member: &Member) -> bool {
 
 /// How often a node that has lost all other members tries to reconnect to them.
 const CUT_OFF_INTERVAL: Duration = Duration::from_secs(1);
-/// For how long after losing all other members a node reconnects at the faster rate.
+/// For this long after losing all other members, a node tries to reconnect every `CUT_OFF_INTERVAL`
+/// instead of at the configured interval.
 const CUT_OFF_TIME_MAX: Duration = Duration::from_secs(60);
 const REAP_INTERVAL: Duration = Duration::from_secs(15);
 /// How long an intent about an unknown node is kept. The limit is generous, because a node normally
@@ -608,7 +617,8 @@ const EARLY_INTENT_AGE_MAX: Duration = Duration::from_secs(300);
 const EARLY_INTENTS_MAX: usize = 4096;
 /// The maximum size of the member lists in serf's part of a push/pull message.
 const NAMES_BYTES_MAX: usize = 5 << 20;
-/// The encoding overhead per member name: its length prefix and the Lamport time of its intent.
+/// The bytes that each member takes in a push/pull message besides its name: a length prefix and a
+/// Lamport time.
 const NAME_BYTES: usize = 12;
 /// The size limit of the member list. It holds the largest possible pool, plus as many members
 /// again that have failed or left in recent days.

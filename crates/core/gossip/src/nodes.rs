@@ -160,8 +160,9 @@ impl Nodes {
         name
     }
 
-    /// Returns the next node to probe. At most every second probe is an urgent one, so that other
-    /// nodes' suspicions cannot keep this node from detecting failures itself.
+    /// Returns the next node to probe. Suspected nodes are probed out of turn, but never twice in a
+    /// row. Otherwise, suspicions from other nodes could keep this node from probing the rest of
+    /// the pool.
     pub fn next_to_probe(&mut self, rng: &mut ChaCha12Rng) -> Option<(NodeName, &Node)> {
         let urgent = if self.was_urgent {
             None
@@ -309,6 +310,6 @@ pub(crate) fn random_below(rng: &mut ChaCha12Rng, end: usize) -> usize {
     usize::try_from(rng.next_u64() % end).unwrap_or_default()
 }
 
-/// The maximum number of nodes that wait for an urgent probe. A large pool may suspect more nodes
-/// at once, and those are probed in their regular turn.
+/// The maximum number of suspected nodes that are queued to be probed out of turn. If the queue is
+/// full, further suspects wait for their regular turn.
 const URGENT_MAX: usize = 64;

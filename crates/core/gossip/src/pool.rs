@@ -31,7 +31,9 @@ pub struct Pool {
     /// How far the pool's clock is behind the caller's clock: the caller's time at the start, plus
     /// all the time during which this process was paused.
     clock_offset: Duration,
-    /// The deadline of the last timer that was postponed because of a pause.
+    /// When this process has been stalled, the next timer is postponed so that waiting packets are
+    /// read first. This is the deadline of the last postponed timer, so that none is postponed
+    /// twice.
     postponed_deadline: Duration,
 }
 
@@ -63,20 +65,24 @@ pub enum Input {
         name: String,
         prune: bool,
     },
-    /// Lists a member that this node knew before a restart as failed, until it is heard from.
+    /// Restores a member that this node knew before it restarted. The member has the status
+    /// "failed" until this node hears from it.
     Recall(NodeName, SocketAddr, Tags),
-    /// Removes a member that `Input::Recall` has listed, unless it has been heard from since.
+    /// Removes a member that `Input::Recall` restored to the member list after a restart. Does
+    /// nothing if the member has been heard from since.
     Forget(NodeName),
     /// Replaces the tags of this node. Gossip spreads the change.
     SetTags(Tags),
     /// Replaces the tags of this node, and also sends them directly to every member.
     AnnounceTags(Tags),
-    /// Makes Consul's agents see this node fail, and then announces it again with the given tags.
-    /// The whole sequence takes 0.4 s.
+    /// Makes Consul's agents remove this node from their server lists, which they do only when a
+    /// server fails. This node pretends to fail, and rejoins 0.4 s later with the given tags.
     Reappear(Tags),
-    /// Tells every member directly that the named member has stopped permanently.
+    /// Marks the named member as left, because it has stopped permanently. The news is sent
+    /// directly to every member, without waiting for gossip.
     Stopped(NodeName),
-    /// Tells every member that the named member is staying, even if it has left the pool before.
+    /// Sends every member a join intent on behalf of the named live member. This keeps Consul's
+    /// agents from treating it as leaving because it once left the pool.
     Returned(NodeName),
     /// Sends a user event of at most [`EVENT_BYTES_MAX`] bytes to all other members.
     /// [`Effect::EventSent`] follows in the same step.
@@ -278,7 +284,8 @@ fn on_packet(state: &mut State, from: SocketAddr, bytes: &[u8]) {
     }
 }
 
-/// Handles every message in a packet that can be decoded, and returns the first error.
+/// Handles the messages in a packet. A message that cannot be decoded does not stop the others from
+/// being handled. Returns the first error.
 fn read_packet(state: &mut State, from: SocketAddr, bytes: &[u8]) -> Result<(), WireError> {
     let packet = state.envelope.open_packet(bytes)?.into_owned();
     let mut parts = packet::split(&packet)?;

@@ -117,9 +117,10 @@ pub(crate) fn on_end(state: &mut State) {
         return;
     }
 
-    // If a helper has not even sent its nack, the problem may be on this node. Several missing
-    // nacks count only once, because agents built on memberlist send theirs too late for this
-    // probe.
+    // The nodes that were asked to probe the target send a nack if they get no answer. A missing
+    // nack suggests a problem on this node, so its Lifeguard awareness score rises. The score rises
+    // by only 1 however many are missing, because agents built on memberlist send their nacks too
+    // late for this probe.
     let has_all_nacks = probe.nacks_expected > 0 && probe.nacks >= probe.nacks_expected;
     if !has_all_nacks {
         state.change_awareness(1);

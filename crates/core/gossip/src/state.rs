@@ -153,13 +153,14 @@ impl Local {
     }
 }
 
-/// A short period in which this node makes Consul's agents believe that it has failed. The node
-/// does not refute accusations during that time.
+/// A short period in which this node pretends to have failed, so that Consul's agents remove it
+/// from their server lists. The node does not refute accusations during that time.
 #[derive(Debug)]
 pub(crate) struct FeignedFailure {
-    /// The tags that this node announces when the absence ends.
+    /// The tags that this node announces when it stops pretending to have failed.
     pub tags: Tags,
-    /// How many more times this node reports its own failure before the absence ends.
+    /// How many more dead messages this node sends about itself before it announces that it is
+    /// alive.
     pub reports_left: u8,
 }
 
@@ -169,7 +170,8 @@ pub(crate) enum Stage {
     Member,
     /// This node is broadcasting its leave intent.
     SendingIntent(Option<BroadcastId>),
-    /// This node is broadcasting the dead message about itself, which says that it has left.
+    /// This node is broadcasting a dead message with itself as both subject and sender. In
+    /// memberlist's protocol, that means that the node has left.
     SendingEnd(Option<BroadcastId>),
     /// This node has sent its leave messages, and only keeps answering probes for a moment.
     Answering,
@@ -232,7 +234,8 @@ pub(crate) struct Exchanges {
     /// True once this node has received the full state of another node.
     pub has_joined: bool,
     pub last_id: u64,
-    /// The exchanges that are still waiting for a reply.
+    /// The TCP requests to other nodes that are still waiting for a reply, each with the reason why
+    /// it was sent.
     pub open: SortedMap<ExchangeId, Purpose>,
     pub joins: SortedMap<JoinId, Join>,
 }
@@ -254,7 +257,8 @@ pub(crate) enum Purpose {
     CheckConflict(Conflict, SocketAddr),
 }
 
-/// A node name that this node knows at `address`, and that a node at `other` claims as well.
+/// Two nodes that use the same name. `address` belongs to the node that was already known, and
+/// `other` to the newcomer.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Conflict {
     pub name: NodeName,

@@ -18,7 +18,8 @@ pub(crate) struct Suspicion {
     pub confirmations_max: usize,
     min: Duration,
     max: Duration,
-    /// How many of the final probes before the deadline have been sent to the suspect.
+    /// A suspect gets a few last probes just before it is declared dead. This counts how many of
+    /// them have been sent.
     pub final_probes: u32,
 }
 
@@ -40,7 +41,8 @@ impl Suspicion {
         }
     }
 
-    /// Records a confirmation from the node `from`. Returns true if it shortens the timeout.
+    /// Records that the node `from` also suspects the suspect. Returns true if that shortens the
+    /// time until the suspect is declared dead.
     pub fn confirm(&mut self, from: &str) -> bool {
         let counts = self.may_confirm(from)
             && self.final_probes == 0

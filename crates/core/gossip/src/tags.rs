@@ -71,7 +71,8 @@ impl std::fmt::Debug for Tags {
     }
 }
 
-/// The first byte of encoded tags. It distinguishes a map of tags from an old agent's bare role.
+/// The first byte of an encoded map of tags. The oldest serf agents send just a role name instead
+/// of a map, without this byte.
 const MAP: u8 = 0xff;
 /// The maximum size of a node's encoded tags, which is memberlist's limit for node metadata.
 pub const META_BYTES_MAX: usize = 512;

@@ -28,9 +28,11 @@ pub(crate) enum Timer {
     Reconnect,
     /// The members that failed or left long ago are due to be removed.
     Reap,
-    /// The current stage of leaving the pool has run out of time.
+    /// While this node is leaving the pool, the wait for the current step of that procedure is
+    /// over.
     Leave,
-    /// This node is feigning a failure, and must now either report it again or reappear.
+    /// This node is pretending to have failed, so that Consul's agents stop using it as a server.
+    /// It is time to send the next dead message about itself, or to rejoin after the last one.
     Absence,
 }
 

@@ -29,8 +29,9 @@ pub struct LaggingDatacenters(pub Vec<String>);
 /// `cross_signature` is the new root, signed by the currently active root.
 ///
 /// # Errors
-/// Fails if the chain has to be shortened, and would then no longer reach the root that another
-/// datacenter last confirmed.
+/// The chain has a length limit, beyond which its oldest certificates are dropped. Fails if another
+/// datacenter might then be unable to verify the chain, because it is not known to have any root
+/// that the chain still reaches.
 pub fn plan_rotation(
     context: CaContext<'_>,
     wan: &WanDatacenters,
@@ -49,8 +50,9 @@ pub fn plan_rotation(
         chain.pop();
     }
 
-    // The chain of a root that a promotion created starts with a former intermediate. That
-    // certificate may not sign a CA, so the new chain cannot continue through it.
+    // When a secondary datacenter becomes the primary, its old intermediate certificate links its
+    // new root to the earlier roots. That intermediate may not sign CA certificates, so a chain for
+    // the next root cannot pass through it.
     let is_promoted = own
         .active()
         .is_some_and(|root| is_from_promotion(context, root));
@@ -66,7 +68,8 @@ pub fn plan_rotation(
     Ok(chain.concat())
 }
 
-/// Returns the datacenters that have not confirmed any of the roots to which `chain` leads.
+/// Returns the datacenters that may be unable to verify `chain`. For each of them, the last root
+/// that it is known to have received signed none of the certificates in `chain`.
 fn unreached_datacenters(
     context: CaContext<'_>,
     wan: &WanDatacenters,
@@ -80,12 +83,13 @@ fn unreached_datacenters(
     unreached.into_keys().collect()
 }
 
-/// Checks that a secondary datacenter may replace its own root. The new key needs a new
-/// intermediate certificate, which the primary signs with its active root.
+/// Checks that a secondary datacenter may rotate its CA key. The new key needs a new intermediate
+/// certificate, which the primary signs with its active root.
 ///
 /// # Errors
-/// Fails if a promotion may have created the primary's active root, and another datacenter has not
-/// confirmed that root yet.
+/// Fails if another datacenter might be unable to verify the new intermediate. That happens if it
+/// may still lack the primary's active root, and that root may date from a change of primary.
+/// Intermediates under such a root do not chain to earlier roots.
 pub fn check_new_key(
     context: CaContext<'_>,
     received: PrimaryReport<'_>,
@@ -103,8 +107,11 @@ pub fn check_new_key(
 }
 
 /// Returns the chain with which a secondary datacenter may continue to sign, or `None` if it needs
-/// a new intermediate certificate. `is_awaited` is true if another datacenter may not have the
-/// primary's active root yet.
+/// a new intermediate certificate.
+///
+/// `is_awaited` is true while another datacenter may still be waiting for the primary's active
+/// root. After a change of primary, the secondary then keeps its old chain, which that datacenter
+/// can verify.
 pub fn reusable_chain(
     context: CaContext<'_>,
     primary_trust: &Trust,
@@ -128,8 +135,9 @@ pub fn reusable_chain(
         ));
     }
 
-    // A certificate issued under a root from a promotion does not chain to any earlier root, so the
-    // secondary keeps its old chain until every datacenter has had time to learn the promoted root.
+    // A secondary that becomes the primary creates a new root. An intermediate issued under that
+    // root does not chain to any earlier root. So this datacenter keeps its old chain until every
+    // datacenter has had time to receive the new root.
     let age_s = context
         .now_s
         .saturating_sub(made_at_s(primary_root.not_before_s));
@@ -206,8 +214,11 @@ fn issuer<'a>(context: CaContext<'_>, pem: &str, trust: &'a Trust) -> Option<&'a
     roots.find(|root| context.is_issued_by(pem, root))
 }
 
-/// Returns true for a root that a promotion created from a secondary's intermediate. The former
-/// intermediate serves as the root's cross-signature, although it may sign only leaf certificates.
+/// Returns true if a secondary datacenter created `root` from its intermediate certificate when it
+/// became the primary.
+///
+/// The old intermediate acts as the cross-signature that links `root` to the earlier roots. It may
+/// sign only leaf certificates, so that link does not work for CA certificates issued under `root`.
 fn is_from_promotion(context: CaContext<'_>, root: &PublicCaRoot) -> bool {
     let facts = context.reader.read(&root.root_cert);
     facts.is_some_and(|facts| facts.subject.starts_with(INTERMEDIATE_NAME_START))

@@ -44,8 +44,8 @@ impl<'a> CaContext<'a> {
         self.view.connect().ledger()
     }
 
-    /// Returns true once all servers of the datacenter run a version that can store the
-    /// CA's ledger.
+    /// Returns true once all servers of the datacenter run a version that can store the `CaLedger`,
+    /// the replicated record of what still depends on each CA root.
     pub fn has_ledger(self) -> bool {
         self.view.system().level >= LEVEL_EXPIRY
     }
@@ -81,7 +81,8 @@ pub(crate) fn made_at_s(not_before_s: i64) -> i64 {
     not_before_s.saturating_add_unsigned(BACKDATING_S)
 }
 
-/// Returns the Raft command that applies a change to the CA's ledger.
+/// Returns the Raft command that applies `change` to the `CaLedger`, the replicated record of what
+/// still depends on each CA root.
 pub fn change_ledger(change: LedgerChange) -> Command {
     Command::Connect(ConnectCommand::ChangeLedger(Box::new(change)))
 }

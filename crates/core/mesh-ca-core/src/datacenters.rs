@@ -18,7 +18,8 @@ pub struct WanDatacenters {
     pub all: BTreeSet<String>,
 }
 
-/// The reports of the datacenters that have answered, by name.
+/// The CA roots that each datacenter says it trusts and needs, by the name of the datacenter.
+/// Datacenters that did not reply are missing.
 pub type Reports = BTreeMap<String, RootReport>;
 
 /// The mesh roots that one datacenter trusts and needs. Servers exchange this report, so its fields
@@ -45,8 +46,9 @@ impl RootReport {
         }
     }
 
-    /// Builds the report for a datacenter that runs an earlier version. Such a datacenter cannot
-    /// say which roots it needs, so every root that it trusts counts as needed.
+    /// Builds the `RootReport` for a datacenter that runs an older version of Tribune. That version
+    /// cannot say which CA roots its certificates still depend on, so every root that it trusts
+    /// counts as needed.
     pub fn of_trust(trust: &Trust) -> RootReport {
         let trusted = trust.roots.iter().map(|root| root.id.clone()).collect_set();
         RootReport {
@@ -57,8 +59,8 @@ impl RootReport {
         }
     }
 
-    /// Returns the datacenters that may lack the primary's active root. Call this on the primary's
-    /// report.
+    /// Returns the datacenters, other than `except`, that may not have received the primary's
+    /// active root yet. `self` must come from the primary datacenter.
     pub fn lagging_except(&self, except: &str) -> Vec<String> {
         let mut lagging = self.datacenters.clone();
         lagging.retain(|name, root| name != except && *root != self.active);
@@ -80,8 +82,8 @@ impl RootReport {
     }
 }
 
-/// Returns every datacenter in the CA's ledger or the WAN pool, with the root that it has
-/// confirmed, if any.
+/// Returns every other datacenter that the CA has on record or that is in the WAN pool. Each comes
+/// with the id of the last active root that it is known to have received, if any.
 pub fn known(context: CaContext<'_>, wan: &WanDatacenters) -> Confirmations {
     let mut known = context.ledger().datacenters.clone();
     for name in &wan.all {
@@ -90,19 +92,21 @@ pub fn known(context: CaContext<'_>, wan: &WanDatacenters) -> Confirmations {
     known
 }
 
-/// Adds the datacenters of the WAN pool to the CA's ledger, where they stay until an operator
-/// removes them. A new leader starts with the default value.
+/// Adds the datacenters of the WAN pool to the CA's replicated list of datacenters, where they stay
+/// until an operator removes them. This struct lives only in the leader's memory, and starts empty
+/// after an election.
 #[derive(Debug, Default)]
 pub struct Enrollment {
-    /// The datacenters of the WAN pool that this leader has seen in the ledger. If one of
-    /// them is now missing from the ledger, an operator has removed it, and it will soon
+    /// The datacenters of the WAN pool that this leader has seen in the CA's replicated list of
+    /// datacenters. If one disappears from that list, an operator has removed it, and it will soon
     /// leave the pool too.
     enrolled: BTreeSet<String>,
 }
 
 impl Enrollment {
-    /// Returns the commands that add missing datacenters to the ledger. A failed datacenter is
-    /// added like any other, but one that an operator removed is added again only if it is alive.
+    /// Returns the commands that add missing datacenters of the WAN pool to the CA's replicated
+    /// list. Failed datacenters are added too. One that an operator has removed is added again only
+    /// if it is alive.
     pub fn step(&mut self, context: CaContext<'_>, wan: &WanDatacenters) -> Vec<Command> {
         if !context.has_ledger() || !context.has_mesh {
             return Vec::new();
@@ -137,7 +141,8 @@ pub fn writes_to_confirm(context: CaContext<'_>, reports: &Reports) -> Vec<Comma
     commands
 }
 
-/// The primary's report, as a secondary has received it.
+/// The primary datacenter's `RootReport`, which lists the CA roots that it trusts and needs. It
+/// comes with the names of the primary and of the secondary that received the report.
 #[derive(Clone, Copy, Debug)]
 pub struct PrimaryReport<'a> {
     pub primary: &'a str,
@@ -145,8 +150,8 @@ pub struct PrimaryReport<'a> {
     pub report: &'a RootReport,
 }
 
-/// Returns the commands that copy the primary's list of datacenters into a secondary's ledger. The
-/// secondary needs that list if it is ever promoted to primary.
+/// Returns the commands that copy the primary's list of datacenters into the CA state of a
+/// secondary. The secondary needs that list if it is ever promoted to primary.
 pub fn writes_to_copy(
     context: CaContext<'_>,
     wan: &WanDatacenters,

@@ -16,22 +16,24 @@ use tribune_state::connect::{LeafKind, LedgerChange, RootUse};
 use crate::context::made_at_s;
 use crate::{CaContext, chains, change_ledger};
 
-/// The longest step of a hold's countdown. The leader records its progress after each step, so an
-/// election loses no more progress than this.
+/// The leader counts down, in steps, how long each CA root must stay trusted. This is the longest
+/// step. Each step is written to Raft, so an election loses no more progress than this.
 const STEP_MS_MAX: u64 = 3_600_000;
-/// A hold this short no longer protects any certificate, so the countdown ends it in one step.
+/// If a CA root must stay trusted for no longer than this, no certificate relies on the remaining
+/// time. The leader then counts it down to zero in a single step.
 const LAST_STEP_MS: u64 = 3000;
 
-// The next three constants depend on each other. A server signs only while the root is held for at
-// least 1.5 certificate lifetimes. One step of the countdown removes at most a third of a hold,
-// which still leaves one full lifetime.
+// The next three constants depend on each other. A server signs a certificate only if the root is
+// set to stay trusted for at least 1.5 certificate lifetimes. The leader counts that time down by
+// at most a third at once, which still leaves one full lifetime.
 const SIGNING_HOLD_HALF_LIVES: u64 = 3;
 const STEP_DIVISOR: u64 = 3;
 /// A replaced root stays trusted for twice the lifetime of a certificate, as it does in Consul.
 const FULL_HOLD_LIVES: u64 = 2;
 
-/// Returns the command that must be applied before the server signs a certificate of this kind, or
-/// `None` if the root is already held for long enough.
+/// Returns the command that keeps the CA root trusted for longer than a new certificate of this
+/// kind is valid. The server must apply it before signing. Returns `None` if the root will already
+/// stay trusted for long enough.
 pub fn before_signing(context: CaContext<'_>, kind: LeafKind) -> Option<Command> {
     if !context.has_ledger() {
         return None;
@@ -50,14 +52,14 @@ pub fn before_signing(context: CaContext<'_>, kind: LeafKind) -> Option<Command>
     Some(change_ledger(LedgerChange::Extend { root_use, hold_ms }))
 }
 
-/// The leader's progress in counting down the holds on roots. A new leader starts with the default
-/// value.
+/// The leader's timers for counting down how much longer each CA root must stay trusted. They live
+/// only in memory, so a new leader starts them afresh.
 #[derive(Debug, Default)]
 pub struct Countdown {
     readings: SortedMap<RootUse, Reading>,
 }
 
-/// The value of a hold, and the time when the leader first saw that value.
+/// How much longer a CA root must stay trusted, and when the leader first saw that value.
 #[derive(Clone, Copy, Debug)]
 struct Reading {
     hold_ms: u64,
@@ -65,7 +67,9 @@ struct Reading {
 }
 
 impl Countdown {
-    /// Returns the commands that extend or lower holds now. `now` comes from the monotonic clock.
+    /// Returns the commands that update how much longer each CA root must stay trusted (its
+    /// "hold"). Holds on roots in use are topped up, and the others are counted down. `now` comes
+    /// from the monotonic clock.
     pub fn step(&mut self, context: CaContext<'_>, now: Duration) -> Vec<Command> {
         if !context.has_ledger() {
             return Vec::new();
@@ -74,7 +78,8 @@ impl Countdown {
         let current = current_uses(context);
         let mut changes = Vec::new();
 
-        // A root that is still trusted but no longer signs gets its first hold, if it has none yet.
+        // A root that no longer signs may have no record yet of how long it must stay trusted.
+        // Create that record, so that its countdown can begin.
         for root_use in trusted_uses(context) {
             if !current.contains(&root_use) && !holds_ms.contains_key(&root_use) {
                 let hold_ms = first_hold_ms(context, root_use.kind);
@@ -82,12 +87,13 @@ impl Countdown {
             }
         }
 
-        // If the value of a hold has changed, the timer for its current step starts again.
+        // If the stored remaining time of a root has changed, restart the timer that decides when
+        // to lower it next.
         self.readings
             .retain(|root_use, reading| holds_ms.get(root_use) == Some(&reading.hold_ms));
 
-        // Keep the holds on the roots that currently sign at their full value, and count
-        // down the rest.
+        // A root that currently signs must always stay trusted for two more certificate lifetimes.
+        // For every other root, count the remaining time down to zero.
         for (root_use, &hold_ms) in holds_ms {
             let root_use = root_use.clone();
             let floor_ms = if current.contains(&root_use) {
@@ -114,7 +120,8 @@ impl Countdown {
         changes.into_iter().map(change_ledger).collect()
     }
 
-    /// Returns the next value of a hold, or `None` until the time of one step has passed.
+    /// Lowers `hold_ms`, the time for which a root must stay trusted, by one step of its countdown.
+    /// Returns `None` until as much time has really passed as the step would subtract.
     fn lowered_ms(&mut self, root_use: &RootUse, hold_ms: u64, now: Duration) -> Option<u64> {
         let first_reading = Reading {
             hold_ms,
@@ -134,12 +141,13 @@ impl Countdown {
     }
 }
 
-/// Returns the ids of the roots on which this datacenter's certificates of one kind may depend.
+/// Returns the ids of the roots that might still be needed to verify this datacenter's certificates
+/// of the given kind.
 pub(crate) fn needed_roots(context: CaContext<'_>, kind: LeafKind) -> BTreeSet<String> {
     let holds_ms = &context.ledger().holds_ms;
     let mut needed = current_uses(context);
-    // A trusted root without a hold counts as needed, because nothing is known about what
-    // it signed.
+    // If a trusted root has no record of how long it must stay trusted, nothing is known about what
+    // it signed. So assume that valid certificates still depend on it.
     let trusted = trusted_uses(context).into_iter();
     needed.extend(trusted.filter(|root_use| !holds_ms.contains_key(root_use)));
     let running = holds_ms.iter().filter(|(_, hold_ms)| **hold_ms > 0);
@@ -148,8 +156,8 @@ pub(crate) fn needed_roots(context: CaContext<'_>, kind: LeafKind) -> BTreeSet<S
     of_kind.map(|root_use| root_use.root_id).collect_set()
 }
 
-/// Returns the roots on which newly signed certificates depend. The holds on these roots are not
-/// counted down below their full value.
+/// Returns the roots on which newly signed certificates depend. The time for which these roots must
+/// stay trusted is never counted down below two certificate lifetimes.
 fn current_uses(context: CaContext<'_>) -> SortedSet<RootUse> {
     let own_root_id = context.view.connect().active().map(|root| root.id.clone());
     let mut uses: SortedSet<RootUse> = uses_of(own_root_id, LeafKind::Agent).collect();
@@ -161,8 +169,8 @@ fn current_uses(context: CaContext<'_>) -> SortedSet<RootUse> {
     uses
 }
 
-/// Returns all roots that are trusted now: the datacenter's own for agent certificates, and the
-/// mesh's for service certificates.
+/// Returns all roots that are currently trusted. Agent certificates use this datacenter's own
+/// roots. Service certificates use the roots of the whole mesh.
 fn trusted_uses(context: CaContext<'_>) -> SortedSet<RootUse> {
     let own_root_ids = context
         .view
@@ -192,9 +200,11 @@ fn uses_of(
         .map(move |root_id| RootUse { root_id, kind })
 }
 
-/// Returns the initial hold for a root that is not in the ledger yet. An earlier version, or the
-/// cluster that saved a backup, may have signed certificates under that root. All that it has
-/// recorded about them is when the last one expires, so the hold lasts at least until then.
+/// Returns how long a root must stay trusted if no such time is recorded for it yet.
+///
+/// An older version of Tribune, or the cluster that a backup came from, may have signed
+/// certificates under the root. Only the expiry of the last of those certificates is known, so the
+/// result lasts at least until then.
 fn first_hold_ms(context: CaContext<'_>, kind: LeafKind) -> u64 {
     // If the wall clock shows a time before the active root was created, the clock is behind, so
     // use the root's creation time instead.

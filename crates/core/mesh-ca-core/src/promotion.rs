@@ -11,15 +11,16 @@ use crate::CaContext;
 /// Describes the root that a datacenter must create when it is promoted to primary.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Successor {
-    /// The subject name of the datacenter's intermediate. The new root reuses that name and the
-    /// intermediate's key. Without an intermediate, the root gets a new name and a new key.
+    /// The subject name for the root that a secondary creates when it becomes the primary. The root
+    /// reuses the name and the key of the datacenter's intermediate certificate. `None` if there is
+    /// no intermediate, in which case the root gets a new name and a new key.
     pub name: Option<String>,
     /// The certificates that link the new root to the earlier roots, as one PEM string.
     pub cross_signed: String,
 }
 
-/// Returns the root that this datacenter must create after its promotion, or `None` if it still
-/// signs with a root of its own that the mesh trusts.
+/// Describes the root that this datacenter must create after it has been promoted from secondary to
+/// primary. Returns `None` if it still signs with a root of its own that the mesh trusts.
 pub fn successor(context: CaContext<'_>) -> Option<Successor> {
     let own_root = context.view.connect().active()?;
     let our_trust = context.view.mesh_ca().primary.as_ref()?;
@@ -28,8 +29,8 @@ pub fn successor(context: CaContext<'_>) -> Option<Successor> {
         .first()
         .filter(|pem| context.reader.is_of_key(own_root, pem));
     let is_trusted = our_trust.roots.iter().any(|root| root.id == own_root.id);
-    // A former primary that is promoted again before it has received an intermediate keeps
-    // its root.
+    // This datacenter was the primary before, and got no intermediate certificate from the primary
+    // that replaced it. The mesh still trusts its old root, so it needs no new one.
     if is_trusted && signer.is_none_or(|pem| *pem == own_root.root_cert) {
         return None;
     }
@@ -53,7 +54,8 @@ pub struct Handover<'a> {
     pub promoted: &'a SharedSettings,
 }
 
-/// A setting that a promotion would lose.
+/// A CA setting that would be overridden or dropped if a secondary datacenter were promoted to
+/// primary.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SettingsConflict {
     #[error(

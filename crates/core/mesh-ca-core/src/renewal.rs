@@ -13,9 +13,10 @@ const INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// The leader checks the roots this many times per certificate lifetime, so that it notices
 /// promptly when a root is no longer needed.
 const CHECKS_PER_LIFE: u32 = 50;
-/// A root may be older than the cluster's running time suggests, such as after a restore or a long
-/// downtime. The wall clock alone therefore triggers a rotation once the root has looked overdue
-/// for this long, or for a twentieth of the root's lifetime if that is shorter.
+/// A root is normally rotated once the cluster has been running for half of the root's lifetime.
+/// After a restore or a long downtime, that would be too late. So a root is also rotated once the
+/// wall clock has shown it to be past half of its lifetime for this long. A twentieth of the root's
+/// lifetime applies instead, if that is shorter.
 const OVERDUE_TIME_MAX: Duration = Duration::from_hours(7 * 24);
 const OVERDUE_PARTS_OF_LIFE: u32 = 20;
 
@@ -24,19 +25,20 @@ pub fn interval(context: CaContext<'_>) -> Duration {
     INTERVAL_MAX.min(shorter_life(context) / CHECKS_PER_LIFE)
 }
 
-/// Watches the age of the active root. A new leader starts with the default value.
+/// Decides when the active root is old enough to be replaced. This state lives only in the leader's
+/// memory, and is reset by an election.
 #[derive(Debug, Default)]
 pub struct RootRenewal {
     overdue_since: Option<Duration>,
 }
 
 impl RootRenewal {
-    /// Returns true if the leader should replace the root now. `now` comes from the
-    /// monotonic clock.
+    /// Returns true if the leader should replace the root. `now` comes from the monotonic clock.
     ///
-    /// Normally, the wall clock and the cluster's running time must both show that half of
-    /// the root's lifetime has passed. A wall clock that is ahead would create a root that
-    /// is not valid yet.
+    /// The wall clock must show that half of the root's lifetime has passed. But that clock may be
+    /// ahead, and would then create a root that is not valid yet. So the cluster must also have
+    /// been running for half of the lifetime. Failing that, the leader waits for up to
+    /// `OVERDUE_TIME_MAX` before it believes the wall clock.
     pub fn is_due(&mut self, context: CaContext<'_>, now: Duration) -> bool {
         let active = context.view.connect().active();
         let Some(root) =

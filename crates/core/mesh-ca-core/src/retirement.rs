@@ -17,12 +17,14 @@ use crate::{CaContext, holds};
 #[derive(Debug)]
 pub struct Retirement {
     pub commands: Vec<Command>,
-    /// The datacenters that have not answered, and so prevent the retirement of an unused root.
+    /// The datacenters that did not say which roots they still need. They might need any root, so
+    /// none is retired unless this list is empty.
     pub silent: Vec<String>,
 }
 
-/// Returns the datacenters that the leader must ask for a report on their roots now. The list is
-/// usually empty.
+/// Returns the datacenters that the primary's leader must ask which CA roots they trust and need.
+/// It asks all of them when it has an old root to retire. Otherwise, it asks only those that may
+/// still lack the active root, so the list is usually empty.
 pub fn datacenters_to_ask(context: CaContext<'_>, wan: &WanDatacenters) -> Vec<String> {
     if !context.has_ledger() || !context.owns_mesh_roots() {
         return Vec::new();
@@ -35,8 +37,8 @@ pub fn datacenters_to_ask(context: CaContext<'_>, wan: &WanDatacenters) -> Vec<S
     known.into_keys().collect()
 }
 
-/// Returns the datacenters that must answer before an old root can be retired. The list is empty
-/// while the primary itself still needs all of its roots.
+/// Returns the datacenters that must say which roots they still need before an old root can be
+/// retired. The list is empty while the primary itself still needs all of its roots.
 pub fn awaited_datacenters(context: CaContext<'_>, wan: &WanDatacenters) -> Vec<String> {
     if !context.has_ledger() || !context.owns_mesh_roots() || unused_here(context).is_empty() {
         return Vec::new();
@@ -70,7 +72,8 @@ pub fn decide(context: CaContext<'_>, wan: &WanDatacenters, reports: &Reports) -
     }
 }
 
-/// Returns the ids of this datacenter's own roots on which none of its certificates depends.
+/// Returns the ids of this datacenter's own roots that are not needed to verify any certificate
+/// that this datacenter has issued.
 fn unused_here(context: CaContext<'_>) -> BTreeSet<String> {
     let needed_by_agents = holds::needed_roots(context, LeafKind::Agent);
     let roots = context
@@ -83,7 +86,8 @@ fn unused_here(context: CaContext<'_>) -> BTreeSet<String> {
         .filter(|root| !needed_by_agents.contains(root))
         .collect_set();
     if context.owns_mesh_roots() {
-        // The primary applies the same rule to its own report as to that of any other datacenter.
+        // The primary's roots also back service certificates. Check whether those still need a
+        // root, with the same `is_needed` test that is used for other datacenters.
         let own_report = RootReport::of(context);
         unused.retain(|root| !is_needed(root, &own_report, &own_report));
     }
@@ -95,8 +99,9 @@ fn is_needed(root: &str, report: &RootReport, primary: &RootReport) -> bool {
     if !report.shares_mesh_with(primary) {
         return false;
     }
-    // After a forced promotion, certificates may come from a root that the new primary has never
-    // seen. They are valid only through their cross-signatures, which may lead to any root.
+    // After an operator has forced a change of primary, certificates may come from a root that the
+    // new primary has never seen. They are valid only through cross-signatures, and it is unknown
+    // which root signed those. So every root counts as needed.
     let needs_unknown_root = !report.needed.is_subset(&primary.trusted);
     report.needed.contains(root) || report.lags_behind(primary) || needs_unknown_root
 }

@@ -14,21 +14,26 @@ use std::sync::atomic::Ordering::Relaxed;
 pub struct Budget {
     bytes_max: usize,
     used_bytes: AtomicUsize,
-    /// The bytes in use in the spare pool, which comes on top of `bytes_max`.
+    /// The bytes in use from a small extra allowance on top of `bytes_max`. That allowance lets
+    /// proxies reconnect even when `bytes_max` is used up.
     spare_bytes: AtomicUsize,
 }
 
-/// The spare pool is a tenth of the size of the budget.
+/// When the memory budget (`bytes_max`) is used up, small reservations can use an extra allowance.
+/// That allowance is a tenth of the budget.
 const SPARE_DIVISOR: usize = 10;
-/// One reservation can take at most 1/256 of the budget's size from the spare pool.
+/// When the memory budget (`bytes_max`) is used up, one reservation can take at most 1/256 of that
+/// size from the extra allowance on top of it.
 const SPARE_SHARE_DIVISOR: usize = 256;
 
 /// Who holds a reservation. As memory runs out, holders are refused in the order of the variants.
 #[derive(Clone, Copy, Debug)]
 pub enum Holder {
-    /// The updater of one service for a client without a sidecar.
+    /// The memory is for an xDS client without a sidecar, to keep it up to date on one service that
+    /// it calls.
     Client,
-    /// A connection or a stream, before it is known whether it belongs to a proxy.
+    /// The memory is for an incoming connection or stream that has not been identified as a proxy's
+    /// yet.
     Connection,
     Proxy,
 }
@@ -48,10 +53,12 @@ pub struct Reservation {
     budget: Arc<Budget>,
     holder: Holder,
     bytes: usize,
-    /// The largest size that this reservation has reached within its holder's normal limit, that
-    /// is, without the headroom that is kept for running clients.
+    /// The largest size that this reservation was granted while the budget was still below the
+    /// limit for its kind of holder (70 to 90 percent). Above that limit, the reservation may grow
+    /// only to twice this size.
     granted_bytes: usize,
-    /// The bytes that this reservation takes from the spare pool, in addition to `bytes`.
+    /// The bytes that this reservation takes from the extra allowance for when the memory budget is
+    /// used up. They are not included in `bytes`.
     spare_bytes: usize,
 }
 
@@ -84,8 +91,11 @@ impl Budget {
 }
 
 impl Reservation {
-    /// Changes the size of the reservation. Shrinking always succeeds. Once its holder's normal
-    /// limit is reached, a reservation can still double, using the headroom for running clients.
+    /// Changes the size of the reservation. Shrinking always succeeds.
+    ///
+    /// A reservation grows freely until 70 to 90 percent of the budget is in use, depending on its
+    /// `Holder`. The rest is kept for clients that are already running: with it, a reservation can
+    /// still double.
     ///
     /// # Errors
     /// Fails if there is not enough memory. The reservation then keeps its size.
@@ -98,13 +108,15 @@ impl Reservation {
             return result;
         }
 
-        // If the main budget had room, nothing is lacking, and this releases the spare bytes.
+        // Take whatever did not fit into the budget from the extra allowance. If everything fitted,
+        // `lacking_bytes` is 0, and this call releases what was taken from the allowance earlier.
         let has_room = self.resize_spare_part(lacking_bytes);
         if has_room { Ok(()) } else { result }
     }
 
-    /// Sets this reservation's share of the spare pool. Returns false if the pool has no room,
-    /// which never happens when the share shrinks.
+    /// Sets how many bytes this reservation takes from the extra allowance on top of the memory
+    /// budget. Returns false if the allowance has no room, which never happens when the amount
+    /// shrinks.
     fn resize_spare_part(&mut self, bytes: usize) -> bool {
         let Budget {
             bytes_max,
@@ -148,8 +160,9 @@ impl Reservation {
         Ok(())
     }
 
-    /// Sets the size unconditionally, for the intentions of a running proxy. These may exceed the
-    /// budget by a quarter. Returns false beyond that, and the caller must then use less memory.
+    /// Resizes the reservation even if that exceeds the budget, so that a running proxy still gets
+    /// its intentions. Returns false if the total is then more than a quarter over the budget. The
+    /// new size applies anyway, but the caller must reduce its memory use.
     #[must_use]
     pub fn overdraw(&mut self, bytes: usize) -> bool {
         self.resize_spare_part(0);

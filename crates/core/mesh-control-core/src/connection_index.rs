@@ -8,19 +8,20 @@ use crate::roster::ConnectionId;
 
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct ConnectionIndex {
-    /// Maps a plan version and a connection to the id of the proxy. The key includes the connection
-    /// because versions are random, so two proxies may share one.
+    /// Finds a proxy's id by the version number of a configuration that was sent to it. The key
+    /// includes the connection because versions are random, so two proxies may share one.
     by_version: SortedMap<(u64, ConnectionId), String>,
     by_due_s: SortedSet<(u64, ConnectionId)>,
 }
 
-/// The values under which the index lists one connection.
+/// The keys under which `ConnectionIndex` stores one connection of a proxy.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct IndexKeys {
     pub id: ConnectionId,
     pub sent_version: u64,
     pub confirmed_version: Option<u64>,
-    /// When the unconfirmed plan becomes overdue, or `None` if no plan awaits confirmation.
+    /// The deadline for the proxy to acknowledge the configuration that was sent to it, or `None`
+    /// if no acknowledgment is outstanding.
     pub due_s: Option<u64>,
 }
 
@@ -43,8 +44,8 @@ impl ConnectionIndex {
         }
     }
 
-    /// Returns the connections whose newest or last confirmed plan has this version, each with the
-    /// id of its proxy.
+    /// Returns the connections on which the configuration with this version is the last one sent,
+    /// or the last one that the proxy acknowledged. Each comes with the id of its proxy.
     pub fn with_version(&self, version: u64) -> Vec<(ConnectionId, String)> {
         let entries = self
             .by_version

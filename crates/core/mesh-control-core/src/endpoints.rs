@@ -8,18 +8,22 @@ use tribune_state::filter::{Budget, Filter};
 
 use crate::service_health::{self, FailoverRank};
 
-/// The endpoints of one target, with the health of the instances behind them.
+/// The addresses to which a proxy can connect for one upstream destination. If an address is a
+/// sidecar, its health includes the health of the service instance behind that sidecar.
 pub struct Endpoints {
     pub rows: Vec<CheckServiceNode>,
     pub rank: FailoverRank,
 }
 
-/// The instances of a service whose endpoints are sidecars or terminating gateways.
+/// The instances of a service that callers reach through sidecars or terminating gateways, rather
+/// than directly.
 pub struct ServiceBehindProxies {
-    /// All instances of the service, among which each sidecar's own instance is looked up.
+    /// All instances of the service. Each sidecar is matched with its instance in this list, so
+    /// that the sidecar inherits the instance's failing checks.
     for_sidecars: Vec<Instance>,
-    /// The instances in the target's subset, to which a gateway forwards calls. None if some of
-    /// them may be missing.
+    /// The instances to which a terminating gateway forwards calls, limited to the requested
+    /// subset. This is `None` if the list may be incomplete, because ACLs have hidden some
+    /// instances or the subset's filter was too expensive to evaluate.
     for_gateways: Option<Vec<Instance>>,
 }
 
@@ -50,8 +54,9 @@ impl Endpoints {
         Endpoints { rows, rank }
     }
 
-    /// The rank in the failover of a prepared query. A proxy gets only the target that the server
-    /// chooses, so it cannot skip one without a healthy instance by itself.
+    /// Returns the priority of these endpoints when a server chooses among the failover targets of
+    /// a prepared query. Without a healthy instance, they get the worst priority. The proxy
+    /// receives only the chosen target, so it could not skip an unhealthy one by itself.
     pub fn rank_in_query(&self) -> FailoverRank {
         if service_health::usable(&self.rows, false).is_empty() {
             return FailoverRank::Failing;

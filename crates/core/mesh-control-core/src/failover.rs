@@ -22,12 +22,13 @@ pub(crate) struct FailoverOrder {
 
 #[derive(Debug, Default)]
 struct SourceState {
-    /// The rank of the last instances that were read.
+    /// The failover priority that was computed from the most recently read list of instances.
     rank: FailoverRank,
     confirmation: Confirmation,
 }
 
-/// Whether the servers of a source's datacenter still vouch for its list of instances.
+/// Whether a list of service instances is known to be current. It is not while the servers of the
+/// instances' datacenter do not answer or have no leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Confirmation {
     #[default]
@@ -39,8 +40,8 @@ enum Confirmation {
 }
 
 impl FailoverOrder {
-    /// Records the rank of instances that were just read. Returns true if the failover order may
-    /// have changed.
+    /// Records `rank`, the failover priority of the instances that were just read for `source`.
+    /// Returns true if the failover order may have changed.
     pub fn note_reading(
         &mut self,
         source: &Source,
@@ -59,9 +60,12 @@ impl FailoverOrder {
         state.effective_rank() != earlier_rank
     }
 
-    /// Records that the servers of a source do not answer. Returns true if the failover order may
-    /// have changed: a source that was never read moves back at once, because the proxy may still
-    /// have an old list of its instances from before the agent restarted.
+    /// Records that the instances of `source` could not be read, because their datacenter's servers
+    /// do not answer. Returns true if the failover order may have changed.
+    ///
+    /// These instances normally lose priority only after a delay. If this agent has never read
+    /// them, they lose it at once, because the proxy may still use a stale list from before the
+    /// agent restarted.
     pub fn note_failure(&mut self, source: &Source, now_s: u64) -> bool {
         if let Some(state) = self.sources.get_mut(source) {
             state.miss_confirmation(now_s);
@@ -88,7 +92,8 @@ impl FailoverOrder {
         }
     }
 
-    /// Sorts the targets of each failover, and forgets the sources that the plan no longer has.
+    /// Sorts each list of failover targets in `plan` (a proxy's configuration) by `FailoverRank`,
+    /// best first. Also drops the recorded state of targets that are not in `plan`.
     pub fn arrange(&mut self, plan: &mut Plan) {
         let planned: SortedSet<&Source> =
             plan.targets.iter().map(|target| &target.source).collect();
@@ -106,8 +111,8 @@ impl FailoverOrder {
         for split in routes.flat_map(|route| &mut route.splits) {
             split.targets.order_by_key(rank_at);
         }
-        // For a client without a sidecar, only `own_targets` are sorted. Its routes point to other
-        // services, which have their own plans.
+        // For a client without a sidecar, sort only the failover targets of the called service
+        // itself. The client's routes lead to other services, whose targets are sorted separately.
         if let Some(direct) = &mut plan.direct {
             direct.own_targets.order_by_key(rank_at);
         }

@@ -11,13 +11,13 @@ use tribune_state::config_entry::EntryQuery;
 
 use crate::subscriptions::{Reader, Reading, Subscriptions, Topic};
 
-/// The parts of an agent's configuration that affect the plans of its proxies.
+/// The agent's settings that affect the configuration that it computes for its mesh proxies.
 #[derive(Clone, Debug, Default)]
 pub struct AgentFacts {
     pub datacenter: String,
     pub dns_domain: String,
     /// False if the agent has `enable_central_service_config = false`. Proxies ignore that setting,
-    /// so their plans get a warning.
+    /// so a warning about it is added to each proxy's computed configuration.
     pub merges_defaults: bool,
     /// True if callers reach the node by an IPv6 address.
     pub advertises_ipv6: bool,
@@ -25,15 +25,16 @@ pub struct AgentFacts {
     pub memory_bytes: usize,
 }
 
-/// Computes plans from an updater's subscriptions. Its methods subscribe to the data that they
-/// need, and return `None` until all of it has been read.
+/// Computes a proxy's `Plan`: its listeners, routes, targets and intentions. Each method subscribes
+/// to the cluster data that it needs, and returns `None` until all of that data has arrived.
 pub(crate) struct Planner<'a> {
     pub subscriptions: &'a mut Subscriptions,
     pub facts: &'a AgentFacts,
     pub reader: Reader,
 }
 
-/// A plan, together with the services in it that the reader's token may not use.
+/// A proxy's computed configuration. `forbidden` lists the services that the proxy needs, but for
+/// which the ACL token used in the computation lacks permission.
 pub(crate) struct Planned {
     pub plan: Plan,
     pub forbidden: Vec<String>,
@@ -60,7 +61,8 @@ impl Planner<'_> {
         self.plan(proxy, &may_use)
     }
 
-    /// Computes a partial plan, which does not depend on the configuration entries of upstreams.
+    /// Computes only the inbound part of a proxy's configuration, which carries its intentions.
+    /// This does not read the configuration entries of the proxy's upstreams.
     pub fn without_upstreams(
         &mut self,
         proxy: &Registration,
@@ -73,9 +75,11 @@ impl Planner<'_> {
         Some(planned)
     }
 
-    /// Computes a partial plan with the intentions of `services`, whose certificates the proxy has
-    /// held. The plan reveals nothing about any other service, although the reader's token may see
-    /// more than the proxy's token ever did.
+    /// Computes only the intentions for a proxy whose token has lost its permission. `services` are
+    /// those whose certificates the proxy was allowed to present before.
+    ///
+    /// The data is read with the agent's token, which may see more than the proxy's token ever did.
+    /// So the result must reveal nothing about any other service.
     pub fn of_callers(
         &mut self,
         proxy: &Registration,
@@ -106,7 +110,8 @@ impl Planner<'_> {
     }
 
     fn plan(&mut self, proxy: &Registration, may_use: &dyn Fn(&str) -> bool) -> Option<Planned> {
-        // The policy is unwrapped only further down, so that all subscriptions start in one pass.
+        // `read` starts a subscription, and returns `None` until its data arrives. Do not apply `?`
+        // yet, because returning here would delay the subscriptions below.
         let policy = self.read(Topic::DefaultPolicy);
         let Scope {
             services,
@@ -149,7 +154,8 @@ impl Planner<'_> {
         Some(Planned { plan, forbidden })
     }
 
-    /// Computes the plan for a client without a sidecar that calls the service `name`.
+    /// Computes the routes and targets with which an xDS client reaches the service `name`
+    /// directly, without a sidecar.
     pub fn of_service(&mut self, name: &str, permissions: &Permissions) -> Option<Plan> {
         let services = [DirectName::parse(name).service.to_owned()].into_iter();
         let (chains, forbidden): (Vec<_>, Vec<_>) =

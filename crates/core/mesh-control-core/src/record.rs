@@ -30,7 +30,9 @@ impl ProxyRecord {
         self.tokens.iter().find(|token| token.digest == *digest)
     }
 
-    /// Updates the record from the status of an updater. Returns true if the record has changed.
+    /// Updates what the agent remembers about this proxy: its registration, and the certificate
+    /// expiry and the services for the token with the hash `digest`. Returns true if anything has
+    /// changed.
     pub(crate) fn renew(
         &mut self,
         registration: &Registration,

@@ -10,7 +10,7 @@ const PAUSE_MS_MAX: u64 = 8000;
 #[derive(Clone, Debug, Default)]
 pub struct Renewal {
     due_ms: u64,
-    /// The wall-clock time at which `due_ms` was chosen.
+    /// The wall-clock time at which the certificate's next renewal was scheduled.
     planned_at_ms: u64,
     /// The id of the CA root that was active when `due_ms` was chosen.
     root: String,
@@ -36,7 +36,8 @@ impl Renewal {
         !self.waiting_period_ms().contains(&now_ms)
     }
 
-    /// The period in which the renewal is not due.
+    /// Returns the period in which the certificate needs no renewal: from when the renewal was
+    /// scheduled until it is due.
     pub fn waiting_period_ms(&self) -> Range<u64> {
         self.planned_at_ms..self.due_ms
     }
@@ -49,8 +50,9 @@ impl Renewal {
         self.root == active_root
     }
 
-    /// After a rotation, agents renew within `spread_ms`, so that together they ask no faster than
-    /// one server signs.
+    /// Brings the certificate's renewal forward after the CA root has been rotated, to a random
+    /// time within `spread_ms`. The random delay keeps all agents together from asking faster than
+    /// one server can sign.
     pub fn follow_root(&mut self, active_root: &str, spread_ms: u64, now_ms: u64, random: u64) {
         self.due_ms = self.due_ms.min(now_ms + below(random, spread_ms));
         active_root.clone_into(&mut self.root);

@@ -18,14 +18,15 @@ use crate::calendar::Calendar;
 use crate::connection_index::{ConnectionIndex, IndexKeys};
 use crate::record::{ProxyRecord, UsedToken};
 
-/// The roster's size limit, which is more proxies than one machine runs. Beyond it, the proxies
-/// that have been disconnected longest are forgotten.
+/// The maximum number of proxies that an agent remembers, which is more than one machine runs.
+/// Beyond it, the proxies that have been disconnected longest are forgotten.
 const MEMBERS_MAX: usize = 8192;
 /// A proxy that has lost its stream is expected to reconnect within this time.
 const RETURN_S_MAX: u64 = 10;
-/// After the agent has started, its known proxies are expected to reconnect within this time.
+/// After the agent has restarted, the proxies that it served before are expected to reconnect
+/// within this time.
 const RETURN_AFTER_START_S_MAX: u64 = 60;
-/// A proxy that has not confirmed a plan within this time is reported as outdated.
+/// A proxy that has not acknowledged a new configuration within this time is reported as outdated.
 const CONFIRMATION_S_MAX: u64 = 5;
 /// A proxy counts as hung once it has missed three heartbeats.
 const SILENCE_S_MAX: u64 = 3 * ALIVE_INTERVAL_S + 1;
@@ -33,8 +34,8 @@ const SILENCE_S_MAX: u64 = 3 * ALIVE_INTERVAL_S + 1;
 const REFUSAL_S_MAX: u64 = 60;
 /// The fault that a proxy reports is cut to this length, which is enough for a path and an error.
 const FAULT_CHARS_MAX: usize = 512;
-/// A proxy that stays disconnected this long is assumed to have exited, unless it is still
-/// registered and has a valid certificate.
+/// A proxy that stays disconnected this long is assumed to have exited, and the agent forgets it. A
+/// proxy that is still registered and has a valid certificate is remembered for longer.
 const ABSENCE_S_MAX: u64 = 600;
 
 #[derive(Debug, Default)]
@@ -45,7 +46,8 @@ pub struct Roster {
     refused_at_s: BTreeMap<String, u64>,
     last_connection: u64,
     calendar: Calendar,
-    /// Indexes exactly the connections that are in `members`.
+    /// Finds connections by configuration version or by acknowledgment deadline. It must contain
+    /// exactly the connections that are in `members`.
     pub(crate) index: ConnectionIndex,
 }
 
@@ -57,10 +59,12 @@ struct Member {
     left_s: u64,
     /// Until this time, a disconnected proxy is expected to reconnect, and keeps its port.
     expected_until_s: u64,
-    /// True if the proxy's configuration was out of date when it disconnected.
+    /// True if the proxy may have lacked the latest configuration when it disconnected. It is then
+    /// reported as outdated at once, without time to reconnect.
     was_outdated: bool,
-    /// Maps each token of the record to the time when its last connection ended, or when the agent
-    /// started.
+    /// For each token that the proxy has used, the time when a connection with that token last
+    /// ended. For a token that was loaded from disk and has not disconnected since, this is the
+    /// time when the agent started.
     token_left_s: SortedMap<[u8; 32], u64>,
 }
 
@@ -74,18 +78,20 @@ impl ConnectionId {
 #[derive(Debug)]
 struct Connection {
     token: [u8; 32],
-    /// False for a proxy whose version of Tribune does not confirm plans.
+    /// False if the proxy runs a version of Tribune that does not acknowledge the configurations
+    /// that it receives.
     confirms_plans: bool,
     status: UpdaterStatus,
-    /// When the oldest plan that the proxy has not yet confirmed was sent.
+    /// When the agent sent the oldest configuration that the proxy has not acknowledged yet.
     unconfirmed_since_s: Option<u64>,
-    /// The proxy's own description of what it cannot use in the last plan that it has confirmed.
+    /// The error that the proxy reported with its last acknowledgment, if it could not apply part
+    /// of its configuration.
     fault: Option<String>,
     /// The time of the proxy's last heartbeat. Envoy, earlier versions of Tribune and sidecars
     /// inside the agent send no heartbeats.
     alive_at_s: Option<u64>,
-    /// The version of the last plan that the proxy has confirmed. Its heartbeats carry this version
-    /// until it has applied the next plan.
+    /// The version of the last configuration that the proxy has acknowledged. Its heartbeats carry
+    /// this version until it has applied the next configuration.
     confirmed_version: Option<u64>,
 }
 
@@ -106,18 +112,19 @@ pub struct ConnectingProxy {
 pub struct Admission {
     pub connection: ConnectionId,
     pub registration: Registration,
-    /// The status with which the proxy's updater starts.
+    /// The initial status for the `ProxyUpdater` that will send this proxy its configuration.
     pub status: UpdaterStatus,
 }
 
-/// What a step of an updater has changed in the roster.
+/// What changed in the agent's list of proxies when `Roster::update` recorded a proxy's new status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RosterChange {
     Nothing,
-    /// A plan was sent, and nothing else changed. That becomes visible only if the plan's
-    /// confirmation is overdue.
+    /// The proxy was sent a new configuration, and nothing else changed. This affects the proxy's
+    /// reported state only if it fails to acknowledge the configuration in time.
     Plan,
-    /// The saved records, the held ports or the faults of proxies may have changed.
+    /// The data that the agent saves about its proxies may have changed. So may the ports that the
+    /// proxies occupy, or the problems that are reported for them.
     Facts,
 }
 
@@ -130,7 +137,8 @@ pub enum Refusal {
 }
 
 impl Roster {
-    /// Rebuilds the roster from the saved records when an agent starts.
+    /// Rebuilds the list of known proxies when the agent starts, from the records that it saved
+    /// earlier.
     pub fn restore(records: Vec<ProxyRecord>, now_s: u64) -> Roster {
         let member = |record: ProxyRecord| {
             let member = Member::new(record, now_s, now_s + RETURN_AFTER_START_S_MAX);
@@ -142,8 +150,8 @@ impl Roster {
         }
     }
 
-    /// Records the current offset of the wall clock. Timeouts use the monotonic clock, so a change
-    /// of the wall clock neither shortens nor extends them.
+    /// Records how far the wall clock is ahead of the monotonic clock. Timeouts use the monotonic
+    /// clock, so a change of the wall clock neither shortens nor extends them.
     pub fn set_calendar(&mut self, calendar: Calendar) {
         self.calendar = calendar;
     }
@@ -155,11 +163,14 @@ impl Roster {
             .collect()
     }
 
-    /// Adds a connection for a proxy that asks for updates. The versions of its plans start at a
-    /// value derived from `random`, so that nobody else can guess one and confirm it.
+    /// Adds a connection for a proxy that asks for configuration updates.
+    ///
+    /// The proxy acknowledges each configuration by its version number. The numbers start at a
+    /// value derived from `random`, so that nobody else can guess one and forge an acknowledgment.
     ///
     /// # Errors
-    /// Fails if there is no such proxy, or the token may not run it.
+    /// Fails if there is no such proxy, or if the token lacks `service:write` on the proxy's
+    /// service.
     pub fn admit(
         &mut self,
         applicant: ConnectingProxy,
@@ -178,7 +189,9 @@ impl Roster {
             member.forget_expired_tokens(now_s, self.calendar);
         }
 
-        // Only a proxy that is already running may fall back on what the roster remembers of it.
+        // A running proxy may reconnect even if it was deregistered or its token was revoked, by
+        // using the registration and the tokens that the agent remembers. A newly started proxy may
+        // not.
         let record = if is_running {
             self.members.get(&id).map(|member| &member.record)
         } else {
@@ -204,8 +217,8 @@ impl Roster {
             Ok(()) => false,
             Err(_) if may_still_serve => true,
             Err(denial) => {
-                // Anybody can send a request with a wrong token, so a refusal is not held against a
-                // proxy that is connected.
+                // Anybody can send a request with a wrong token in a proxy's name. So the refusal
+                // is reported as a problem of that proxy only if the proxy is not connected.
                 let is_away = self
                     .members
                     .get(&id)
@@ -254,8 +267,8 @@ impl Roster {
         })
     }
 
-    /// Records the status of a connection's updater after a step, and returns what that has
-    /// changed.
+    /// Stores the latest registration and status of the proxy on the connection `id`. Returns what
+    /// kind of change that was.
     pub fn update(
         &mut self,
         id: ConnectionId,
@@ -298,8 +311,9 @@ impl Roster {
         }
     }
 
-    /// Records a proxy's report that the plan with this version is in effect, except for `fault`.
-    /// Returns true if that changes the result of `faults`.
+    /// Records a proxy's acknowledgment that it has applied the configuration with this version.
+    /// `fault` describes any part that it could not apply. Returns true if this changes the result
+    /// of `faults`.
     pub fn confirm(&mut self, version: u64, fault: Option<&str>, now_s: u64) -> bool {
         let fault: Option<String> = fault.map(|fault| {
             let visible = fault.chars().filter(|character| !character.is_control());
@@ -320,13 +334,15 @@ impl Roster {
         has_changed
     }
 
-    /// Returns the first time after `after_s` at which an unconfirmed plan becomes overdue.
+    /// Returns the first deadline after `after_s` by which a proxy must acknowledge a configuration
+    /// that was sent to it.
     pub fn next_overdue_s(&self, after_s: u64) -> Option<u64> {
         self.index.next_due_s(after_s)
     }
 
-    /// Records a heartbeat from the proxy that runs this plan version. Returns true if it is the
-    /// proxy's first heartbeat, or if the proxy had counted as hung.
+    /// Records a heartbeat. The sending proxy is identified by `version`, the version of the
+    /// configuration that it runs. Returns true if this is the proxy's first heartbeat, or if the
+    /// proxy had missed enough heartbeats to count as hung.
     pub fn note_alive(&mut self, version: u64, now_s: u64) -> bool {
         let found = self.index.with_version(version).into_iter().next();
         let found = found.and_then(|(id, proxy)| find_connection(&mut self.members, &proxy, id));
@@ -365,7 +381,8 @@ impl Roster {
         }
     }
 
-    /// Forgets old refusals, and the proxies that have exited or can no longer serve any call.
+    /// Forgets the proxies that have exited or can no longer serve any call. Also drops old records
+    /// of connection attempts that were refused because of their token.
     pub fn prune(&mut self, is_registered: &dyn Fn(&str) -> bool, now_s: u64) {
         self.refused_at_s
             .retain(|id, at_s| is_registered(id) && now_s < *at_s + REFUSAL_S_MAX);
@@ -411,7 +428,8 @@ impl Roster {
             .collect()
     }
 
-    /// The ids of the proxies that are connected, have valid tokens, and do not hang.
+    /// Returns the ids of the proxies that are connected, have valid tokens, and have not stopped
+    /// sending heartbeats.
     pub fn authorized(&self, now_s: u64) -> BTreeSet<String> {
         let members = self
             .members
@@ -437,8 +455,10 @@ impl Roster {
         faults
     }
 
-    /// Returns false while a short timeout is pending that may change the held ports or the faults.
-    /// The deadlines of [`Roster::next_overdue_s`] and [`Roster::next_silence_s`] do not count.
+    /// Returns false while the mere passing of time may soon change the result of `held_ports` or
+    /// `faults`. That is the case while a proxy is expected to reconnect, or a refused connection
+    /// attempt is still remembered. The deadlines of [`Roster::next_overdue_s`] and
+    /// [`Roster::next_silence_s`] do not count.
     pub fn is_settled(&self, now_s: u64) -> bool {
         self.refused_at_s.is_empty()
             && self
@@ -464,8 +484,9 @@ impl Member {
         }
     }
 
-    /// A proxy may serve its open connections after its certificate has expired. So a token counts
-    /// until its certificate has expired and the proxy has been away for [`ABSENCE_S_MAX`].
+    /// Forgets each token whose certificate has expired, once the proxy has not been connected with
+    /// that token for [`ABSENCE_S_MAX`]. Expiry alone is not enough, because a proxy may keep
+    /// serving its open connections afterwards.
     fn forget_expired_tokens(&mut self, now_s: u64, calendar: Calendar) {
         self.record.tokens.retain(|token| {
             let is_connected = self
@@ -542,8 +563,8 @@ impl Connection {
         self.alive_at_s.filter(|at_s| at_s + SILENCE_S_MAX <= now_s)
     }
 
-    /// Explains why the proxy may not have its current configuration. In the returned sentence,
-    /// "it" is the proxy and "the current one" is that configuration.
+    /// Explains why the proxy might be running an outdated configuration. In the returned sentence,
+    /// "it" is the proxy and "the current one" is the latest configuration.
     fn outdated_reason(&self, now_s: u64, calendar: Calendar) -> Option<String> {
         if self.status.problem.is_none()
             && let Some(since_s) = self.silent_since_s(now_s)

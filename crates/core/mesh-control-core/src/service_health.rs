@@ -12,15 +12,16 @@ use tribune_api::service::panic_threshold::{MassFailure, PANIC_THRESHOLD, is_mai
 use tribune_mesh_model::kind;
 use tribune_sorted::SortedMap;
 
-/// How far back a target moves among the targets of a failover. Lower ranks are tried first.
+/// The priority of a destination among the alternatives to which a proxy can fail over.
+/// Destinations are tried in the order of these variants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FailoverRank {
-    /// The target keeps its place. It may have no healthy instance: a proxy sees that by itself,
-    /// and skips the target.
+    /// The destination keeps its configured position in the failover order. This holds even if it
+    /// has no healthy instance, because a proxy notices that and skips the destination by itself.
     #[default]
     Normal,
-    /// Every healthy instance of the target is drained, or is a sidecar whose service instance was
-    /// deregistered.
+    /// The destination should get calls only as a last resort. Each of its healthy instances was
+    /// either drained by an operator, or is a sidecar whose service instance was deregistered.
     Drained,
     /// The servers of the target's datacenter do not answer, so its instances may be gone.
     Unconfirmed,
@@ -29,8 +30,9 @@ pub enum FailoverRank {
 }
 
 impl FailoverRank {
-    /// The rank of a target whose callers connect to `endpoints`. `behind_gateways` has the
-    /// instances to which a terminating gateway forwards its calls, if they are known.
+    /// Computes the failover priority of a destination from the health of its `endpoints`. If an
+    /// endpoint is a terminating gateway, the service instances behind the gateway count too.
+    /// `behind_gateways` lists those instances, if they are known.
     pub fn of(
         endpoints: &[CheckServiceNode],
         behind_gateways: Option<&[CheckServiceNode]>,
@@ -63,8 +65,9 @@ impl FailoverRank {
 }
 
 /// Gives each sidecar among the `endpoints` of a service the failing checks and the weights of its
-/// instance. Weights that are set on the sidecar itself stay. A sidecar that names an instance
-/// which is not among the `instances` becomes a last resort.
+/// service instance. Weights that are set on the sidecar itself stay. If a sidecar names an
+/// instance that is not among `instances`, it is marked to get calls only when no other endpoint
+/// can take them.
 pub fn join_instances(endpoints: &mut [CheckServiceNode], instances: &[CheckServiceNode]) {
     let mut by_id = SortedMap::new();
     let mut by_port = SortedMap::new();
@@ -165,8 +168,9 @@ fn inherit(sidecar: &mut CheckServiceNode, instance: &CheckServiceNode) {
     }
 }
 
-/// A made-up drain check, which makes load balancers avoid a sidecar whose instance is not in the
-/// catalog. Its status is passing, because a mistake in the instance's id must not take a whole
+/// Builds a synthetic health check for a sidecar whose service instance is not in the catalog. Load
+/// balancers recognize the prefix of the check's id, and use the sidecar only if no other is
+/// available. The status is passing, because a typo in the instance's id must not take a whole
 /// service down.
 fn last_resort_mark(instance_id: &str) -> HealthCheck {
     HealthCheck {

@@ -16,7 +16,8 @@ use tribune_state::config_entry::EntryQuery;
 
 use crate::{Effect, FailoverRank};
 
-/// The memory of a subscription without its reading: a task, and a blocking query.
+/// The fixed memory cost of a subscription's task and its blocking query. The query's result is
+/// counted separately.
 const SUBSCRIPTION_BYTES: usize = 6 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,7 +30,8 @@ pub struct Subscription {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reader {
     Proxy,
-    /// The agent's own token, which stands in when a proxy's token has lost its permission.
+    /// The agent's own token. It is used to keep reading a proxy's intentions after the proxy's
+    /// token has lost its permission.
     Agent,
 }
 
@@ -49,7 +51,8 @@ pub enum Topic {
     Instances(Source),
 }
 
-/// The answer for the [`Topic`] of the same name.
+/// The result of a subscription's query. Each variant answers the [`Topic`] variant with the same
+/// name.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reading {
     Permissions(Permissions),
@@ -80,8 +83,8 @@ pub struct ReadError {
     pub text: String,
 }
 
-/// Identifies one run of a subscription. A restarted subscription gets a new id, so that a late
-/// reading from the earlier run is ignored.
+/// Identifies a subscription. If a subscription is stopped and started again, it gets a new id, so
+/// that late results from before the restart are ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SubscriptionId(u64);
 
@@ -95,16 +98,18 @@ pub(crate) struct Subscriptions {
 #[derive(Debug)]
 pub(crate) struct Slot {
     id: SubscriptionId,
-    /// The last successful reading, which stays in place when a later read fails.
+    /// The result of the last successful query. It is kept when a later query fails.
     pub reading: Option<Reading>,
     pub error: Option<ReadError>,
-    /// The estimated memory of the reading, including the copies on their way to the client.
+    /// The estimated memory use of `reading`, including any copies of it that are queued for
+    /// sending to the proxy.
     reading_bytes: usize,
     is_wanted: bool,
 }
 
 impl Subscriptions {
-    /// Marks a topic as needed until the next sweep, and subscribes to it if it is new.
+    /// Subscribes to the data that `topic` describes, unless that subscription already exists. Also
+    /// marks the subscription as in use, so that the next call of `sweep` does not stop it.
     pub fn want(&mut self, reader: Reader, topic: Topic) -> &Slot {
         let subscription = Subscription { reader, topic };
         let slot = self
@@ -139,7 +144,8 @@ impl Subscriptions {
         std::mem::take(&mut self.effects)
     }
 
-    /// Returns the topic and the slot of a subscription, or `None` if it has been stopped.
+    /// Returns what the subscription `id` watches, along with its latest result and error. Returns
+    /// `None` if the subscription has been stopped.
     pub fn find(&mut self, id: SubscriptionId) -> Option<(&Topic, &mut Slot)> {
         let mut slots = self.slots.iter_mut();
         slots
@@ -147,7 +153,7 @@ impl Subscriptions {
             .map(|(subscription, slot)| (&subscription.topic, slot))
     }
 
-    /// Estimates the memory of all subscriptions and their readings.
+    /// Estimates the memory use of all subscriptions, including their stored query results.
     pub fn bytes(&self) -> usize {
         self.slots
             .values()
@@ -155,12 +161,13 @@ impl Subscriptions {
             .sum()
     }
 
-    /// Returns the first failed read that may leave the plan out of date.
+    /// Returns the error of the first failed query that may leave the proxy's computed
+    /// configuration out of date.
     pub fn plan_error(&self) -> Option<&ReadError> {
         for (Subscription { reader, topic }, slot) in self.slots.iter() {
             let Some(error) = &slot.error else { continue };
-            // If the proxy's token itself is denied, the plan still stays current, because the
-            // agent then reads with its own token.
+            // A denial of the proxy's token itself does not count. The agent then reads with its
+            // own token, so the proxy's intentions stay up to date.
             let is_revocation =
                 error.is_denial && *reader == Reader::Proxy && *topic == Topic::Permissions;
             if !topic.is_forwarded() && !is_revocation {
@@ -174,7 +181,8 @@ impl Subscriptions {
 impl Slot {
     pub fn store(&mut self, reading: Reading) {
         self.reading_bytes = match &reading {
-            // On a client agent, each updater has its own copy of the rows.
+            // Count the configuration entries in full, because a client agent keeps a separate copy
+            // of them for each proxy.
             Reading::Entries(rows) => rows
                 .iter()
                 .map(|row| size_of::<EntryRow>() + row.bytes())
@@ -191,7 +199,8 @@ impl Slot {
 }
 
 impl Topic {
-    /// Returns true if the topic's readings go straight to the proxy, instead of into its plan.
+    /// Returns true if this data is passed straight to the proxy. All other data is input for
+    /// computing the proxy's listeners, routes and intentions.
     pub(crate) fn is_forwarded(&self) -> bool {
         matches!(self, Topic::Certificate { .. } | Topic::Instances(_))
     }

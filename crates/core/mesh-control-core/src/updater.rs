@@ -19,15 +19,16 @@ use crate::subscriptions::{
     ReadError, Reader, Reading, Subscription, SubscriptionId, Subscriptions, Topic,
 };
 
-/// The fixed memory cost of an updater, which covers its task and its queues.
+/// The fixed memory cost of keeping one proxy up to date, which covers a task and its queues.
 const FEED_BYTES: usize = 8 << 10;
-/// How many copies of a plan are budgeted. The updater keeps two, a few more may be queued for a
-/// slow client, and the client has one too.
+/// How many copies of a proxy's configuration the memory estimate allows for. `ProxyUpdater` keeps
+/// two, a few more may be queued for a slow client, and the client has one too.
 const COPIES: usize = 8;
-/// The memory that the smallest updater needs once it has its plan. It is reserved before an
-/// updater starts.
+/// The least memory that a `ProxyUpdater` needs once it has computed its proxy's configuration.
+/// This much is reserved before a `ProxyUpdater` starts.
 pub const UPDATER_BYTES_MIN: usize = 40 << 10;
-/// An updater that ran out of memory tries its full plan again after this time.
+/// If a proxy's complete configuration did not fit into the memory budget, the agent tries to
+/// compute it again after this time.
 const SHORTAGE_S: u64 = 30;
 
 /// The state machine that decides what to read for one proxy or client, and what to send to it.
@@ -38,9 +39,12 @@ pub struct ProxyUpdater {
     facts: AgentFacts,
     subscriptions: Subscriptions,
     failover: FailoverOrder,
-    /// The newest plan, before a deregistration closes its ports and its targets are sorted.
+    /// The newest computed configuration of the proxy. Two adjustments are made only to the copy
+    /// that is sent: failover targets are sorted, and a deregistered proxy's inbound ports are
+    /// closed.
     plan: Option<Plan>,
-    /// The last plan that was sent, without its version, so that it can be compared with a new one.
+    /// The last configuration that was sent to the proxy. Its version number is left out, so that
+    /// it can be compared with a newly computed one.
     sent_plan: Option<Plan>,
     is_token_withdrawn: bool,
     has_announced_revocation: bool,
@@ -49,15 +53,16 @@ pub struct ProxyUpdater {
     shortage: Option<Shortage>,
 }
 
-/// The state of an updater whose full plan, with its subscriptions, did not fit into the memory
-/// budget.
+/// Records that a proxy's complete configuration, with the queries that it needs, did not fit into
+/// the memory budget. Meanwhile, the proxy gets only intentions and certificates.
 struct Shortage {
     error: OverBudget,
-    /// When to try the full plan again, or `None` while that attempt is in progress.
+    /// When to try again to compute the proxy's complete configuration, or `None` while that
+    /// attempt is in progress.
     retry_s: Option<u64>,
 }
 
-/// Whom an updater serves.
+/// The proxy or client to which a `ProxyUpdater` sends configuration.
 #[derive(Clone, Debug)]
 pub enum Subject {
     Proxy(Box<Registration>),
@@ -67,18 +72,22 @@ pub enum Subject {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UpdaterStatus {
-    /// The version of the last plan that was sent. Each new plan increments it.
+    /// The version of the last configuration that was sent to the proxy. Each new configuration
+    /// increments it.
     pub version: u64,
     pub is_deregistered: bool,
-    /// True while the proxy's token lacks the permission to run it.
+    /// True while the proxy's token lacks `service:write` on the proxy's service, or counts as
+    /// revoked for another reason.
     pub is_revoked: bool,
-    /// Why the agent cannot compute a current plan.
+    /// Why the agent cannot compute an up-to-date configuration for the proxy.
     pub problem: Option<String>,
-    /// When the last of the proxy's certificates expires; 0 if it has none.
+    /// The latest expiry time among the certificates that the proxy has received, or 0 if it has
+    /// received none.
     pub certificate_end_s: u64,
-    /// The services that the proxy has acted for while its token was permitted to run it.
+    /// The services whose certificates the proxy presents. This list is frozen while the proxy's
+    /// token is revoked.
     pub services: Vec<String>,
-    /// The services in the proxy's plan that its token may not use.
+    /// The services that the proxy is configured to use, but for which its token lacks permission.
     pub forbidden: Vec<String>,
 }
 
@@ -87,10 +96,11 @@ pub enum Input {
     /// The proxy's new registration, or `None` if the proxy has been deregistered.
     Registration(Option<Box<Registration>>),
     Read(SubscriptionId, Result<Reading, ReadError>),
-    /// True while the agent no longer assigns the updater's token to this proxy. The token then
-    /// counts as revoked, whatever permissions it has.
+    /// True while the agent has chosen a different token for this proxy than the one that it
+    /// connected with. The old token then counts as revoked, whatever permissions it has.
     TokenWithdrawn(bool),
-    /// The updater begins, or the time of [`ProxyUpdater::deadline_s`] has come.
+    /// Sent once at the start, and again whenever the time from [`ProxyUpdater::deadline_s`] has
+    /// come.
     Wake,
 }
 
@@ -100,11 +110,14 @@ pub enum Effect {
     Subscribe(SubscriptionId, Subscription),
     Unsubscribe(SubscriptionId),
     Send(Update),
-    /// End the updater: its token is revoked, and the client never had a certificate.
+    /// Stop sending updates to the proxy, because its token has been revoked. This happens only if
+    /// the proxy never had a certificate, and so has no open connections that need current
+    /// intentions.
     End,
 }
 
-/// Whether the updater's token may run its proxy.
+/// Whether a proxy's token has the `service:write` permission that the proxy needs to get its
+/// configuration.
 enum Authorization {
     Unknown,
     Permitted(Permissions),
@@ -150,7 +163,7 @@ impl ProxyUpdater {
         }
     }
 
-    /// Estimates the memory that it takes to serve the updater's client.
+    /// Estimates the memory that it takes to keep this proxy or xDS client up to date.
     fn bytes(&self) -> usize {
         let updater_bytes = FEED_BYTES + self.subject_bytes + COPIES * self.plan_bytes;
         (updater_bytes + self.subscriptions.bytes()).max(UPDATER_BYTES_MIN)
@@ -164,31 +177,35 @@ impl ProxyUpdater {
             .min()
     }
 
-    /// Returns true while the updater's token lacks a permission that the proxy needs. The agent
-    /// must not rely on cached permissions then, so that it soon notices when the token is fixed.
+    /// Returns true while the proxy's token lacks a permission that the proxy needs. The agent must
+    /// not rely on cached permissions then, so that it soon notices when the token is fixed.
     pub fn lacks_permission(&self) -> bool {
         self.status.is_revoked || !self.status.forbidden.is_empty()
     }
 
-    /// True if the token lost its permission before the first certificate. A proxy that has had a
-    /// certificate may have open connections, even after that has expired.
+    /// Returns true if updates can stop, because the token is revoked and the proxy never had a
+    /// certificate. A proxy that has had one still needs new intentions, since its connections may
+    /// stay open even after the certificate expires.
     fn has_ended(&self) -> bool {
         let has_had_certificate = self.status.certificate_end_s > 0;
         self.status.is_revoked && !has_had_certificate
     }
 
-    /// Returns when to try the full plan again, if the updater uses a partial plan for lack of
-    /// memory.
+    /// If the proxy's configuration was cut down for lack of memory, returns when to try the
+    /// complete configuration again.
     fn retry_s(&self) -> Option<u64> {
         self.shortage.as_ref()?.retry_s
     }
 
-    /// Reserves the memory for the effects of the last step, or replaces them with smaller ones.
-    /// `is_running` is true if the client has had a plan, from this updater or an earlier one.
+    /// Reserves memory for `effects`, which the last call of `step` returned. `is_running` is true
+    /// if the client has received a configuration before, on this connection or an earlier one.
+    ///
+    /// If memory is short, a running proxy that accepts calls must still learn of new intentions.
+    /// Its `effects` are replaced with smaller ones, which carry only intentions and certificates.
     ///
     /// # Errors
-    /// Fails if there is not enough memory, unless the client is a running proxy that needs
-    /// intentions. The updater must then end.
+    /// Fails if memory is short for any other client. The caller must then stop serving that
+    /// client.
     pub fn fit(
         &mut self,
         effects: &mut Vec<Effect>,
@@ -208,7 +225,8 @@ impl ProxyUpdater {
                 return Err(error);
             }
 
-            // Replace the full plan with a partial one, which still carries the intentions.
+            // Memory is short, so replace the proxy's complete configuration with only its inbound
+            // part, which carries the intentions.
             effects.retain(|effect| {
                 !matches!(effect, Effect::Send(Update::Plan(_) | Update::Instances(_)))
             });
@@ -227,7 +245,8 @@ impl ProxyUpdater {
             return Ok(());
         }
 
-        // Not even the intentions fit, so the proxy gets a small plan that denies its callers.
+        // Even the intentions exceed the memory budget. Any of them could be a new deny, so replace
+        // them with a single rule that denies all callers.
         for effect in effects {
             if let Effect::Send(Update::Plan(plan)) = effect {
                 plan.deny_for_lack_of_memory();
@@ -285,9 +304,11 @@ impl ProxyUpdater {
         effects
     }
 
-    /// Passes the result of reading instances on to the failover order, and returns true if that
-    /// order may have changed. The agent's own datacenter never counts as unconfirmed, because the
-    /// loss of its servers must not send all calls elsewhere.
+    /// Updates the failover order with the result of a query for instances. Returns true if the
+    /// order may have changed.
+    ///
+    /// Instances lose priority if their datacenter does not answer or has no leader. The agent's
+    /// own datacenter is exempt, because the loss of its servers must not send all calls elsewhere.
     fn note_for_failover(
         &mut self,
         id: SubscriptionId,
@@ -311,7 +332,8 @@ impl ProxyUpdater {
         }
     }
 
-    /// Stores a subscription's new reading. Returns true if the plan may have changed.
+    /// Stores a new query result for the subscription `id`. Returns true if the proxy's
+    /// configuration must be computed again.
     fn handle_reading(
         &mut self,
         id: SubscriptionId,
@@ -369,8 +391,8 @@ impl ProxyUpdater {
                 error.text
             )));
         }
-        // If the very first read of instances fails, say so. The proxy then fails over at once,
-        // instead of waiting for the first list.
+        // If the very first query for these instances fails, tell the proxy that they are
+        // unavailable. It then fails over at once, instead of waiting for a list of instances.
         if let (Topic::Instances(source), None, None) = (topic, &slot.reading, &slot.error) {
             updates.push(Update::Unavailable(source.clone()));
         }
@@ -412,8 +434,8 @@ impl ProxyUpdater {
         self.status.problem = problem;
     }
 
-    /// Returns the reason why the proxy's plan may be out of date. `unreadable` lists the services
-    /// whose intentions the agent's own token may not read.
+    /// Returns the reason why the proxy's configuration may be out of date. `unreadable` lists the
+    /// services whose intentions the agent's own token may not read.
     fn current_problem(&self, unreadable: Option<&[String]>) -> Option<String> {
         if let Some(error) = self.subscriptions.plan_error() {
             return Some(error.text.clone());
@@ -474,8 +496,9 @@ impl ProxyUpdater {
         }
     }
 
-    /// Updates only the intentions of a revoked proxy, reading them with the agent's own token.
-    /// Returns the services whose intentions that token may not read.
+    /// Updates only the intentions of a proxy whose token has lost its permission. They are read
+    /// with the agent's own token. Returns the services whose intentions the agent's token may not
+    /// read.
     fn plan_as_agent(&mut self, updates: &mut Vec<Update>) -> Option<Vec<String>> {
         let Subject::Proxy(proxy) = &self.subject else {
             return None;
@@ -505,8 +528,9 @@ impl ProxyUpdater {
             Some(plan) if !plan.is_partial || !forbidden.is_empty() => {
                 plan.take_intentions(&new, &forbidden)
             }
-            // Send no plan at all: the proxy would deny all callers of the services that the new
-            // plan lacks.
+            // The agent may not read the intentions of some services, and has no earlier ones to
+            // keep. Send nothing, because the proxy would deny all callers of any service that is
+            // missing from the update.
             None if !forbidden.is_empty() => {}
             _ => self.plan = Some(new),
         }
@@ -515,8 +539,8 @@ impl ProxyUpdater {
 
     fn send_plan(&mut self, updates: &mut Vec<Update>) {
         let Some(mut plan) = self.plan.clone() else {
-            // Even without a plan to send, announce a deregistration, because the proxy may still
-            // run the plan of an earlier stream.
+            // There is no configuration to send, but the proxy must still be told if it was
+            // deregistered. It may be running with a configuration from before it reconnected.
             if self.status.is_deregistered && !self.has_announced_deregistration {
                 self.has_announced_deregistration = true;
                 updates.push(Update::Unregistered);
@@ -539,11 +563,12 @@ impl ProxyUpdater {
         }
     }
 
-    /// Subscribes to the certificates and the instances that the current plan needs.
+    /// Subscribes to the certificates and the service instances that the proxy's current
+    /// configuration refers to.
     fn want_certificates_and_instances(&mut self) {
         let Some(plan) = &self.plan else { return };
-        // A partial plan gets certificates only if a lack of memory is the reason why it is
-        // partial.
+        // A configuration is cut down to its intentions if the proxy's token is revoked, or if
+        // memory is short. Only in the second case does the proxy keep getting certificates.
         if plan.is_partial && self.shortage.is_none() {
             return;
         }

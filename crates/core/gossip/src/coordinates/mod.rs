@@ -149,7 +149,8 @@ const CORRECTION_RATE: f64 = 0.25;
 const RESIDUALS: usize = 20;
 /// The smallest meaningful distance, in seconds. Anything shorter is noise.
 const DISTANCE_MIN: f64 = 1e-6;
-/// At this distance from the origin, in seconds, gravity pulls by one second.
+/// Scales the pull toward the origin that keeps coordinates from drifting. Each update moves a
+/// coordinate `(distance / GRAVITY_SCALE)²` toward the origin. All distances are in seconds.
 const GRAVITY_SCALE: f64 = 150.0;
 /// A longer round trip than this is ignored, because network latency cannot explain it.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(10);

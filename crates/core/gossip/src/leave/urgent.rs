@@ -18,18 +18,22 @@ use crate::wire::message::{Accusation, Message};
 use crate::wire::serf::{JoinIntent, LeaveIntent};
 use crate::{liveness, members};
 
-/// How many times an absent node reports its own failure, since packets can be lost.
+/// To make Consul's agents drop it from their server lists, a server briefly pretends to have
+/// failed. It sends a dead message about itself this many times, since packets can be lost.
 const FAILURE_REPORTS: u8 = 4;
-/// The pause after each failure report. If a failure and a rejoin are both waiting to be processed,
-/// Consul's agents handle the rejoin first, so the two must arrive well apart.
+/// The pause after each dead message that a server sends about itself while it pretends to have
+/// failed. The last one must arrive well before the server's rejoin, because Consul's agents handle
+/// a rejoin first if both are waiting.
 const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How far `vouch_for` advances the Lamport clock. The recorded time of a member's leave grows a
-/// little with each push/pull exchange, and the join intent must be later than all those times.
+/// How far `vouch_for` advances the Lamport clock before it sends a join intent for a member that
+/// once left. The join intent must be later than the leave time that any agent has recorded. A wide
+/// margin is needed, because each push/pull exchange raises that leave time a little.
 const VOUCH_AHEAD: u64 = 1024;
 
-/// Starts or restarts an absence: this node reports its own failure a few times, and then returns
-/// with `tags`.
+/// Makes Consul's agents drop this node from their server lists, which they do only when a server
+/// fails. This node sends a few dead messages about itself, and then announces that it is alive
+/// with `tags`. If that sequence is already running, it starts over.
 pub(crate) fn reappear(state: &mut State, tags: Tags) {
     state.local.absence = Some(FeignedFailure {
         tags,
@@ -38,7 +42,9 @@ pub(crate) fn reappear(state: &mut State, tags: Tags) {
     continue_absence(state);
 }
 
-/// Sends the next failure report of an absence, or ends the absence after the last report.
+/// Takes the next step while this node pretends to have failed, which it does so that Consul's
+/// agents stop using it as a server. Sends another dead message about this node or, after the last
+/// one, announces that it is alive with its new tags.
 pub(crate) fn continue_absence(state: &mut State) {
     let Some(FeignedFailure { tags, reports_left }) = state.local.absence.take() else {
         return;
@@ -109,9 +115,10 @@ pub(crate) fn report_stopped(state: &mut State, name: &str) {
     send_to_all(state, messages);
 }
 
-/// Sends every node a join intent on behalf of the live member `name`. Consul's agents treat a
-/// member as leaving if another agent still lists its name as left, and the member itself never
-/// hears about that, so it cannot refute it.
+/// Sends every node a join intent on behalf of the live member `name`.
+///
+/// If one agent still lists the name as left, Consul's agents mark the live member as leaving. The
+/// member is never told about this status, so it cannot correct the status itself.
 pub(crate) fn vouch_for(state: &mut State, name: &str) {
     let member = state.members.iter().find(|member| *member.name == *name);
     if member.is_none_or(|member| member.status != MemberStatus::Alive) {

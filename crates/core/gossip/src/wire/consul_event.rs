@@ -8,7 +8,7 @@ use super::msgpack::{Reader, Writer};
 /// The prefix of an event's name in the pool. Consul's agents ignore events that lack it.
 pub const CONSUL_EVENT_PREFIX: &str = "consul:event:";
 
-/// The version of the payload's encoding.
+/// The version of the format in which Consul's agents encode an event's payload.
 const VERSION: u8 = 1;
 /// The map key for `ConsulEvent::is_copy`. Consul's agents do not know this key, and skip it.
 const COPY: &str = "tribune";

@@ -271,7 +271,8 @@ impl<'a> Alive<'a> {
                 "Port" => port = value.unsigned()?,
                 "Meta" => meta = value.bytes()?,
                 "State" => state = value.unsigned()?,
-                // A list of the wrong length becomes all zeros, which `liveness` later refuses.
+                // `Vsn` holds six protocol version numbers. With any other count they all become
+                // zero, which makes the module `liveness` ignore this node.
                 "Vsn" => versions = value.bytes()?.try_into().unwrap_or_default(),
                 _ => value.skip()?,
             }

@@ -166,8 +166,8 @@ impl Header {
 /// Finds the end of a TCP message whose bytes arrive in pieces. A message has no length prefix, so
 /// its end can only be found by parsing its content.
 ///
-/// Apart from the first record, each byte is parsed only once, so a sender cannot make the search
-/// expensive by sending small pieces.
+/// Apart from the message's short header, each byte is parsed only once. So a sender cannot make
+/// the search expensive by sending small pieces.
 #[derive(Debug, Default)]
 pub struct MessageEnd {
     /// Everything before this position is known to belong to the message.
