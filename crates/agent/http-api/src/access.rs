@@ -145,8 +145,8 @@ pub async fn run(
 
     let checked = match action.permission {
         Permission::Open => Ok(()),
-        // The server checks these permissions. Checking here first pays off only if it saves
-        // reading a long body.
+        // A server checks these permissions anyway. The agent checks them in advance only if the
+        // body is long, so that it can refuse the request without reading the body.
         Permission::Rows(_) | Permission::Named(..) | Permission::Token if call.body.is_short() => {
             Ok(())
         }
@@ -187,8 +187,9 @@ pub async fn run(
     Ok(with_reason(error.into(), &missing))
 }
 
-/// Adds the reason header to the reply for a transaction that a server has denied. The server sends
-/// only error messages, so the missing permission is derived from the agent's copy of the rules.
+/// If a server has denied a transaction, adds the header `X-Tribune-Acl-Reason` to the reply, which
+/// names the missing permission. The server sends only error messages, so the agent works out that
+/// permission from its own copy of the ACL rules.
 pub async fn with_txn_reason(
     api: &Api,
     caller: &Caller,
@@ -268,7 +269,8 @@ fn decide(
         Permission::Needs(resource, access) => {
             permissions.require(resource.need(access, &api.config.node.name))
         }
-        // A path without a name is let through, because the handler refuses it with its own error.
+        // If the path ends before the resource's name, the check is skipped. The handler then
+        // refuses the request with its own error.
         Permission::OfPath(resource, access) if !call.rest.is_empty() => {
             permissions.require(resource.need(access, &call.rest_text()))
         }
@@ -284,8 +286,8 @@ fn decide(
     }
 }
 
-/// Records the client address of a request without a token. The usage report shows operators who
-/// would be locked out if they changed the default policy to `deny`.
+/// Records the client address of a request that has no token. Operators can list these addresses to
+/// see which clients a default ACL policy of `deny` would lock out.
 fn note_anonymous(api: &Api, permission: Permission, call: &Call) {
     let need = match permission {
         Permission::Open | Permission::Token | Permission::Named([], _) => return,

@@ -2,11 +2,12 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// A name or path in the audit log is truncated to this length.
+/// A name or path in the audit log is truncated to this many characters.
 pub const NAME_CHARS_MAX: usize = 1024;
 
-/// The total size of the names in one audit line. It fits the largest push, with keys of 200 bytes.
-/// Names beyond this limit are only counted.
+/// The size limit for the names of all keys, services and other objects in one audit line. It is
+/// enough for the largest multi-key write, if each key has 200 bytes. Objects beyond the limit are
+/// counted, but not named.
 pub const NAMES_BYTES_MAX: usize = 2 << 20;
 
 pub const DENIED: &str = "denied";
@@ -20,7 +21,8 @@ pub struct AuditNotes(pub Option<Arc<Mutex<Notes>>>);
 pub struct Notes {
     pub names: Vec<String>,
     pub names_bytes: usize,
-    /// How many names were left out because of `NAMES_BYTES_MAX`.
+    /// How many affected objects the audit line does not name, because `NAMES_BYTES_MAX` was
+    /// reached.
     pub omitted: usize,
     pub verdict: Option<&'static str>,
 }

@@ -19,27 +19,33 @@ use crate::Api;
 use crate::audit_notes::AuditNotes;
 use crate::dispatch::audit::AuditLine;
 
-/// How long a request waits for the reads behind its audit line. The wait is short, because the
-/// routes for an agent's own services and checks must respond even without a server.
+/// How long a request waits to learn which keys were deleted with a session, so that its audit line
+/// can name them. The wait is short, because the routes for an agent's own services and checks must
+/// respond even if no server is reachable.
 const READ_TIME_MAX: Duration = Duration::from_secs(1);
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// Tracks the sessions that a request may end, to list their deleted keys in its audit line. It
-/// does nothing if there is no audit log, or if no server answers.
+/// A request can end sessions, which may delete the keys that they have locked. This type finds
+/// those keys, so that the request's audit line can name them. It does nothing if there is no audit
+/// log, or if no server answers.
 pub struct EndingSessions(Option<Box<Ending>>);
 
 struct Ending {
     notes: AuditNotes,
     read: Read,
-    /// The index of the session table before the request. Only later deletions are listed.
+    /// The index of the session table just before the audited request. The request's audit line
+    /// names only keys that were deleted after this index.
     since: Index,
     cause: EndCause,
 }
 
 impl EndingSessions {
-    /// Starts tracking, before the request writes. `cause` is called only if there is an audit log,
-    /// and returns `None` if the request cannot end any session.
+    /// Records the current index of the session table, so that the keys deleted with a session can
+    /// be found afterwards. Call this before the request writes anything.
+    ///
+    /// `cause` is called only if there is an audit log. It returns `None` if the request cannot end
+    /// any session.
     pub fn before(
         api: &Api,
         notes: &AuditNotes,

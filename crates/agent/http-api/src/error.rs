@@ -44,7 +44,7 @@ pub struct HttpError {
     pub hint: Option<Box<str>>,
 }
 
-/// What a server cannot handle.
+/// The reason why a server cannot answer a request, although it might answer a simpler one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unsupported {
     /// The server runs an earlier version, which does not know the request.
@@ -325,7 +325,8 @@ pub fn unknown_path(path: &[u8]) -> Reply {
     } else {
         messages::NOT_V1
     };
-    // The line feed matters, because an HTTP health check shows this body as its output.
+    // Consul ends this body with a line feed. Do the same, because an HTTP health check copies the
+    // body into its output, which would otherwise differ from Consul's.
     Reply::text(StatusCode::NOT_FOUND, format!("{text}\n"))
 }
 

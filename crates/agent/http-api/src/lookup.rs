@@ -32,8 +32,10 @@ pub async fn node(api: &Api, caller: &Caller, name: NodeName) -> Result<NodeServ
     Ok(ask(api, caller, query::node(name)).await?.clone())
 }
 
-/// Returns a query for all nodes with their services and checks, in order to count them. Servers
-/// that predate access control do not know the census query, so it is used only with ACLs enabled.
+/// Returns a query for all nodes with their services and checks, in order to count them.
+///
+/// `query::census` returns less data, but versions of Tribune from before ACL support do not know
+/// it. It is therefore used only if ACLs are enabled.
 pub fn census(api: &Api) -> TypedQuery<Vec<NodeInfo>, Catalog> {
     if api.config.security.acl_enabled {
         query::census()

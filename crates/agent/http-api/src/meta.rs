@@ -13,8 +13,9 @@ pub struct Meta {
     pub index: u64,
     pub known_leader: bool,
     pub last_contact_ms: u64,
-    /// True if a Consul agent would serve this read from its streaming cache. Such a response
-    /// reports no known leader and no age, as Consul's does, while the cluster has a leader.
+    /// True if a Consul agent would serve this read from its streaming cache. Consul then reports
+    /// no known leader and a last contact of 0. Tribune sends the same headers, unless the cluster
+    /// really has no leader.
     pub is_streamed: bool,
     /// True if rows were left out because the token may not read them.
     pub is_filtered: bool,

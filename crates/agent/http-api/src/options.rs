@@ -202,8 +202,9 @@ pub fn cached_age_max(headers: &HeaderMap) -> Result<Option<Duration>, HttpError
     if revalidate {
         return Ok(Some(Duration::ZERO));
     }
-    // The agent's copy ages only while the servers are failing, so `stale-if-error` always applies
-    // to it, and the longer of the two limits counts.
+    // The agent's cached data becomes outdated only while the servers are failing, which is the
+    // case that `stale-if-error` is for. So use the larger of `max-age` and `stale-if-error`,
+    // unless `max-age` is 0.
     let seconds = max_age.map(|age| if age == 0 { 0 } else { age.max(stale_if_error) });
     Ok(seconds.map(Duration::from_secs))
 }

@@ -53,8 +53,8 @@ pub async fn read_both<A, B>(
     let first_index = first.shared().answer().index.0;
     let mut index = second.shared().answer().index.0.max(first_index);
     if index > first_index {
-        // The first answer may have changed while the second was read. The index must then stay
-        // below that change, so that the client's next blocking query returns it.
+        // The result of `first_query` may have changed while the second query ran. If so, report an
+        // index below that change, so that the client's next blocking query returns the change.
         let newest = api.ask(first_query, &without_wait).await?.answer().index.0;
         if newest > first_index {
             index = index.min(newest - 1);

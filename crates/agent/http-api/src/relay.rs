@@ -25,18 +25,22 @@ use tribune_state::Caller;
 use crate::api::relays::Relays;
 use crate::{Api, HttpError, access};
 
-/// The gossip event that tells an agent to fetch its requests. The payload is the node's name.
+/// The gossip event that tells an agent to fetch the requests that other agents have left for it
+/// with the leader. The payload is the name of the agent's node.
 pub const EVENT: &str = "tribune:relay";
 pub const DRAIN_NAME: &str = "Drain";
 pub const DRAIN_NOTES: &str = "Load balancers prefer other instances.";
 
 /// How long to wait for the other agent's answer. Gossip reaches 10,000 nodes in a few seconds.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
-/// How often the leader is polled for the other agent's answer.
+/// After relaying a request to another agent through the leader, this agent polls the leader for
+/// the answer at this interval.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
-/// How often the gossip event is repeated until the other agent answers.
+/// A gossip event tells an agent that the leader holds a request for it. The sender repeats the
+/// event at this interval until the request is answered.
 const EVENT_INTERVAL: Duration = Duration::from_secs(3);
-/// Draining registers a TTL check in the warning state. Its TTL is so long that it never expires.
+/// The TTL of the check that drains a service instance. The check is in the warning state, which
+/// makes load balancers prefer other instances. The TTL is so long that it never expires.
 const DRAIN_TTL: GoDuration = GoDuration::from_secs(100 * 365 * 24 * 60 * 60);
 
 /// Sends a request to the agent of another node, and waits for its answer.
@@ -135,7 +139,8 @@ async fn answer_all(api: &Api) -> Result<(), ClusterError> {
     Ok(())
 }
 
-/// Carries out a request for this node. The caller's permission must have been checked already.
+/// Carries out an operation on this agent's node, such as starting maintenance, and converts the
+/// result to a status and a body. The caller's permission must have been checked already.
 pub async fn carry_out(api: &Api, request: &RelayedRequest) -> RelayedAnswer {
     match run(api, request).await {
         Ok(body) => RelayedAnswer {
@@ -172,7 +177,7 @@ pub fn own_route(request: &RelayedRequest) -> String {
     }
 }
 
-/// Performs the work of a relayed request, and returns the body of its answer.
+/// Performs the operation in `request.work` on this agent, and returns the body of the response.
 async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
     let local = api.local.as_ref().ok_or(ClusterError::Stopping)?;
     let id = own_instance(local, request)?;
@@ -225,7 +230,8 @@ async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
     Ok(String::new())
 }
 
-/// Returns the xDS streams of a proxy, and one more row if it lacks a part of its configuration.
+/// Returns the status of each xDS stream of a proxy. If the agent knows of a problem with the
+/// proxy's configuration, the list has an extra entry that describes the problem.
 fn proxy_status(api: &Api, id: &str) -> Vec<XdsClient> {
     let mut clients = api.monitoring.xds.status();
     clients.retain(|client| client.is_proxy && client.id == id);

@@ -26,7 +26,8 @@ pub struct Route {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Cost {
     Quick,
-    /// The route lists or searches all rows of a kind, or parses a long document.
+    /// The route may take long, because it scans a whole table or parses a large body. Its handlers
+    /// run on a separate runtime, so that they do not delay other requests.
     Long,
 }
 
@@ -44,8 +45,8 @@ pub enum Permission {
     Open,
     /// The request needs a valid token, but no particular permission.
     Token,
-    /// The request needs this permission, which is checked before the handler runs. If the resource
-    /// has names, the permission must cover the name of the agent's node.
+    /// The request needs this permission, which is checked before the handler runs. If ACL rules
+    /// for the resource take a name, as `agent` rules do, the name of this agent's node is used.
     Needs(Resource, Access),
     /// The request needs this permission for the name in its path, which is checked before the
     /// handler runs.
@@ -88,7 +89,8 @@ impl Route {
         self.pattern == EVENT_PATTERN && ["node", "service", "tag"].iter().any(has_value)
     }
 
-    /// Starts the handler, on the threads for long work if the request may take long.
+    /// Starts the handler. If the request may take long, the handler runs on a separate runtime, so
+    /// that it does not delay other requests.
     pub fn run(&self, api: &Arc<Api>, action: &Action, mut call: Call) -> ReplyFuture {
         if call.caller.is_anonymous() {
             call.caller = api.security.access.default_token();

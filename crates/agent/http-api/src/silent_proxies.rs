@@ -20,8 +20,9 @@ use crate::Api;
 
 /// The gossip tag is updated at most this often, so that a burst of changes causes one message.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(2);
-/// The most silent proxies that a tag lists, because all tags of an agent share 512 bytes. If an
-/// agent has more, all of its proxies count as silent.
+/// Each agent has a gossip tag that lists those of its mesh proxies that do not report their
+/// traffic. The tag lists at most this many, because all tags of an agent share 512 bytes. Beyond
+/// the limit, all of the agent's proxies are treated as not reporting.
 const LISTED_PROXIES_MAX: usize = 12;
 
 /// The running proxies of one agent that do not report their traffic, because they are not
@@ -29,12 +30,14 @@ const LISTED_PROXIES_MAX: usize = 12;
 #[derive(Debug, PartialEq, Eq)]
 enum SilentProxies {
     All,
-    /// The silent proxies, each given by the digest of its id.
+    /// Only these proxies do not report their traffic. Each is identified by a 16-bit hash of its
+    /// id.
     Listed(SortedSet<u16>),
 }
 
 impl SilentProxies {
-    /// Finds the silent proxies of this agent. Returns `None` if the agent has no proxies at all.
+    /// Finds this agent's running mesh proxies that do not report their traffic. Returns `None` if
+    /// the agent has no proxies at all.
     fn of_agent(api: &Api, local: &Local, node_id: &NodeId) -> Option<SilentProxies> {
         let proxies = local.services_where(|row| !row.kind.is_empty());
         if proxies.is_empty() {
@@ -79,8 +82,9 @@ impl SilentProxies {
         }
     }
 
-    /// Parses a gossip tag. `all`, like any other value that is not a list of digests, means that
-    /// all proxies are silent.
+    /// Parses the gossip tag that lists an agent's proxies that do not report their traffic. The
+    /// tag is either `none` or a list of hashed proxy ids. Any other value, such as `all`, means
+    /// that none of the agent's proxies report.
     fn of_tag(tag: &str) -> SilentProxies {
         let listed = tag.split(',').filter(|word| *word != "none");
         let digests: Result<_, _> = listed.map(|word| u16::from_str_radix(word, 16)).collect();
@@ -97,8 +101,8 @@ impl SilentProxies {
     }
 }
 
-/// The id of a node, from its gossip tags. It salts the digests of proxy ids, so that the same
-/// proxy id has different digests on different nodes.
+/// The id of a node, from its gossip tags. Proxy ids are hashed to fit into a gossip tag, and the
+/// node id is the salt. The same proxy id therefore has different hashes on different nodes.
 struct NodeId(String);
 
 impl NodeId {
@@ -129,7 +133,8 @@ impl NodeId {
     }
 }
 
-/// Keeps this agent's gossip tag of silent proxies up to date.
+/// Keeps a gossip tag up to date that tells other agents which of this agent's mesh proxies do not
+/// report their traffic.
 pub async fn announce_silent_proxies(api: Arc<Api>, local: Local) {
     let mut changes = local.changed();
     loop {
@@ -144,7 +149,8 @@ pub async fn announce_silent_proxies(api: Arc<Api>, local: Local) {
         if !is_set {
             return;
         }
-        // An agent without proxies has nothing to announce until its registrations change.
+        // An agent without proxies needs no gossip tag about them, so wait until its registered
+        // services change.
         if tag.is_none() && changes.changed().await.is_err() {
             return;
         }
@@ -152,12 +158,14 @@ pub async fn announce_silent_proxies(api: Arc<Api>, local: Local) {
     }
 }
 
-/// The silent proxies that each agent of a datacenter has announced, by lower-case node name.
+/// For each agent of a datacenter, the mesh proxies that do not report their traffic, according to
+/// the agent's gossip tag. The key is the node name in lower case.
 pub struct Announcements(HashMap<String, (NodeId, SilentProxies)>);
 
 impl Announcements {
-    /// Collects the announcements from gossip. The result is empty for a request to another
-    /// datacenter, whose agents are not in this agent's pool.
+    /// Reads from each agent's gossip tag which of its mesh proxies do not report their traffic.
+    /// The result is empty if the request is addressed to another datacenter, whose agents are not
+    /// in this agent's gossip pool.
     pub fn read(api: &Api) -> Announcements {
         let mut by_node = HashMap::new();
         for member in api.membership.agents() {
@@ -167,8 +175,8 @@ impl Announcements {
             }
         }
 
-        // This agent's entry is computed afresh, because its tag may be seconds old, and an agent
-        // without gossip has no tag.
+        // Examine this agent's own proxies directly instead of relying on the gossip tag about
+        // them. The tag may be seconds old, and it does not exist if gossip is off.
         let node_id = NodeId::own(api);
         if !api.membership.is_remote
             && let Some(local) = &api.local
@@ -179,9 +187,11 @@ impl Announcements {
         Announcements(by_node)
     }
 
-    /// Returns whether all, some or none of the running `proxies` report their traffic, or `None`
-    /// if none of their agents has announced anything. `hides_others` is true if the reader may not
-    /// see all proxies, in which case a silent one may be missing from the list.
+    /// Returns whether all, some or none of the running `proxies` report their traffic. Returns
+    /// `None` if none of their agents has published that information through gossip.
+    ///
+    /// `hides_others` is true if ACLs may hide further proxies from the caller. The result is then
+    /// never "all", because a hidden proxy might not report.
     pub fn reporting(&self, proxies: &[&Instance], hides_others: bool) -> Option<Reporting> {
         let reporting = proxies
             .iter()
@@ -195,7 +205,8 @@ impl Announcements {
         }
     }
 
-    /// Returns whether one proxy reports its traffic, or `None` if its agent has announced nothing.
+    /// Returns whether one proxy reports its traffic, or `None` if the proxy's agent has not
+    /// published that information through gossip.
     fn reporting_of(&self, proxy: &Instance) -> Option<Reporting> {
         let (node_id, silent) = self.0.get(&proxy.node.node.as_str().to_lowercase())?;
         if silent.contains(node_id, proxy.service.id.as_str()) {
@@ -206,7 +217,8 @@ impl Announcements {
     }
 }
 
-/// Combines the reporting states of two groups of proxies. `None` means that a state is unknown.
+/// Each argument says whether all, some or none of a group of proxies report their traffic, or is
+/// `None` if that is unknown. Returns the same information for both groups together.
 fn together(one: Option<Reporting>, other: Option<Reporting>) -> Option<Reporting> {
     if one == other {
         one
@@ -215,8 +227,8 @@ fn together(one: Option<Reporting>, other: Option<Reporting>) -> Option<Reportin
     }
 }
 
-/// Returns true if a check shows that a proxy's port is closed, or that its agent is dead. A proxy
-/// with any other failing check still makes calls.
+/// Returns true if a check shows that a proxy's port is closed, or that its agent is dead. Other
+/// failing checks do not count, because the proxy can still carry traffic and should report it.
 fn shows_proxy_down(check: &CheckRow) -> bool {
     if check.status != CheckStatus::Critical {
         return false;

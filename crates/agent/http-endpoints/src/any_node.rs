@@ -53,8 +53,10 @@ pub async fn load_balancers(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
     run(&api, &call, NodeWork::LoadBalancers).await
 }
 
-/// Checks the caller's permissions, and has the work done by this agent, by the node's agent, or
-/// directly in the catalog.
+/// Checks the caller's permissions, and performs `work` on the node that the request names.
+///
+/// If that is another node, the request is relayed to its agent. If the node has no agent, the
+/// change is written directly to the catalog.
 async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError> {
     options::refuse_tenancy(call)?;
     options::own_datacenter(&call.params, &api.config)?;
@@ -82,8 +84,8 @@ async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError>
             return Err(HttpError::new(StatusCode::NOT_IMPLEMENTED, text));
         }
         Some(MemberStatus::Alive) => relay::ask(api, &call.caller, request.clone()).await?,
-        // A failed agent replaces the rows of its node when it returns, so a change that is
-        // made only in the catalog would be lost.
+        // When a failed agent comes back, it overwrites its node's services and checks in the
+        // catalog. A change that is made only in the catalog would then be lost.
         Some(MemberStatus::Failed) if request.work != NodeWork::Deregister => {
             let text = format!(
                 "the agent of {:?} has failed: start it first",
@@ -165,8 +167,8 @@ async fn build_request(
     })
 }
 
-/// Writes the requested change to the catalog with the caller's token, unless the catalog already
-/// reflects it.
+/// Applies `request`, such as starting maintenance or deregistering an instance, directly to the
+/// catalog with the caller's token. Does nothing if the catalog already reflects the change.
 async fn apply_in_catalog(
     api: &Api,
     call: &Call,

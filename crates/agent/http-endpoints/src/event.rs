@@ -109,7 +109,8 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// An event does not pass through a server, yet it can start programs on other nodes. This agent's
 /// own ACL settings and cached permissions are therefore not enough to authorize it.
 async fn authorize_with_server(api: &Api, caller: &Caller, name: &str) -> Result<(), HttpError> {
-    // Consul servers with ACLs enabled count too, because their agents trust the event.
+    // Check the ACL setting of Consul's servers as well as Tribune's. Consul agents act on a
+    // gossiped event without checking whether its sender was authorized.
     let serves = |member: &&tribune_gossip::Member| {
         is_server(member) || member.tags.get(ROLE) == Some(ROLE_SERVER)
     };
@@ -191,7 +192,10 @@ async fn remember(api: &Api, received: tribune_gossip::UserEvent) {
 }
 
 /// Decodes a user event that a Tribune or Consul agent fired. Returns `None` for the events of
-/// other programs in the gossip pool, and for the copies that Tribune sends to Consul agents.
+/// other programs in the gossip pool.
+///
+/// Tribune may send an event twice: in its own format, and in Consul's. The duplicate in Consul's
+/// format also yields `None`.
 fn decode(received: tribune_gossip::UserEvent) -> Option<UserEvent> {
     let tribune_gossip::UserEvent {
         time: ltime,
@@ -266,7 +270,7 @@ fn filters(event: &UserEvent) -> Result<Filters, HttpError> {
 /// Returns whether an event's filters select the node with the given name and services.
 ///
 /// # Errors
-/// 400 if the expressions take too many steps.
+/// 400 if matching the filters' regular expressions exceeds the limit on computation.
 fn matches(filters: &Filters, node: &str, services: &[Arc<ServiceRow>]) -> Result<bool, HttpError> {
     let budget = Budget::default();
     let is_selected = selects(filters, node, services, &budget);

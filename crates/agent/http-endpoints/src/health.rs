@@ -47,8 +47,8 @@ async fn instances(api: &Arc<Api>, call: &Call, connect: bool) -> Result<Reply, 
     if !call.params.get("sg").is_empty() {
         return Err(HttpError::internal(messages::SAMENESS_GROUPS_ENTERPRISE));
     }
-    // Consul rejects an invalid filter in its streaming cache, so the error response has none of
-    // the query metadata headers, such as `X-Consul-Index`.
+    // On this endpoint, Consul reports an invalid filter without the query metadata headers, such
+    // as `X-Consul-Index`. Omit them too.
     let read = Read::begin(api, call, query::instances(wanted), INSTANCES);
     let mut read = read.map_err(|error| HttpError {
         has_meta: false,

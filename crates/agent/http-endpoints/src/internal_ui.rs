@@ -40,7 +40,8 @@ const INSTANCES: ReadSpec = ReadSpec {
 
 /// The slot in which a shared answer caches its JSON encoding.
 const VIEW: usize = 0;
-/// The slot in which a shared answer caches its encoding as a single node instead of a list.
+/// A query result caches its JSON encodings in numbered slots. This is the slot for the JSON that
+/// shows one node as an object, rather than a list of nodes.
 const ONE_VIEW: usize = 1;
 
 pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {

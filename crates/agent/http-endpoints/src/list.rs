@@ -22,7 +22,8 @@ use tribune_state::filter::{CHECK, INSTANCE, NODE};
 use tribune_state::listing::{List, ListQuery, Listed, ROWS_MAX, StatusSelection};
 use tribune_state::{Index, query};
 
-/// How long an answer is shared although the data has changed.
+/// How long requests with `?cached` may still get a previously computed list, even if the
+/// underlying data has changed.
 const SHARED_TIME: Duration = Duration::from_secs(1);
 /// The size limit of a response that is kept for other readers to share.
 const SHARED_BYTES_MAX: usize = 64 << 10;
@@ -71,8 +72,9 @@ pub async fn folder(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 pub async fn known_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     access::refuse_blocked(&api, "/v1/health/service/")?;
     options::own_datacenter(&call.params, &api.config)?;
-    // Refresh the caller's cached permissions. If the agent has restarted and cannot reach a
-    // server, the list still shows the copies that were read with the caller's own token.
+    // Validate the caller's token, which also refreshes its cached permissions. That fails if the
+    // agent has restarted and cannot reach a server. In that case, still list the services that
+    // were cached earlier with the same token.
     let has_leader = api.cluster.contact().known_leader;
     let consistency = if has_leader {
         Consistency::Default

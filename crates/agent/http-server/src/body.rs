@@ -41,8 +41,9 @@ pub const LINGER_TIME_MAX: Duration = Duration::from_secs(1);
 /// A body up to this size needs no reservation. Larger bodies share [`BODIES_BYTES_MAX`].
 pub const BODY_BYTES_FREE: usize = 16 << 10;
 
-/// The memory budget for all large bodies, from their first byte until their command is in the log.
-/// It holds 64 bodies of the largest usual size.
+/// The memory budget that all large request bodies share. A body counts from its first byte until
+/// the write that it requests is in the Raft log. The budget holds 64 bodies of 512 KiB, the usual
+/// size limit.
 pub const BODIES_BYTES_MAX: usize = 32 << 20;
 
 /// How long a large body waits for room in the memory budget before its request is refused.

@@ -24,8 +24,9 @@ pub fn encode<T: Serialize>(
     reply
 }
 
-/// Encodes a shared answer like `encode`, but `render` returns the finished bytes, together with
-/// any memory that it has reserved for them.
+/// Like `encode`, builds a reply from a query result and caches the JSON for other requests with
+/// the same result. Here, `render` returns the finished bytes, together with any memory that it has
+/// reserved for them.
 ///
 /// # Errors
 /// If `render` fails.
@@ -54,8 +55,8 @@ pub fn encode_with<B: Into<Bytes>, E>(
     })
 }
 
-/// Returns the key under which a shared answer caches its uncompressed JSON. The compressed JSON is
-/// cached under the next higher number.
+/// A query result caches each of its encodings under a number. Returns the number for the
+/// uncompressed JSON of this `view` and `layout`. The compressed JSON uses the next higher number.
 pub fn plain_form(view: usize, layout: Layout) -> usize {
     (view * 2 + usize::from(layout == Layout::Pretty)) * 2
 }

@@ -17,22 +17,26 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use tribune_base::client_slots::counted_address;
 
-/// The shortest time over which a client's speed is measured, so that a lost packet or a busy
-/// machine does not make a client slow.
+/// The shortest time over which a client's transfer speed is measured. Over a shorter time, one
+/// lost packet or a busy machine could make a fast client look slow.
 pub const SPEED_TIME_MIN: Duration = Duration::from_millis(500);
 
-/// The speed, in bytes per second, below which a client loses its memory if others need it. This is
-/// half a megabit per second, which any network between servers provides.
+/// The minimum transfer speed, in bytes per second. If memory runs short, a slower client's request
+/// is aborted to free the memory reserved for it. This is half a megabit per second, which any
+/// network between servers provides.
 pub const SPEED_BYTES_MIN: u64 = 64 << 10;
 
 /// The reservations of one client address may hold at most `1 / CLIENT_SHARE_DIVISOR` of a budget,
 /// unless a single reservation needs more.
 const CLIENT_SHARE_DIVISOR: usize = 2;
 
-/// The progress of a connection: its transferred bytes, and whether it must give up its memory.
+/// The progress of one HTTP connection. It counts the transferred bytes, from which the client's
+/// speed is computed. It also signals when the request must be aborted because the client is too
+/// slow and others need its memory.
 #[derive(Debug)]
 pub struct Transfer {
-    /// The client's address. Memory that this connection reserves counts towards its share.
+    /// The client's address. All connections from one address together may reserve only a part of a
+    /// memory budget.
     pub client: IpAddr,
     port: u16,
     moved_bytes: AtomicU64,
@@ -57,7 +61,7 @@ impl Transfer {
         }
     }
 
-    /// Creates the transfer for a client whose port is known, so that logs can show it.
+    /// Like `new`, but also records the client's port, so that logs can show it.
     pub fn of(client: SocketAddr) -> Transfer {
         Transfer {
             port: client.port(),
@@ -115,7 +119,8 @@ impl Transfer {
         }
     }
 
-    /// Waits until the client must give up its memory, because it is too slow and others need it.
+    /// Waits until this connection's memory reservation is revoked. That happens if the client
+    /// sends or reads too slowly while other requests need the memory.
     pub async fn gives_way(&self) {
         poll_fn(|context| self.poll_gives_way(context)).await;
     }
@@ -137,7 +142,7 @@ pub struct MemoryBudget {
 #[derive(Debug, Default)]
 struct State {
     held_bytes: usize,
-    /// The bytes that each client address holds.
+    /// How many bytes of the budget are reserved for each client address.
     clients: HashMap<IpAddr, usize>,
     /// The state of each reservation, by its number.
     holdings: BTreeMap<u64, Holding>,
@@ -171,7 +176,7 @@ impl MemoryBudget {
         self.lock().held_bytes
     }
 
-    /// True if no reservation exists, and nothing is left of earlier ones.
+    /// Returns true if no reservation exists, and all counters of reserved bytes have been cleared.
     pub fn is_unused(&self) -> bool {
         let state = self.lock();
         state.held_bytes == 0 && state.clients.is_empty() && state.holdings.is_empty()
@@ -212,8 +217,9 @@ impl MemoryBudget {
 }
 
 impl Reservation {
-    /// Grows the reservation to at least `bytes`, taking memory from slow clients if necessary.
-    /// Returns false if there is not enough memory, or if this reservation has been revoked.
+    /// Grows the reservation to at least `bytes`. If the budget is full, this revokes the
+    /// reservations of clients that are too slow, which aborts their requests. Returns false if
+    /// there is still not enough memory, or if this reservation has itself been revoked.
     #[must_use]
     pub fn grow_to(&mut self, bytes: usize) -> bool {
         self.budget
@@ -221,8 +227,8 @@ impl Reservation {
             .grow(self.number, bytes, self.budget.bytes_max)
     }
 
-    /// Grows the reservation to `bytes`, even beyond the budget's limit. Returns false if any other
-    /// reservation holds memory.
+    /// Grows the reservation to `bytes`, even beyond the budget's limit, provided that no other
+    /// reservation holds any memory. Otherwise, leaves it unchanged and returns false.
     #[must_use]
     pub fn grow_alone_to(&mut self, bytes: usize) -> bool {
         let mut state = self.budget.lock();
@@ -254,7 +260,8 @@ impl Reservation {
             if now >= deadline {
                 return false;
             }
-            // Retry even if nothing is freed, because by then a client may have proved too slow.
+            // Retry after a while even if no memory is freed. By then, another client may have been
+            // measured as too slow, so that its reservation can be revoked.
             let _ = timeout_at(deadline.min(now + SPEED_TIME_MIN), freed).await;
         }
     }
@@ -267,9 +274,11 @@ impl Reservation {
         }
     }
 
-    /// Records that the response is built and takes `bytes` bytes. From now on, the client's speed
-    /// determines how long they stay in memory. They count even if they exceed the budget, because
-    /// they already exist.
+    /// Records that the response is built, and sets the reservation to its size, `bytes`. This may
+    /// exceed the budget, because the response is already in memory.
+    ///
+    /// From here on, the memory is held until the client has read the response, so a slow client
+    /// can lose the reservation.
     pub fn server_is_done(&mut self, bytes: usize) {
         self.budget
             .lock()
@@ -305,8 +314,8 @@ impl<B: AsRef<[u8]>, M> AsRef<[u8]> for Held<B, M> {
 }
 
 impl State {
-    /// Grows reservation `number` to `bytes`, revoking the reservations of slow clients until it
-    /// fits. Returns false if it does not fit even then.
+    /// Grows the reservation with the id `number` to `bytes`. If the budget is full, revokes the
+    /// reservations of slow clients to make room. Returns false if there is still not enough room.
     fn grow(&mut self, number: u64, bytes: usize, bytes_max: usize) -> bool {
         let Some(holding) = self.holdings.get(&number) else {
             return false;
@@ -326,7 +335,8 @@ impl State {
             if !client_is_full && self.held_bytes + more <= bytes_max {
                 break;
             }
-            // If this address is over its share, take memory only from its own connections.
+            // If this client address would exceed the per-address limit, only revoking one of its
+            // own reservations can help.
             let only_client = client_is_full.then_some(client);
             let Some(slowest) = self.slowest(number, only_client) else {
                 return false;
@@ -340,7 +350,8 @@ impl State {
         *self.clients.entry(client).or_default() += more;
         if let Some(holding) = self.holdings.get_mut(&number) {
             if held == 0 {
-                // The time that a client waited for memory does not count for its speed.
+                // Start measuring the client's transfer speed only now, so that the time spent
+                // waiting for memory does not make the client look slow.
                 holding.measure_from_now();
             }
             holding.bytes += more;
@@ -348,7 +359,8 @@ impl State {
         true
     }
 
-    /// Sets the size of a reservation regardless of the limits, and restarts its speed measurement.
+    /// Sets how many bytes are reserved under the id `number`, even if that exceeds the budget.
+    /// Also starts afresh to measure how fast the client on `transfer` sends or reads.
     fn replace(&mut self, number: u64, bytes: usize, transfer: &Arc<Transfer>) {
         let Some(holding) = self.holdings.get_mut(&number) else {
             return;
@@ -361,8 +373,11 @@ impl State {
         holding.measure_from_now();
     }
 
-    /// Finds the slowest reservation below the minimum speed, other than `except`. With
-    /// `only_client`, only the reservations of that address are considered.
+    /// Chooses a memory reservation to revoke, and returns its id. It picks the one whose client
+    /// transfers data most slowly, if that speed is below `SPEED_BYTES_MIN`.
+    ///
+    /// The reservation `except` is never chosen. With `only_client`, only the reservations of that
+    /// address are considered.
     fn slowest(&mut self, except: u64, only_client: Option<IpAddr>) -> Option<u64> {
         let now = Instant::now();
         let mut slowest_number = None;

@@ -61,7 +61,8 @@ impl Mux {
             };
         }
 
-        // The longest pattern wins. The first slash is skipped, because `/` has no paths below it.
+        // Try each prefix that ends in a slash, longest first. Skip the prefix `/`, because the
+        // pattern `/` matches only that exact path.
         let bytes = path.as_bytes();
         for slash in (1..bytes.len().min(self.prefix_bytes_max)).rev() {
             if bytes.get(slash) == Some(&b'/')

@@ -34,8 +34,9 @@ impl Params {
         self.find(name).unwrap_or_default()
     }
 
-    /// Returns the first value of `name`, cut off before any misplaced `?token=`. Use this for a
-    /// value that is stored or logged, where others can read it.
+    /// Returns the first value of `name`, cut off before any `?token=`. A token ends up in a value
+    /// if a script appends `?token=` to a URL that already has a query. Use this method for values
+    /// that are stored or logged, so that the token does not leak.
     pub fn public(&self, name: &str) -> &str {
         split_at_token(self.get(name)).0
     }
@@ -157,8 +158,8 @@ pub fn shown_target(path: &str, query: &str) -> String {
         target.push(if number == 0 { '?' } else { '&' });
         let name = pair.split('=').next().unwrap_or_default();
         let is_secret = |name: String| name == "accessor" || name.to_lowercase().contains("token");
-        // A client may separate parameters with `?` or `;` by mistake, which puts a token inside
-        // another pair.
+        // Also hide any value that contains `token=`. That happens if a client separates parameters
+        // with `?` or `;` by mistake, as in `dc=a?token=secret`.
         let has_token = |pair: String| pair.to_lowercase().contains("token=");
         let must_hide =
             decode_plus(name).is_none_or(is_secret) || decode_plus(pair).is_none_or(has_token);

@@ -27,8 +27,9 @@ pub const GZIP_BYTES_MIN: usize = 1400;
 /// A response up to this size needs no reservation. Larger responses share [`ANSWERS_BYTES_MAX`].
 pub const ANSWER_BYTES_FREE: usize = 64 << 10;
 
-/// A body that several responses share needs no reservation up to this size. A larger one counts
-/// for each reader, because a slow reader may be the last to keep it in memory.
+/// If several responses share one body, it does not count towards the memory budget up to this
+/// size. A larger body counts once for each client that reads it, because any slow client could be
+/// the last to keep it in memory.
 pub const SHARED_BYTES_FREE: usize = 1 << 20;
 
 /// The memory budget for all large responses, until their clients have read them.
@@ -53,13 +54,16 @@ pub struct Reply {
     pub status: StatusCode,
     pub headers: HeaderMap,
     pub body: Bytes,
-    /// Where the compressed body is cached, if other requests share this response's answer.
+    /// Where to cache the compressed body, so that other requests with the same query result can
+    /// reuse it.
     pub packed: Option<PackedBody>,
     /// A streamed body. If it is set, it is sent instead of `body`.
     pub stream: Option<UnsyncBoxBody<Bytes, io::Error>>,
-    /// The memory for a large body, if it was reserved before the body was built.
+    /// The share of the memory budget that was reserved for a large body before it was built, if
+    /// any.
     pub reservation: Option<Reservation>,
-    /// Set if this request created a large shared body, whose memory then counts for its client.
+    /// Set if this request built a large body that other responses may reuse. The body's memory is
+    /// then charged to this request's client in the memory budget.
     pub reading: Option<Reading>,
     /// True to send nothing and close the connection.
     pub hangs_up: bool,
@@ -207,10 +211,12 @@ impl Reply {
         self
     }
 
-    /// Reserves the memory that the response needs until its client has read it. Returns false if
-    /// none is available. A shared body does not count for its readers, unless it is very large.
+    /// Reserves memory from `budget` until the client has read the response. Returns false if none
+    /// is available. If other responses use the same body, a reservation is needed only above
+    /// `SHARED_BYTES_FREE`.
     pub async fn reserve(&mut self, budget: &Arc<MemoryBudget>, transfer: &Arc<Transfer>) -> bool {
-        // Compression is finished, so the shared answer need not be kept alive any longer.
+        // `packed` keeps the query result alive in order to cache the compressed body. Compression
+        // is finished, so release it.
         self.packed = None;
         if let Some(reading) = self.reading.take() {
             self.body = held(mem::take(&mut self.body), reading);
@@ -252,8 +258,9 @@ impl Reply {
     }
 }
 
-/// A guard that lives until the client whose request created a shared body has read it. While the
-/// guard lives, that client loses the body's reservation if it is too slow.
+/// A guard for a body that several responses share. The body's memory is reserved in the name of
+/// the client whose request built it, and the guard lives until that client has read the body.
+/// During that time, the reservation can be revoked if the client reads too slowly.
 #[derive(Debug)]
 pub struct Reading(Arc<Reservation>);
 

@@ -63,7 +63,8 @@ pub struct Heads {
     bytes: usize,
     /// The connection's request count when `bytes` was last reset.
     requests: u64,
-    /// The memory for a long head. It is kept after the request, as hyper's buffer never shrinks.
+    /// The memory reserved from `budget` for a long request line and headers. It stays reserved
+    /// after the request ends, because hyper's buffer never shrinks.
     reservation: Option<Reservation>,
 }
 
@@ -76,7 +77,9 @@ struct Stall {
 }
 
 impl<S> ClientStream<S> {
-    /// `begun` holds the first bytes of the next request, which `lines` has already processed.
+    /// Wraps a client's stream. `lines` tracks where requests begin, and percent-encodes their
+    /// request lines. `begun` holds the first bytes of the next request, which must already have
+    /// passed through `lines`.
     pub fn new(
         stream: S,
         transfer: Arc<Transfer>,
@@ -99,8 +102,9 @@ impl<S> ClientStream<S> {
         (self.stream, self.lines)
     }
 
-    /// Counts the bytes that were just read into `buffer` after position `before`, and escapes the
-    /// request lines in them.
+    /// Counts the bytes that were just read into `buffer` after position `before`. If they include
+    /// a request line, percent-encodes the characters in it that hyper would reject, such as
+    /// quotes.
     fn process_input(&mut self, buffer: &mut ReadBuf<'_>, before: usize) -> io::Result<()> {
         let received = buffer.filled().get(before..).unwrap_or_default();
         self.transfer.moved(received.len());
@@ -207,8 +211,9 @@ impl Heads {
     /// # Errors
     /// If the memory budget has no room for the headers.
     pub fn take(&mut self, bytes: usize, transfer: &Arc<Transfer>) -> io::Result<()> {
-        // The count restarts with each request. That is accurate for most clients, which send a
-        // head at once and then nothing more until the response.
+        // Restart the count of header bytes with each request. This is accurate for most clients,
+        // which send all headers together and do not begin the next request before they get the
+        // response.
         if transfer.requests() != self.requests {
             self.bytes = 0;
             self.requests = transfer.requests();
@@ -277,7 +282,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ClientStream<S> {
         }
         if self.stall.is_some() {
             self.stall = None;
-            // The stall has suspended the half-close timer. Wake hyper so that a read restarts it.
+            // The client was slow to read, but has caught up. If it has half-closed the connection,
+            // the timeout for that case was suspended in the meantime. Wake hyper, so that its next
+            // read restarts the timeout.
             let half_close_timer = self.half_close.take();
             if half_close_timer.is_some() {
                 context.waker().wake_by_ref();

@@ -107,11 +107,13 @@ impl AnswerMemory {
 
     /// Extracts the JSON of an item from a list with only that item, and accounts for its memory.
     fn part(&mut self, singleton: &[u8]) -> Result<Box<[u8]>, HttpError> {
-        /// The overhead of one item: its sort key, and its entry in the list of parts.
+        /// The memory that each item of a JSON list needs in addition to its JSON: a sort key, and
+        /// an entry in the vector of encoded items.
         const PART_BYTES: usize = 128;
         let end = singleton.len().saturating_sub(list_end(self.layout).len());
         let part = singleton.get(1..end).unwrap_or_default();
-        // The bytes count twice, because they are copied once more when the parts are joined.
+        // Reserve memory for the item's JSON twice, because it is copied once more when all items
+        // are joined into the response body.
         self.add(PART_BYTES + 2 * part.len())?;
         Ok(part.into())
     }

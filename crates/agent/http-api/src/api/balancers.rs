@@ -22,17 +22,20 @@ pub trait Observer: Send + Sync {
     /// The load balancer's services, with their instances.
     fn status(&self) -> Vec<BalancedService>;
 
-    /// One row for each listener, without instances.
+    /// Returns one entry for each address on which the load balancer listens. The entries do not
+    /// list any service instances.
     fn listeners(&self) -> Vec<BalancedService>;
 
-    /// Returns the address of a front door's first listener, and the health of its routes.
+    /// Returns the address of the load balancer's first listener, and the health of its routes.
+    /// Returns `None` if the balancer has no route table.
     fn health(&self) -> Option<(SocketAddr, Health)>;
 
-    /// Returns the rows of a front door's route table that the query selects.
+    /// Returns the routes that match `query`, or `None` if the load balancer has no route table.
     fn routes(&self, query: &RoutesQuery) -> Option<RoutesReport>;
 
-    /// Explains what a front door would do with a request. Fails if the URL is invalid, or if no
-    /// listener would receive it.
+    /// Explains how the load balancer would route an HTTP request, or returns `None` if the
+    /// balancer has no route table. Fails if the URL is invalid, or if no listener would receive
+    /// the request.
     fn explain(&self, question: &Question) -> Option<Result<UrlReport, QuestionError>>;
 }
 
@@ -43,7 +46,7 @@ impl std::fmt::Debug for Observers {
 }
 
 impl Observers {
-    /// Replaces the list of load balancers. Reports list them in the given order.
+    /// Replaces the list of load balancers. API responses show the balancers in the given order.
     pub fn replace(&self, observers: Vec<Box<dyn Observer>>) {
         self.0.store(Arc::new(observers));
     }
@@ -57,8 +60,11 @@ impl Observers {
             .collect()
     }
 
-    /// Returns one row for each listener, without instances. Unlike `status`, this includes a
-    /// balancer that picks the service by the request's host and has not had a request yet.
+    /// Returns one entry for each address on which a load balancer listens, without service
+    /// instances.
+    ///
+    /// A balancer that picks the service by the request's host is included even before its first
+    /// request. `status` omits such a balancer until then.
     pub fn listeners(&self) -> Vec<BalancedService> {
         self.0
             .load_full()
@@ -67,7 +73,7 @@ impl Observers {
             .collect()
     }
 
-    /// Returns the rows that `query` selects from the route table of each front door.
+    /// Returns the routes that match `query`, for each load balancer that has a route table.
     pub fn tables(&self, query: &RoutesQuery) -> Vec<RoutesReport> {
         self.0
             .load_full()
@@ -76,8 +82,8 @@ impl Observers {
             .collect()
     }
 
-    /// Returns the rows of each front door's route table that the parameters `search`, `offset` and
-    /// `limit` select.
+    /// Returns the routes of each load balancer that has a route table. The parameters `search`,
+    /// `offset` and `limit` select which routes are included.
     ///
     /// # Errors
     /// 400 if `offset` or `limit` is not a valid number.
@@ -90,11 +96,12 @@ impl Observers {
         Ok(self.tables(&query))
     }
 
-    /// Explains what each front door would do with the request that the parameters describe. If
-    /// some front doors listen on the port in the URL, only those are reported.
+    /// Explains how each load balancer with a route table would route the HTTP request that the
+    /// parameters describe. If some of these balancers listen on the port in the URL, the others
+    /// are left out.
     ///
     /// # Errors
-    /// 400 if the parameters are invalid, or if no front door would receive the request.
+    /// 400 if the parameters are invalid, or if none of these balancers would receive the request.
     pub fn explain(&self, params: &Params) -> Result<Vec<UrlReport>, HttpError> {
         let question = question(params)?;
         let mut reports = Vec::new();
@@ -181,7 +188,8 @@ fn parse_header(text: &str) -> Result<(String, String), HttpError> {
     Ok((name.trim().to_ascii_lowercase(), value.trim().to_owned()))
 }
 
-/// Parses the parameters that describe the request to explain.
+/// Parses the query parameters that describe a hypothetical HTTP request. The caller wants to know
+/// how a load balancer would route that request.
 fn question(params: &Params) -> Result<Question, HttpError> {
     let given = |name| params.find(name).filter(|text| !text.is_empty());
     let client = given("client").map(str::parse).transpose();

@@ -10,12 +10,13 @@ use tribune_http_server::reply::{ANSWER_BYTES_FREE, ANSWER_ROOM_TIME_MAX, ANSWER
 
 use crate::error::{ANSWERS_BUSY, HttpError};
 
-/// The total memory for all requests whose path and query are long.
+/// The memory budget for the paths and query strings of all requests in progress. A request counts
+/// only if its path and query together exceed 1 KiB.
 const TARGETS_BYTES_MAX: usize = 64 << 20;
 /// The most archives that an agent unpacks at a time. Further restores are refused.
 const RESTORES_MAX: usize = 2;
-/// The most pages for browsers without JavaScript that an agent renders at a time. Further requests
-/// wait.
+/// The most HTML pages that an agent renders at a time. These pages are for browsers without
+/// JavaScript. Further requests wait.
 const NO_SCRIPT_PAGES_MAX: usize = 4;
 
 #[derive(Clone)]
@@ -64,8 +65,10 @@ impl Budgets {
         }
     }
 
-    /// Creates an empty reservation for a response that is about to be built. The client has
-    /// nothing to read until then, so it does not count as slow.
+    /// Creates an empty memory reservation for a response that is about to be built.
+    ///
+    /// A client that reads too slowly can lose its reservation. That rule is suspended until the
+    /// response is built, because the client has nothing to read yet.
     pub fn answer_reservation(&self, transfer: &Arc<Transfer>) -> Reservation {
         let reservation = self.answers.reservation(transfer);
         reservation.client_is_done();

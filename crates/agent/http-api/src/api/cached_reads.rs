@@ -8,7 +8,8 @@ use std::sync::{Mutex, PoisonError};
 use hyper::header::{AGE, HeaderName, HeaderValue};
 use tribune_http_server::reply::Reply;
 
-/// The most distinct `cached` reads that are remembered. Any further read always counts as a miss.
+/// How many distinct reads with `?cached` the agent remembers, in order to report a repeated read
+/// as a cache hit. Once this limit is reached, new reads are not remembered.
 const READS_MAX: usize = 4096;
 
 pub const CACHE: HeaderName = HeaderName::from_static("x-cache");
@@ -20,7 +21,7 @@ pub struct CachedReads(Mutex<BTreeSet<u64>>);
 /// The value of `X-Cache`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cached {
-    /// The request has no `cached` parameter, so the header is not sent.
+    /// The request has no `cached` parameter, so the response has no `X-Cache` header.
     No,
     Miss,
     Hit,
@@ -48,7 +49,8 @@ impl CachedReads {
 }
 
 impl Cached {
-    /// Adds the cache headers to a reply. An answer with an age always counts as a hit.
+    /// Adds the `X-Cache` and `Age` headers to the reply for a `?cached` request. If `age_s` is
+    /// above zero, the data is old, so the reply always reports a cache hit.
     pub fn put(self, reply: Reply, age_s: u64) -> Reply {
         match self {
             Cached::No => reply,

@@ -15,17 +15,20 @@ use tribune_state::catalog::{CheckRow, Instance, NodeRow, service_node};
 
 use crate::convert;
 
-/// The most bytes of all fragments, including their overhead.
+/// The size limit of the cache that holds the JSON of individual list items, including the overhead
+/// of each entry.
 pub const FRAGMENTS_BYTES_MAX: usize = 16 << 20;
 
-/// The fragments of a list with fewer items than this are not cached. Such a list is quick to
-/// encode, and its shared answer already caches the same bytes.
+/// The JSON of individual items is cached only for lists with at least this many items. A shorter
+/// list is quick to encode, and its complete JSON is already cached with the query's result.
 pub const PIECES_MIN: usize = 32;
 
-/// The overhead of a fragment: its map entry, and the list of its rows' pointers.
+/// The memory that a cached list item needs in addition to its JSON: its entry in the cache's map,
+/// and the pointers to the catalog rows that it was encoded from.
 const FRAGMENT_OVERHEAD_BYTES: usize = 192;
 
-/// One item of a JSON list: its rows, and the form in which an endpoint shows them.
+/// One item of a JSON list, before it is encoded. The variant holds the item's catalog rows, and
+/// determines the shape of its JSON.
 #[derive(Clone, Debug)]
 pub enum Piece {
     /// An instance with its node and checks.
@@ -39,8 +42,11 @@ pub enum Piece {
 #[derive(Debug, Default)]
 pub struct Fragments(Mutex<Cache<Key, Fragment, FRAGMENTS_BYTES_MAX>>);
 
-/// The cache key of a fragment: the memory address of its main row, whether it is a
-/// `Piece::Service`, and whether its JSON is pretty-printed.
+/// The key under which the JSON of one list item is cached. It consists of:
+///
+/// - the memory address of the service, check or node row that the item shows,
+/// - whether the item is a `Piece::Service`,
+/// - whether the JSON is pretty-printed.
 type Key = (usize, bool, bool);
 
 /// The cached JSON of one item of a list.
@@ -51,8 +57,9 @@ struct Fragment {
 }
 
 impl Fragment {
-    /// Returns the cached JSON if it was encoded from the same rows as `piece`. The cache key
-    /// already ensures that the form and the layout match.
+    /// Returns the cached JSON if it was encoded from the same catalog rows as the list item
+    /// `piece`. Only the rows are compared, because the cache key already covers the JSON's shape
+    /// and whether it is pretty-printed.
     fn bytes_of(&self, piece: &Piece) -> Option<Bytes> {
         let has_same_rows = self.piece.rows().eq(piece.rows());
         has_same_rows.then(|| self.bytes.clone())
@@ -60,9 +67,11 @@ impl Fragment {
 }
 
 impl Fragments {
-    /// Encodes pieces as a JSON list, reusing cached fragments. Returns `None` as soon as
-    /// `has_room` refuses the memory that is needed. `should_cache` is false for rows that no other
-    /// answer shares, whose fragments could never be reused.
+    /// Encodes the items in `pieces` as a JSON list, and reuses the cached JSON of unchanged items.
+    /// Returns `None` as soon as `has_room` refuses the memory that is needed.
+    ///
+    /// Pass false for `should_cache` if no later response will use the same rows, so that caching
+    /// their JSON would be useless.
     pub fn list(
         &self,
         pieces: Vec<Piece>,
@@ -94,7 +103,8 @@ impl Fragments {
             };
             total_bytes += part.len();
             parts.push(part);
-            // The bytes exist twice: in the parts, and in the joined list.
+            // Ask for twice the size, because each item's JSON is copied once more when the items
+            // are joined into one list.
             if !has_room(2 * total_bytes) {
                 return None;
             }
@@ -102,8 +112,8 @@ impl Fragments {
 
         let mut cache = self.lock();
         for fragment in new_fragments {
-            // A fragment counts double, because it also keeps its rows alive after the state has
-            // replaced them.
+            // An entry counts twice its JSON's size towards the cache's limit. That allows for the
+            // catalog rows that the entry keeps in memory after the catalog has replaced them.
             let bytes = 2 * fragment.bytes.len() + FRAGMENT_OVERHEAD_BYTES;
             cache.insert(fragment.piece.key(layout), fragment, bytes);
         }
@@ -115,7 +125,8 @@ impl Fragments {
             (true, Layout::Pretty) => Bytes::from_static(b"[]\n"),
         });
         let mut list = parts.concat();
-        // Every part starts with a comma. The first one becomes the opening bracket.
+        // Each encoded item starts with a comma. Replace the first item's comma with the list's
+        // opening bracket.
         if let Some(first) = list.first_mut() {
             *first = b'[';
         }
@@ -132,7 +143,8 @@ impl Fragments {
 }
 
 impl Piece {
-    /// Returns the memory addresses of the piece's rows, starting with its main row.
+    /// Returns the memory addresses of the catalog rows that this list item shows. For a service
+    /// instance, the service's row comes first.
     pub fn rows(&self) -> impl Iterator<Item = usize> {
         let (main, node, checks) = match self {
             Piece::Health(instance) => (
@@ -162,7 +174,7 @@ impl Piece {
         )
     }
 
-    /// Encodes the piece as an item of a JSON list, including the comma before it.
+    /// Encodes `self` as an item of a JSON list, including the comma before it.
     fn render(&self, layout: Layout) -> Bytes {
         let mut list = match self {
             Piece::Health(instance) => to_json(&[health(instance)], layout),

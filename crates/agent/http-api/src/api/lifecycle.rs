@@ -15,8 +15,9 @@ use tribune_base::task::{Task, boxed};
 
 use crate::error::HttpError;
 
-/// The most log and metrics streams of all clients together. One more closes the oldest stream of
-/// the address that has the most, so that no client can block an operator's access to the log.
+/// The most log and metrics streams that may be open at a time. At the limit, a new stream replaces
+/// the oldest stream of the client address that has the most streams. This way, no client can block
+/// an operator's access to the log.
 pub const STREAMS_MAX: usize = 64;
 
 #[derive(Clone, Debug)]
@@ -39,8 +40,9 @@ impl Lifecycle {
         }
     }
 
-    /// Takes a slot for one more stream. The slot is cancelled when the agent stops or another
-    /// stream needs it.
+    /// Registers a new log or metrics stream. The returned slot is cancelled when the stream must
+    /// end: either the agent is stopping, or a newer stream has replaced it because `STREAMS_MAX`
+    /// was reached.
     pub fn open_stream(&self, client: IpAddr) -> ClientSlot {
         self.open.take(client, self.ending.child_token())
     }
@@ -94,8 +96,8 @@ impl LongWork {
     }
 }
 
-/// A request to reload the configuration, which is the channel for its result. After an error, the
-/// old configuration is still active.
+/// A request to reload the configuration. It consists only of the channel on which the result is
+/// sent back. If the reload fails, the old configuration stays active.
 pub type ReloadRequest = oneshot::Sender<Result<(), ReloadError>>;
 
 /// Why a reload has failed. Any part of the agent may be the cause.

@@ -121,7 +121,8 @@ impl HttpMetrics {
         }
     }
 
-    /// Returns true if this route looks up a service by name, and counts the queries for each.
+    /// Returns true if this route looks up a service by name. Such a route has a query counter for
+    /// each service.
     pub fn names_service(&self, route: usize) -> bool {
         self.routes
             .get(route)

@@ -66,7 +66,8 @@ pub struct Api {
     pub lifecycle: Lifecycle,
     pub long_work: LongWork,
     pub(crate) router: Arc<Router>,
-    /// Tracks which keys this node has applied, and which clients watch keys through this agent.
+    /// Tracks which version of the KV data has reached this node's files and programs, and which
+    /// clients watch keys through this agent.
     pub reports: Arc<crate::api::reports::Reports>,
     pub budgets: Budgets,
     pub caches: Arc<Caches>,
@@ -147,8 +148,8 @@ impl Api {
         }
     }
 
-    /// Returns an `Api` that serves requests from the servers of another datacenter, or `None` if
-    /// there is no datacenter with that name.
+    /// Returns an `Api` that sends its reads and writes to the servers of another datacenter, or
+    /// `None` if there is no datacenter with that name.
     ///
     /// # Errors
     /// If no server can tell whether the datacenter exists, or if several clusters have its name.
@@ -306,7 +307,8 @@ impl Api {
     }
 
     /// Runs `work` to build a response of roughly `bytes` bytes. For a large response, this first
-    /// reserves its memory, and runs `work` on the threads for long work.
+    /// reserves memory, and then runs `work` on a separate runtime so that it does not delay other
+    /// requests.
     ///
     /// # Errors
     /// If `work` fails; 429 if no memory becomes free in time.
@@ -329,8 +331,9 @@ impl Api {
     /// Computes the metadata headers for the answer to a read.
     pub fn meta(&self, shared: &SharedAnswer, options: &Options) -> Meta {
         let answer = shared.answer();
-        // A client that waited must get an index above the one it waited on, so the smaller
-        // `index_without_wait` is used only if it is high enough.
+        // For some queries, Consul's index ignores certain changes. `index_without_wait` imitates
+        // that, so it can be lower than `index`. A blocking query must return an index above the
+        // one that the client sent, so fall back to `index` if the lower one is too low.
         let is_high_enough = options
             .read
             .wait
@@ -398,7 +401,8 @@ impl Api {
             (Some(cause), Some(why_alone)) if self.config.role.server => {
                 Some(format!("{cause}. Also, {why_alone}"))
             }
-            // For a client agent, being alone in the gossip pool is the whole explanation.
+            // A client agent that has found no server through gossip needs no further explanation
+            // for having no leader.
             (cause, why_alone) => why_alone.or(cause),
         }
     }

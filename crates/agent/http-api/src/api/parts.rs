@@ -33,9 +33,11 @@ pub struct Membership {
     pub lan: Arc<LanPool>,
     /// The WAN gossip pool, which contains the servers of all datacenters.
     pub wan: Arc<WanPool>,
-    /// The links to other datacenters. They are set later, because they start after the pools.
+    /// The connections to other datacenters. This field is filled in after construction, because
+    /// the connections start later than the gossip pools.
     pub federation: Option<Arc<Federation>>,
-    /// True while a handler serves another datacenter, whose agents are not in `lan`.
+    /// True while handling a request that is addressed to another datacenter, as with `?dc=`. The
+    /// agents of that datacenter are not in `lan`.
     pub is_remote: bool,
 }
 
@@ -50,8 +52,8 @@ impl Membership {
         }
     }
 
-    /// Returns the known agents of the datacenter that the request is for. The list is empty for
-    /// another datacenter.
+    /// Returns the members of this agent's LAN gossip pool. Returns an empty list if the request is
+    /// addressed to another datacenter, whose agents are not known here.
     pub fn agents(&self) -> Vec<Member> {
         if self.is_remote {
             Vec::new()

@@ -3,13 +3,15 @@
 
 use tokio::sync::{Notify, Semaphore};
 
-/// The most relayed reads, and separately the most relayed writes, that run at a time. The limit is
-/// low because each request sends a gossip event to all agents.
+/// How many reads this agent relays to the agents of other nodes at a time. Writes have a separate
+/// limit of the same size. The limit is low because each relayed request sends a gossip event to
+/// all agents.
 const RUNNING_MAX: usize = 4;
 
 #[derive(Debug)]
 pub struct Relays {
-    /// Notified when a gossip event announces that the leader holds a request for this node.
+    /// Notified when a gossip event announces that another agent has left a request for this node
+    /// with the leader, such as a request to start maintenance.
     pub has_request: Notify,
     pub reads: Semaphore,
     pub writes: Semaphore,

@@ -14,11 +14,13 @@ use tribune_state::push::NodeReport;
 
 /// The most `tribune sync` and `tribune run` processes whose status one agent keeps.
 pub const PROGRAMS_MAX: usize = 64;
-/// The total size of the listeners in a report. Listeners beyond this limit are left out.
+/// An agent reports to the leader which of its clients watch KV keys. This is the size limit of
+/// that list. Clients that do not fit are left out.
 const LISTENERS_BYTES_MAX: usize = 64 << 10;
-/// The estimated size of a listener, without its key.
+/// The estimated size of the record for one client that watches a KV key, excluding the key itself.
 const LISTENER_BYTES: usize = 64;
-/// How long a client remains a listener after its response, since it will probably ask again.
+/// How long a client still counts as watching a KV key after its blocking query has returned. The
+/// client will probably send another query soon.
 const LISTENER_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
@@ -47,7 +49,8 @@ pub struct ListenerKey {
     pub feed: bool,
 }
 
-/// A guard that keeps a client listed as a listener for as long as its request holds it.
+/// A guard that a request holds while it watches a KV key. As long as the guard is held, the agent
+/// reports the client as watching that key.
 #[derive(Clone, Debug, Default)]
 pub struct Listening(Arc<()>);
 
@@ -56,8 +59,9 @@ impl Reports {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lists a `sync` block that has not run yet. A block that is already listed, as after a
-    /// reload, keeps its last status until it runs again.
+    /// Records the initial status of a `sync` block (a part of the agent's configuration that keeps
+    /// files equal to KV keys). If the block already has a status, as after a reload, that status
+    /// is kept until the block runs again.
     pub fn add_block(&self, status: &SyncStatus) {
         self.state()
             .blocks
@@ -115,13 +119,16 @@ impl Reports {
         Some(listening.clone())
     }
 
-    /// Removes the expired processes and listeners, and returns the node's current report.
+    /// Builds this node's report to the leader: which version of the KV data the node has applied,
+    /// and which clients watch keys. Processes and clients that have not been heard from recently
+    /// are forgotten first.
     pub fn report(&self, node: &str) -> NodeReport {
         let mut state = self.state();
         let now = Instant::now();
         state.programs.retain(|_, (_, until)| now < *until);
         state.listeners.retain(|_, (listening, seen_at)| {
-            // A second reference to the guard means that a request is still waiting.
+            // A request holds a clone of `listening` while it watches the key. A second reference
+            // therefore means that the client is still watching.
             if Arc::strong_count(&listening.0) > 1 {
                 *seen_at = now;
             }

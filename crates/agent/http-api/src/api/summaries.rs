@@ -19,11 +19,12 @@ pub struct Summaries {
     pub lists: SharedLists,
 }
 
-/// How long an answer is kept after it was last known to be current. Clients that poll for it come
-/// back sooner than this.
+/// How long the cached result of a list query is kept, counted from when it was last confirmed to
+/// be up to date. This is longer than the interval at which clients poll.
 const KEPT_TIME: Duration = Duration::from_secs(10);
 
-/// The most answers that are shared at a time. Any further answer is computed for each request.
+/// The most list queries whose results are cached at a time. Beyond this limit, the result of a new
+/// query is computed afresh for each request.
 const SHARED_MAX: usize = 256;
 
 /// The latest answers to list queries, keyed by query, token, and whether the read is stale.
@@ -35,8 +36,8 @@ pub struct SharedLists(Mutex<HashMap<(ListQuery, Caller, bool), Slot>>);
 pub type Slot = Arc<tokio::sync::Mutex<Option<(Instant, Rows<Listed>)>>>;
 
 impl SharedLists {
-    /// Returns the slot for a query's answer. A request that may not use a shared answer gets a
-    /// new, empty slot.
+    /// Returns the cache entry through which identical list requests share one result. A request
+    /// that may not use the cache gets a new, empty entry of its own.
     pub fn slot(&self, query: &ListQuery, options: &Options) -> Slot {
         let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         slots.retain(|_, slot| is_worth_keeping(slot));
@@ -61,7 +62,8 @@ impl SharedLists {
     }
 }
 
-/// Returns true if a request is using the slot, or if the answer in it is recent.
+/// Returns true if a request is using this cache entry, or if the query result in it was recently
+/// up to date.
 fn is_worth_keeping(slot: &Slot) -> bool {
     if Arc::strong_count(slot) > 1 {
         return true;

@@ -9,9 +9,11 @@ use serde_json::Value;
 use tribune_api::agent::AgentService;
 use tribune_api::schema::{Schema, Type};
 
-/// The hash of a service as 16 hexadecimal digits, without its datacenter and locality.
+/// Hashes a service definition into 16 hexadecimal digits. The service's datacenter and locality do
+/// not affect the hash.
 ///
-/// Source: the Go client's `TestAPI_AgentService`; recording agent/registration.
+/// Source: the Go client's `TestAPI_AgentService`; Consul's recorded responses in
+/// transcripts/agent/registration.txt.
 pub fn content_hash(service: &AgentService) -> String {
     static SCHEMA: LazyLock<Schema> = LazyLock::new(Schema::of::<AgentService>);
     let service = serde_json::to_value(service).unwrap_or_default();

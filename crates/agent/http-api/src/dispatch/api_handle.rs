@@ -16,7 +16,8 @@ use tribune_http_server::{HangUp, Listener, Reply, Server, ServerLimits, Service
 
 use crate::{Api, Call, relay};
 
-/// The API that all listeners serve. A request keeps the API with which it began.
+/// Holds the `Api` that all HTTP listeners serve. A configuration reload replaces it, but requests
+/// in progress keep using the old one.
 pub struct ApiHandle {
     api: ArcSwap<Api>,
     config: watch::Sender<Arc<RuntimeConfig>>,

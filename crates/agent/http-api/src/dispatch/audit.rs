@@ -74,15 +74,18 @@ pub struct AuditedRequest {
     accessor: Option<String>,
     notes: AuditNotes,
     needs_line: bool,
-    /// The verdict and the status of the response, or `None` until there is a response.
+    /// The request's result as the audit log words it, such as `allowed` or `denied`, and the HTTP
+    /// status. `None` until there is a response.
     verdict: Option<(&'static str, StatusCode)>,
 }
 
 impl AuditedRequest {
-    /// Starts to audit an HTTP request, and gives its handler the notes to fill in.
+    /// Starts to audit an HTTP request. Sets `call.notes`, through which the handler can add
+    /// details to the request's line in the audit log.
     ///
     /// # Errors
-    /// If the request needs an audit line, and the log is enforced but cannot be written.
+    /// If the request must be logged, but a log with `delivery_guarantee = "enforced"` cannot be
+    /// written.
     pub(crate) async fn begin(
         api: &Arc<Api>,
         route: &Route,
@@ -136,7 +139,7 @@ impl AuditedRequest {
     /// of the RPC method.
     ///
     /// # Errors
-    /// If the log is enforced and cannot be written.
+    /// If an audit log with `delivery_guarantee = "enforced"` cannot be written.
     pub async fn of_call(
         api: &Arc<Api>,
         name: &'static str,
@@ -172,8 +175,8 @@ impl AuditedRequest {
         &self.notes
     }
 
-    /// Finishes the request, and writes its audit line if it needs one. If the log is enforced,
-    /// this waits until the line is in the file.
+    /// Finishes the request, and writes its line to the audit log if it needs one. For a log with
+    /// `delivery_guarantee = "enforced"`, this waits until the line is in the file.
     pub async fn end(mut self, status: StatusCode, body: &[u8]) {
         let mut handler_verdict = None;
         self.notes.change(|notes| handler_verdict = notes.verdict);
@@ -196,7 +199,7 @@ impl AuditedRequest {
         }
         if self.needs_line {
             let log = self.api.security.audit.clone();
-            // Dropping the request writes its line.
+            // The `Drop` implementation writes the request's line to the audit log.
             drop(self);
             log.await_enforced().await;
         }
@@ -292,7 +295,8 @@ pub(crate) struct AuditLine<'a> {
     pub path: &'a str,
     pub parameters: &'a Map<String, Value>,
     pub notes: &'a AuditNotes,
-    /// The verdict and the status, or `None` if the client disconnected before the response.
+    /// The request's result, such as `allowed` or `denied`, and the HTTP status. `None` if the
+    /// client disconnected before the response.
     pub verdict: Option<(&'static str, StatusCode)>,
     pub index: u64,
 }

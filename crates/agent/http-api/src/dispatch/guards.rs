@@ -79,8 +79,11 @@ fn is_at_wildcard(api: &Api) -> bool {
 }
 
 /// Returns true if `block_endpoints` matches the path, either as it was sent or as the handler will
-/// understand it. Handlers remove dot and empty segments from the rest of the path, and some take
-/// the rest from the `name` parameter.
+/// understand it.
+///
+/// The two can differ in the part after the route's prefix, such as the key after `/v1/kv/`.
+/// Handlers remove dot segments and empty segments from that part, and some read it from the `name`
+/// parameter instead.
 fn is_blocked(api: &Api, route: &Route, path: &str, call: &Call) -> bool {
     let blocked = &api.config.http.block_endpoints;
     if blocked.is_empty() {

@@ -182,7 +182,8 @@ fn answer_route<'a>(
     }
 }
 
-/// Applies the guards to a request, and starts its handler in the datacenter that it asks for.
+/// Runs the checks that need no token, such as those for blocked paths and unsupported methods.
+/// Then starts the request's handler for the datacenter that the request names.
 fn start<'a>(
     api: &'a Arc<Api>,
     route: &'static Route,
@@ -231,8 +232,8 @@ async fn run_remote(
 ) -> Reply {
     let api = match home.in_datacenter(name).await {
         Ok(Some(api)) => Arc::new(api),
-        // Consul's endpoints differ in how they report an unknown datacenter, so that is left to
-        // the handler.
+        // The requested datacenter does not exist. Consul's endpoints differ in how they report
+        // that, so run the route's handler locally and let it produce the error.
         Ok(None) => return explained(home, run(home, route, action, call).await).await,
         Err(error) => return explained(home, Err(error)).await,
     };
@@ -280,7 +281,8 @@ async fn explained(api: &Api, answer: Result<Reply, HttpError>) -> Reply {
 }
 
 /// A body up to this size is compressed on the request's own thread, which takes less than a
-/// millisecond. Larger bodies are compressed on the threads for long work.
+/// millisecond. A larger body is compressed on a separate runtime, so that it does not delay other
+/// requests.
 const GZIP_INLINE_BYTES_MAX: usize = 64 << 10;
 
 pub const DEFAULT_POLICY: HeaderName = HeaderName::from_static("x-consul-default-acl-policy");

@@ -13,8 +13,8 @@ pub(super) fn datacenter(api: &Api, route: &Route, call: &Call) -> Option<String
     is_forwarded.then_some(name)
 }
 
-/// Refreshes the other datacenter's status before a handler that reads the leader or the term from
-/// it.
+/// Prepares a request that is addressed to another datacenter. If the route reports that
+/// datacenter's Raft leader or term, this fetches their current values first.
 pub(super) async fn prepare(api: &Api, route: &Route) -> Result<(), HttpError> {
     let is_under = |path: &str| route.pattern.starts_with(path);
     let reads_status = is_under("/v1/status/") || is_under("/v1/operator/");

@@ -31,9 +31,10 @@ impl Service for Api {
         request: Request<Incoming>,
     ) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> + Send {
         let params = Params::parse(request.uri().query().unwrap_or_default());
-        // A client cancels a blocking query by closing its connection, and the query must then end
-        // at once. The flag is cleared here, because hyper checks for a closed connection before it
-        // first polls the future.
+        // A client cancels a blocking query by closing its connection. Clear `awaits_answer`, so
+        // that the query then ends at once instead of waiting to send its response. This cannot be
+        // done inside the future, because hyper checks for a closed connection before it first
+        // polls the future.
         let may_block = crate::options::may_block(&params);
         if may_block {
             transfer.set_awaits_answer(false);
@@ -52,8 +53,9 @@ fn respond(
     may_block: bool,
 ) -> impl Future<Output = Result<Response<ReplyBody>, HangUp>> {
     let (head, body) = request.into_parts();
-    // Only plain reads yield before their response is written, so that a busy thread batches its
-    // writes. Writes and blocking queries are answered in batches anyway.
+    // Before a non-blocking GET sends its response, it lets other tasks run, so that a busy thread
+    // sends several responses in a row. Other requests skip this step, because updates and blocking
+    // queries complete in batches anyway.
     let is_plain_read = head.method == Method::GET && body.is_end_stream() && !may_block;
     let incoming = if body.is_end_stream() {
         None

@@ -24,8 +24,9 @@ const COMMON: [&str; 14] = [
     "near",
     "_",
 ];
-/// The parameters that a KV delete accepts and ignores. Some clients send their read or write
-/// options with a delete too, and none of these could be meant to limit it.
+/// The parameters that a KV delete accepts and ignores, because some clients send their read or
+/// write options with every request. Ignoring them is safe: nobody would use one to restrict what
+/// is deleted.
 const IGNORED_BY_DELETE: [&str; 6] = ["flags", "keys", "index", "acquire", "release", "raw"];
 /// The path prefixes of the routes that Tribune adds to Consul's API.
 const OWN_ROUTES: [&str; 15] = [
@@ -49,11 +50,12 @@ const OWN_ROUTES: [&str; 15] = [
 /// Tribune's own routes, a value such as `false` turns them off.
 const SWITCHES: [&str; 6] = ["stale", "consistent", "cached", "pretty", "raw", "keys"];
 
-/// Checks the parameters of a request. On Tribune's own routes, it also removes boolean parameters
-/// that are set to false.
+/// Checks the parameters of a request. On routes that only Tribune has, this also removes boolean
+/// parameters that are set to false.
 ///
 /// # Errors
-/// 400 if a write would ignore a parameter that may be meant to limit it.
+/// 400 if a write has an unsupported parameter, and ignoring it could change more data than the
+/// sender intended.
 pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
     if call.query.is_empty() {
         return Ok(());
@@ -144,8 +146,8 @@ fn equals_any_ignoring_case(text: &str, candidates: &[&str]) -> bool {
         .any(|candidate| text.eq_ignore_ascii_case(candidate))
 }
 
-/// Refuses a write with a parameter, such as `dry-run`, which shows that the sender wants something
-/// other than this write.
+/// Refuses a write that has a parameter for a different operation, such as `dry-run` or `undo`.
+/// Ignoring the parameter would perform a write that the sender did not want.
 fn refuse_other_intent(route: &str, params: &Params) -> Result<(), HttpError> {
     for name in params.names() {
         let is_one_of = |names: &[&str]| equals_any_ignoring_case(name, names);

@@ -130,7 +130,7 @@ fn instance(html: &mut String, balanced: &BalancedInstance) {
 /// The most instances of one service that the page shows.
 const INSTANCES_MAX: usize = 500;
 const SERVICES_MAX: usize = 500;
-/// The most routes, and also the most warnings, that the page shows for one front door.
+/// The most routes, and also the most warnings, that the page shows for one load balancer.
 const ROUTES_MAX: usize = 500;
 
 #[cfg(test)]

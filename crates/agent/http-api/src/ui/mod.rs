@@ -47,8 +47,9 @@ const SECTIONS: [&str; 14] = [
     "queries",
     "services",
 ];
-/// How long the start page waits for its content for browsers without JavaScript. The wait is
-/// short, because the UI must open even if no server answers.
+/// The start page includes a summary of the catalog for browsers without JavaScript. This is the
+/// time limit for building that summary. It is short, because the UI must open even if no server
+/// answers.
 const PLAIN_TIME_MAX: Duration = Duration::from_secs(2);
 
 const POLICY: HeaderValue = HeaderValue::from_static(
@@ -174,8 +175,9 @@ pub fn public_path(config: &RuntimeConfig, call: &Call) -> String {
     }
 }
 
-/// Returns the path prefix from `X-Forwarded-Prefix`, or an empty string unless it is a plain path.
-/// The check matters because the UI sends its token to a URL that starts with this prefix.
+/// Returns the path prefix from `X-Forwarded-Prefix`. The result is empty if the header is not an
+/// absolute path whose segments consist of letters, digits and `-_.~`. This check matters because
+/// the UI sends its token to a URL that starts with the prefix.
 fn proxy_prefix<'a>(config: &RuntimeConfig, call: &'a Call) -> &'a str {
     let prefix = call
         .headers
@@ -183,7 +185,8 @@ fn proxy_prefix<'a>(config: &RuntimeConfig, call: &'a Call) -> &'a str {
         .and_then(|value| value.to_str().ok())
         .unwrap_or_default()
         .trim_end_matches('/');
-    // A prefix that equals the UI's own path is ignored, because the API cannot be below the UI.
+    // Ignore `X-Forwarded-Prefix` if it equals the UI's own path. The prefix is also put before the
+    // API's paths, and the API cannot be below the UI.
     if prefix == config.ui.content_path.trim_end_matches('/') {
         return "";
     }

@@ -99,13 +99,14 @@ pub async fn who_can(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&allowed, api.layout(&call.params)))
 }
 
-/// The part of a token's grant that can affect one permission. Tokens with equal relevant grants
-/// get the same decision, for the same reason.
+/// A policy, role or identity of a token, reduced to the parts that can affect the permission being
+/// checked. Tokens for which these parts are equal get the same decision, for the same reason.
 #[derive(PartialEq, Eq, Hash)]
 enum RelevantGrant<'a> {
     Whole(&'a Grant),
-    /// An identity or templated policy whose name cannot affect the permission, so that only
-    /// the fixed rules of its template matter.
+    /// An identity or templated policy for a service or node that is unrelated to the permission
+    /// being checked. The name of that service or node is dropped, because only the template's
+    /// fixed rules can apply.
     WithoutName {
         template: &'a str,
         datacenters: &'a [String],
@@ -173,8 +174,9 @@ pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&usage, api.layout(&call.params)))
 }
 
-/// Fills in the fields of a usage report that tell how complete it is: since when all agents have
-/// been counting, which agents sent no report, and which ones lack tokens.
+/// Describes how complete the statistics on ACL usage are. The result says since when all agents
+/// have been counting the use of tokens, which agents sent no counts, and which agents lack a valid
+/// token for themselves or for a service or check.
 fn agent_coverage(api: &Api, reports: &[UsageReport]) -> Usage {
     let since_ms = reports.iter().map(|report| report.since_ms).max();
     let mut usage = Usage {

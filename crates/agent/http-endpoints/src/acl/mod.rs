@@ -32,8 +32,8 @@ use tribune_state::{Caller, Command, Outcome, Refusal, query};
 const BODY_BYTES_MAX: usize = 512 << 10;
 
 pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    // The caller may already be sending the secret that this request is about to create. That token
-    // does not exist yet, so the write is made anonymously.
+    // A caller can choose the secret of the bootstrap token, and may already be sending that secret
+    // as the request's token. The token does not exist yet, so make the write anonymously.
     let write = Write {
         caller: Caller::Anonymous,
         ..options::write(&call, &api.config)?
@@ -60,8 +60,9 @@ pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .as_ref()
         .is_err_and(|error| error.status == StatusCode::FORBIDDEN);
     if !api.config.dev && is_forbidden {
-        // Another server may have a bootstrap reset file that it has not read yet. Give it time
-        // to do so, and try once more.
+        // An operator can allow a second bootstrap by putting a reset file in any server's data
+        // directory. Servers look for that file periodically, so wait for their next check and try
+        // once more.
         tokio::time::sleep(2 * token_tasks::REPORT_INTERVAL).await;
         outcome = propose(&api, command, write).await;
     }
@@ -143,7 +144,8 @@ async fn propose(api: &Api, command: AclCommand, write: Write) -> Result<Outcome
     }
 }
 
-/// Returns the row that an ACL command wrote as JSON, or `null` if it wrote none.
+/// Converts the row that an ACL command has written to JSON. Returns `null` if the command wrote no
+/// row.
 fn written(outcome: Outcome) -> Value {
     if let Outcome::Acl(row) = outcome {
         Value::from(&*row)

@@ -61,8 +61,8 @@ pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     } else {
         SERF_PORT
     };
-    // Resolving the name blocks a thread. Use the threads for long work, so that the threads that
-    // save registrations do not have to wait.
+    // Resolving the name blocks a thread. Do it on the separate runtime for slow work, so that it
+    // does not occupy the threads that save registrations.
     let reached = api
         .long_work
         .run(async move { reach(&name, port).await })
@@ -111,7 +111,8 @@ pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
         left.map_err(|error| HttpError::internal(error.to_string()))?;
         return Ok(Reply::done());
     }
-    // An agent that started after a member failed never learns of that member through gossip.
+    // The node may be missing from this agent's gossip pool because it failed before this agent
+    // started. So also look for it among the Raft servers and in the catalog.
     if !wan && is_other_server(&api, &name).await {
         // The leader also removes the server's node from the catalog.
         remove_server(&api, &call, &name).await?;
@@ -190,8 +191,8 @@ async fn remove_node(api: &Api, call: &Call, name: &str) -> Result<(), HttpError
     }
 }
 
-/// Finds the Raft id of a current or former server by its name. The only server of a cluster may
-/// not be listed yet.
+/// Finds the Raft id of a current or former server by its name. Returns `None` if `system` does not
+/// list the server. That can happen to the only server of a cluster, before it has been recorded.
 fn raft_id(system: &SystemInfo, name: &str) -> Option<u64> {
     let left = system.left_servers.iter().map(|left| &left.server);
     let mut servers = system.servers.iter().map(|row| &**row).chain(left);

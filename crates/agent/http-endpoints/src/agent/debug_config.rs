@@ -48,7 +48,9 @@ pub fn debug_config(api: &Api) -> Map<String, Value> {
     shown
 }
 
-/// Replaces each default in `shown` with the value of the configuration key that `keys` maps it to.
+/// Overwrites the default values in `shown` with the configured ones. `keys` is a JSON tree of the
+/// same shape as `shown`. Each of its leaves names the configuration key for the field at that
+/// position.
 fn fill_in(shown: &mut Value, keys: &Value, config: &RuntimeConfig) {
     match keys {
         Value::String(key) => {

@@ -10,6 +10,8 @@ use tribune_http_api::{Api, Call, HttpError, access};
 use tribune_http_server::Reply;
 use tribune_http_server::reply::TYPE_TEXT;
 
+/// Streams the agent's log to the client, at the level given by the `loglevel` parameter.
+///
 /// Source: transcripts/agent/node.txt.
 pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = match call.params.get("loglevel") {

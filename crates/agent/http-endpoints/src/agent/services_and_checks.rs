@@ -195,8 +195,12 @@ async fn change(
     Ok(Reply::done())
 }
 
-/// Chooses the token with which a registration is synced to the catalog. The agent's default token
-/// may change, so it is not stored; the token in the request body, if any, is used instead.
+/// Chooses the token with which a service or check is synced to the catalog. Normally, that is the
+/// caller's token.
+///
+/// If the caller uses the agent's default token, this returns the token from the request body,
+/// which may be empty. The default token must not be stored with the registration, because it may
+/// change later.
 fn sync_token(api: &Api, caller: &Caller, in_body: &str) -> Caller {
     if *caller == api.security.access.default_token() {
         in_body.into()

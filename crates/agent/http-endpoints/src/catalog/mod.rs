@@ -36,12 +36,14 @@ use tribune_state::{Body, NodeName, Query, ServiceName};
 
 pub use self::register::{deregister, register};
 
-/// The slot in which a shared answer caches its JSON for a catalog endpoint. Health and list
-/// endpoints encode the answer to the same query differently, so they use another slot.
+/// A query result caches its JSON encodings in numbered slots. This is the slot for catalog
+/// endpoints. Health and list endpoints encode the same result differently, so they use another
+/// slot.
 const CATALOG_VIEW: usize = 0;
 pub const HEALTH_VIEW: usize = 1;
 const LIST_VIEW: usize = 1;
-/// A slot number beyond those of a shared answer, for JSON that must not be cached.
+/// A query result caches its JSON encodings in numbered slots. This number is out of range, so
+/// passing it disables the caching.
 const UNSHARED_VIEW: usize = FORMS;
 
 const NODES: ReadSpec = ReadSpec {
@@ -283,7 +285,8 @@ impl<'a, T: Default> Read<'a, T> {
     #[must_use]
     pub fn from_agent_view(mut self) -> Self {
         if self.options.cached {
-            // A streaming cache is always up to date, so the read never has to be revalidated.
+            // Consul keeps its cache for this endpoint up to date by streaming. A repeated read is
+            // therefore a cache hit, even if the client's `Cache-Control` asks for revalidation.
             let read = (
                 self.spec.filter.map(|model| model.name),
                 &self.query,
@@ -303,8 +306,9 @@ impl<'a, T: Default> Read<'a, T> {
         }
     }
 
-    /// Runs the query, and responds with a JSON list of its rows. A long list is encoded on the
-    /// threads for long work, unless another request has already encoded it.
+    /// Runs the query, and responds with a JSON list of its rows. If another request has already
+    /// encoded the list, that JSON is reused. Otherwise, a long list is encoded on a separate
+    /// runtime, so that it does not delay other requests.
     pub async fn list<R: Clone>(
         self,
         view: usize,
@@ -352,8 +356,10 @@ impl<'a, T: Default> Read<'a, T> {
         then((self.rows)(&shared.answer().body).unwrap_or(&T::default()))
     }
 
-    /// Chooses the slot in which the JSON is cached. All endpoints share the answer to
-    /// `Catalog::Nothing`, but each encodes an empty result differently, so that is not cached.
+    /// Returns the number under which the query result caches its JSON, which is normally `view`.
+    ///
+    /// Caching is disabled for `Catalog::Nothing`, a query whose result is always empty. All
+    /// endpoints share that result, but they encode it differently.
     fn view(&self, view: usize) -> usize {
         if self.query.what == Catalog::Nothing {
             UNSHARED_VIEW
@@ -409,7 +415,8 @@ struct List {
     shared: Arc<SharedAnswer>,
     view: usize,
     layout: Layout,
-    /// The rows to encode. Empty if the shared answer has already cached this encoding.
+    /// The rows to encode. Empty if `shared` has already cached the JSON for this `view` and
+    /// `layout`.
     pieces: Vec<Piece>,
 }
 

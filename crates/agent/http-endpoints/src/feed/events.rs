@@ -218,9 +218,9 @@ fn put_change(out: &mut Vec<u8>, change: &Change, position: Option<Position>, va
     put(out, kind, position.map(id).as_deref(), &data);
 }
 
-/// Converts a key to a string. A key that is valid UTF-8 is its own name, because clients use the
-/// name as the key. In any other key, the invalid bytes and `%` are percent-encoded, so that no two
-/// such keys get the same name.
+/// Converts a KV key to a string. Valid UTF-8 is returned unchanged, because clients use the string
+/// to address the key. In any other key, the invalid bytes and `%` are percent-encoded, so that no
+/// two such keys yield the same string.
 fn key_name(key: &[u8]) -> String {
     if let Ok(name) = str::from_utf8(key) {
         return name.to_owned();
@@ -251,7 +251,8 @@ fn hash(row: &Json<'_>) -> String {
     hex
 }
 
-/// Serializes a feed row in the same JSON format as the endpoint that lists such rows.
+/// Serializes an object in the stream of changes, such as a key, node or check. The JSON has the
+/// same format as in the endpoint that lists such objects.
 struct Json<'a>(&'a Row);
 
 impl Serialize for Json<'_> {

@@ -28,10 +28,12 @@ const TYPE_EVENTS: HeaderValue = HeaderValue::from_static("text/event-stream");
 /// Tells nginx to pass each event on at once.
 const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
-/// Readers share the encoded events of a batch if its rows take at most this many bytes.
+/// A batch of changes up to this size is encoded once, and all clients that stream it share the
+/// bytes. A larger batch is encoded for each client, one part at a time.
 const SHARED_BYTES_MAX: usize = 16 << 10;
-/// The most memory that is reserved for one batch. A larger batch shares most of its rows with the
-/// replicated state anyway.
+/// The most that one batch of changes reserves from the memory budget for responses. A larger batch
+/// needs little memory of its own, because it mostly points to rows that the replicated state holds
+/// anyway.
 const COUNTED_BYTES_MAX: usize = 16 << 20;
 
 pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -108,9 +110,11 @@ struct Feed {
     _listening: Vec<Listening>,
 }
 
-/// The source of a stream's batches. Readers of the same topics form a group, which runs on the
-/// threads of its first member. A reader therefore joins only when its connection asks for data,
-/// and not in the handler, which runs on the threads for long work.
+/// The subscription from which a stream gets its changes.
+///
+/// Streams that follow the same data share one background task, which runs on the runtime of the
+/// first subscriber. The handler runs on the separate runtime for slow work, which the task should
+/// not use. A stream therefore stays `New` until its connection first asks for data.
 enum Reader {
     New(FeedQuery, Caller, ReaderStart),
     Joined(FeedReader),

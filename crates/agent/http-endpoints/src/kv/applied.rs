@@ -14,11 +14,16 @@ use tribune_state::{Caller, Index, Key, NodeName, Permissions, query};
 
 use super::common::{number, target};
 
-/// Reports whether each node that syncs the keys is up to date.
+/// Reports, for each node that copies these KV keys to files or programs, whether it is up to date.
+/// The query parameters define what that means:
 ///
-/// By default, a node needs the newest keys. With `applied=<index>` it needs the keys up to that
-/// index, and with `push=<id>` the values of that staged rollout. `written` is the number of keys
-/// that changed at the index, and is used to detect that some have been overwritten since.
+/// - By default, the node must have the newest values.
+/// - With `applied=<index>`, it must have all changes up to that index.
+/// - With `push=<id>`, it must have the values of that staged rollout (a write that reaches the
+///   nodes in steps).
+///
+/// `written` says how many keys were written at the index. If fewer of them are still unchanged,
+/// some have been overwritten since.
 pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Reply, HttpError> {
     if call.params.is_on("failed") {
         return failed(api, call).await;
@@ -34,7 +39,8 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
         Some(id) => TargetVersion::Rollout(Index(id)),
         None => TargetVersion::Index(Index(index.unwrap_or(u64::MAX))),
     };
-    // Never use a stale read: compared with outdated keys, an outdated report would look current.
+    // Never use a stale read here. If it returned an old version of the keys, a node that has
+    // applied only that version would appear to be up to date.
     let read = Read {
         datacenter: options.read.datacenter.clone(),
         ..Read::of(&call.caller)
@@ -44,8 +50,9 @@ pub(super) async fn show(api: &Api, call: &Call, options: &Options) -> Result<Re
         .read(query::followers(target.key.clone()), read.clone())
         .await?;
     let reports = reports(api, &target.key, &call.caller).await?;
-    // Count the keys that are still intact after fetching the reports, so that no report is newer
-    // than the count.
+    // Count how many of the keys written at `index` have not been overwritten. This must come after
+    // fetching the nodes' statuses above, so that the count includes every overwrite that a node
+    // has already applied.
     if let Some((index, keys)) = index.zip(number(call, "written")?) {
         match api
             .cluster
@@ -116,7 +123,8 @@ fn failed_node(HeldReport { report, age_ms }: HeldReport) -> NodeProgress {
     }
 }
 
-/// Fetches all of the nodes' sync reports about a prefix from the leader, page by page.
+/// Asks the leader which version of the keys under `prefix` each node says it has applied. The
+/// leader answers in pages, and this collects all of them.
 pub(super) async fn reports(
     api: &Api,
     prefix: &Key,

@@ -37,7 +37,8 @@ impl ChangedKeys {
         keys
     }
 
-    /// Adds the deleted and the modified keys to the audit notes. Call this after the write.
+    /// Adds the keys that a write has deleted or modified under the prefix to the request's line in
+    /// the audit log. Call this once the write has completed.
     pub async fn name(self, api: &Api) {
         let Some(before) = &self.before else { return };
         let Some(after) = Box::pin(self.indexes(api)).await else {

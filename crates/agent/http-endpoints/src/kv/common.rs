@@ -92,8 +92,10 @@ pub(super) fn answer<'a, T: Serialize + Send + 'static>(
     )
 }
 
-/// Proposes a history or push command. Retries briefly if the cluster cannot write it yet, which
-/// happens just after an upgrade.
+/// Proposes one of the KV commands that only Tribune has, such as an undo or a multi-key write.
+///
+/// The cluster refuses a new kind of command until it has recorded that all servers support it.
+/// That takes a moment after an upgrade, so this retries briefly.
 pub(super) async fn propose(
     api: &Api,
     command: Command,
@@ -120,8 +122,9 @@ pub(super) async fn propose(
     }
 }
 
-/// Returns what an undo or a push would change. If the write would be refused, returns the error
-/// that the real request would get.
+/// Performs a dry run of a multi-key write, or of reverting keys to earlier values, and returns
+/// what would change. If the write would be refused, returns the error that the real request would
+/// get.
 pub(super) async fn try_out(
     api: &Api,
     trial: DryRunRequest,
@@ -159,8 +162,11 @@ pub(super) fn refused(refusal: Refusal) -> HttpError {
     }
 }
 
-/// Replaces the empty prefix `""` in a message with `"/"`, as the command line writes it. Servers
-/// cannot do this, because their refusals are part of the state hash and must never be reworded.
+/// Replaces the empty prefix `""` in a server's error message with `"/"`, as the command line
+/// writes it.
+///
+/// The server's own wording must never change. Servers compare a hash of the results of all log
+/// entries, and that hash includes these messages.
 pub(super) fn name_root(message: &str) -> String {
     let words = message
         .split(' ')

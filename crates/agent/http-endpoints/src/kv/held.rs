@@ -13,7 +13,8 @@ use tribune_http_api::Api;
 use tribune_state::kv::KvRow;
 use tribune_state::{Key, query};
 
-/// The response of a push or an undo.
+/// The response to a multi-key write, or to reverting keys to earlier values. `held` lists the keys
+/// that were skipped because a session has locked them.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct WrittenAndHeld {

@@ -54,7 +54,8 @@ pub(super) async fn versions(
     let wants_newer = after.0 > 0 && !call.params.has("before");
     let query = if wants_newer { newer } else { all.clone() };
     let found = match api.read(query, options).await {
-        // An older server cannot select the newer versions, so read all and filter them below.
+        // Older versions of Tribune cannot filter a key's history by `after`. Read the history
+        // without that filter, and apply it below.
         Err(error) if wants_newer && error.is_unknown_request() => api.read(all, options).await?,
         found => found?,
     };
@@ -185,7 +186,8 @@ pub async fn undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     ))
 }
 
-/// Reports what an undo would change, without performing it.
+/// Reports what would change if a key or prefix were reverted to earlier values. Nothing is
+/// written.
 pub async fn try_undo(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let index = number(&call, "index")?.map(Index);
     let cas = number(&call, "cas")?.map(Index);
@@ -232,8 +234,9 @@ pub async fn purge(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&written, api.layout(&call.params)))
 }
 
-/// Lists the datacenters whose copies of a key or prefix have not yet received the latest purge or
-/// retention limit.
+/// Lists the datacenters that replicate a key or prefix, and may still hold old values that were
+/// erased from its history here. These datacenters have not yet received the latest purge of the
+/// history, or the latest limit on how much history is kept.
 pub async fn unreached_copies(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let ask = ServerCall::Copies(Box::new(CopyCall::Unreached(

@@ -43,7 +43,8 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let key = Key::from(clean(&call.rest).as_ref());
     let keys = call.params.has("keys");
     let recurse = call.params.has("recurse");
-    // While a blocking query waits, its client is reported as a listener on the key.
+    // While a blocking query waits, record that its client is watching the key, so that operators
+    // can see it with `?applied`.
     let _listening = if options.read.wait.is_some() {
         api.reports.listen(ListenerKey {
             key: key.clone(),

@@ -22,15 +22,22 @@ use tribune_state::{Index, Key, query};
 use super::common;
 use super::common::{answer, duration, number};
 
-/// How long a blocking query pauses after a failed read of the rollouts, and how long a read waits
-/// for the keys that a rollout has just written.
+/// The length of two waits that concern staged rollouts (KV writes that reach the nodes in steps):
+///
+/// - If a blocking query cannot read the rollouts, it pauses this long before it responds.
+/// - If a rollout has just written keys, a read waits at most this long for them to reach this
+///   agent.
 const PAUSE: Duration = Duration::from_secs(2);
-/// The size limit of a sync status, which holds two names, a hash and an error message.
+/// The size limit of the status that a program such as `tribune sync` reports to its agent. The
+/// status holds a name, a key prefix, a hash and an error message.
 const STATUS_BYTES_MAX: usize = 4 << 10;
 
-/// Returns the keys under a prefix, with the values of any staged rollouts that have reached this
-/// node. Blocks until the keys are newer than `index`, or the rollouts are newer than `steps`. The
-/// agent answers from its local copy, so this works without a server.
+/// Returns the keys under a prefix, as this node should apply them. A staged rollout is a KV write
+/// that reaches the nodes in steps. Its values are included once it is this node's turn.
+///
+/// A blocking query returns when the keys' index exceeds the `index` parameter, or when the
+/// rollouts' index exceeds the `steps` parameter. The agent answers from its local copy, so this
+/// works without a server.
 pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = common::target(&call).key;
     let requested = Options::parse(&call, &api.config)?.read;
@@ -66,8 +73,9 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         }
     }
 
-    // Require permission for the whole prefix. A list silently omits the keys that the token may
-    // not read, and the node would then delete their files.
+    // Require permission for the whole prefix, because a list silently omits the keys that the
+    // token may not read. A program that mirrors keys to files would take those keys for deleted,
+    // and remove their files.
     require_read(&api, &call, &prefix).await?;
     let (steps, proof) = tokio::join!(
         steps(None),
@@ -76,8 +84,9 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     );
     let (steps_index, steps) = match steps {
         Ok(found) => (found.shared().answer().index, NodeSteps::clone(&found)),
-        // Ignoring the rollouts is safe: the stored keys never contain values that a rollout has
-        // not yet released to this node.
+        // Continue without the staged rollouts (KV writes that reach the nodes in steps). That is
+        // safe, because a rollout's values enter the ordinary KV store only once every node may use
+        // them.
         Err(ClusterError::NoLeader | ClusterError::UnknownRequest) => Default::default(),
         Err(error) => return Err(error.into()),
     };
@@ -86,7 +95,8 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let found = rows.shared().answer();
     let origin = match proof {
         Err(ClusterError::UnknownRequest) => None,
-        // If no server can confirm the origin, its cluster id stays empty.
+        // `origin` tells the caller which cluster the keys come from. If no server can confirm
+        // that, its cluster id stays empty.
         proof => Some(proof.map(|proof| proof.of(&rows)).unwrap_or_default()),
     };
     let (version, rows) = match steps.apply(found.index, &rows) {
@@ -110,7 +120,8 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// Completes when the agent may be using a cluster other than the one with the id `known`. This
 /// ends a blocking query, because indexes from one cluster are meaningless in another.
 async fn cluster_replaced(api: &Api, known: &str, read: Read) {
-    // This agent's gossip tags identify its cluster, so a change of the tags may mean a new one.
+    // This agent's gossip tags identify its cluster. If they change, the agent may have joined a
+    // different cluster.
     let own_tags = |members: &Members| {
         members
             .get(api.config.node.name.as_str())
@@ -149,7 +160,9 @@ async fn require_read(api: &Api, call: &Call, prefix: &Key) -> Result<(), HttpEr
         .require(need)?)
 }
 
-/// Lists what this node's `sync` blocks and reporting programs have applied.
+/// Lists which version of the KV data has been applied on this node. There is one entry for each
+/// `sync` block in the agent's configuration, and one for each `tribune sync` or `tribune run`
+/// process that reports to this agent.
 pub async fn statuses(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let permissions = access::permissions(&api, &call.caller).await?;
     let mut all = api.reports.report(&api.config.node.name).syncs;
@@ -157,7 +170,8 @@ pub async fn statuses(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&all, api.layout(&call.params)))
 }
 
-/// Stores a program's sync status for `ttl`, but at most for 30 s. `ttl=0` removes the status.
+/// Records which version of the KV data a `tribune sync` or `tribune run` process has applied. The
+/// agent keeps this status for `ttl`, but at most for 30 s. `ttl=0` removes the status.
 pub async fn report(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let time_max = 3 * REPORT_INTERVAL;
     let time = duration(&call, "ttl")?
@@ -171,8 +185,9 @@ pub async fn report(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
         return Err(HttpError::bad(message));
     }
     require_read(&api, &call, &status.prefix.as_str().into()).await?;
-    // A report can fail a staged rollout, just as a health check can. It therefore needs the same
-    // permission as a check: write access to a service or to this node.
+    // Like a failing health check, an error in this status can abort a KV write that is being
+    // rolled out to the nodes in steps. Sending a status therefore needs the same permission as a
+    // check: write access to a service or to this node.
     let permissions = access::permissions(&api, &call.caller).await?;
     if !permissions.allows_any(Resource::Service, Access::Write) {
         permissions.require(Resource::Node.write(&api.config.node.name))?;

@@ -32,22 +32,23 @@ use super::common;
 use super::common::{duration, number};
 use super::held::{self, WrittenAndHeld};
 
-/// The size limit of a push request. It allows for the values in base64, and for keys of about 500
-/// bytes each.
+/// The size limit for the body of a multi-key write to `/v1/kv-push/`. It allows for the values in
+/// base64, and for keys of about 500 bytes each.
 const BODY_BYTES_MAX: usize = PUSH_BYTES_MAX / 3 * 4 + PUSH_KEYS_MAX * 600;
-/// How long a rollout holds each step by default. It exceeds the usual interval of a health check.
+/// When a KV write is rolled out to the nodes in steps, this is the default wait after each step
+/// before health checks are examined. It exceeds the usual interval of a health check.
 const HOLD_MS_DEFAULT: u64 = 15_000;
 const TIMEOUT_MS_DEFAULT: u64 = 120_000;
 const STEPS_MAX: usize = 20;
-/// The longest key in a push, equal to the longest path on Linux. A much longer key could never be
-/// read, because it would not fit in a request.
+/// The longest key that `/v1/kv-push/` accepts, equal to the longest path on Linux. A much longer
+/// key could never be read, because it would not fit in a request.
 const PUSH_KEY_BYTES_MAX: usize = 4 << 10;
 
 const NO_NODE: &str = "no running node matches and applies these keys: see `tribune kv applied`";
 const ALL_CRITICAL: &str = "already have a critical check, so a step would prove nothing. Repair \
                             one, or push without steps";
 
-/// A parsed request for a push or its dry run.
+/// A parsed request to write many keys at one index. A dry run of such a write uses this type too.
 struct Push {
     prefix: Key,
     edits: Vec<Edit>,
@@ -87,7 +88,7 @@ impl Push {
     }
 }
 
-/// Lists the keys that a push would change, without performing it.
+/// Lists the keys that a multi-key write to `/v1/kv-push/` would change. Nothing is written.
 pub async fn try_push(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let layout = api.layout(&call.params);
     let Push {
@@ -251,15 +252,16 @@ fn too_large(message: String) -> HttpError {
 /// The parameters of a staged rollout.
 struct Steps {
     filter: Option<Filter>,
-    /// For each step, the cumulative percentage of the nodes that match the filter. The final step,
-    /// which reaches all nodes, is not listed.
+    /// What percentage of the nodes that match `filter` should have the new values after each step
+    /// of the rollout, such as `[10, 50]`. The final step, which reaches all nodes, is not listed.
     percents: Vec<usize>,
     hold_ms: u64,
     timeout_ms: u64,
 }
 
 impl Steps {
-    /// Parses the parameters of a staged rollout. Returns `None` if the push is not staged.
+    /// Parses the parameters that make a KV write reach the nodes in steps. Returns `None` if the
+    /// write is meant for all nodes at once.
     fn parse(call: &Call) -> Result<Option<Steps>, HttpError> {
         let to = call.params.find("to");
         let percent = call.params.find("percent");
@@ -293,7 +295,8 @@ impl Steps {
             "percent must be a list of at most 20 increasing numbers up to 100, such as 10,50,100";
         let percents = percents.collect::<Option<_>>().filter(is_valid);
         let mut percents = percents.ok_or(HttpError::bad(message))?;
-        // Without a filter, 100 percent means all nodes, which is the implicit final step.
+        // Every rollout ends with an implicit step that reaches all nodes. Unless `to` selects a
+        // subset of the nodes, a step of 100 percent would duplicate that one.
         if filter.is_none() {
             percents.retain(|percent| *percent < 100);
         }
@@ -307,8 +310,11 @@ impl Steps {
         }))
     }
 
-    /// Assigns the nodes that apply a changed key to steps, in the order of their names. Nodes that
-    /// already have a critical check are left out, because they could not reveal a bad push.
+    /// Decides which nodes receive the new values in each step of the rollout. Only nodes that sync
+    /// one of the changed keys take part, in the order of their names.
+    ///
+    /// Nodes that already have a critical check are left out, because their health could not show
+    /// whether the new values break something.
     async fn plan(
         self,
         api: &Api,
@@ -394,7 +400,8 @@ impl Steps {
     }
 }
 
-/// Lists the staged rollouts that overlap a prefix, newest first. Supports blocking queries.
+/// Lists the staged rollouts (KV writes that reach the nodes in steps) whose prefix overlaps the
+/// requested one, newest first. Supports blocking queries.
 pub async fn rollouts(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let found = api
@@ -434,7 +441,7 @@ fn shown(rollout: &Rollout) -> wire::Rollout {
     }
 }
 
-/// Stops and undoes the staged rollout of a prefix.
+/// Stops a write to a KV prefix that is being rolled out to the nodes in steps, and undoes it.
 pub async fn stop(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = common::allowed_target(&api, &call)?.key;
     let id = number(&call, "id")?.map(Index);

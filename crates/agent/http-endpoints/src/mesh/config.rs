@@ -68,7 +68,8 @@ pub(super) async fn warnings_of(
     let mut rows = Vec::new();
     if let Some(kind) = related_kind {
         let list = query::entries(EntryQuery::List(kind.to_owned()));
-        // Ignore a failed read: it only costs a warning, and must not fail the request.
+        // Ignore a failed read. At worst, the response lacks a warning, which is better than
+        // failing the request.
         rows = lookup::ask(api, &call.caller, list)
             .await
             .map(|rows| rows.to_vec())

@@ -17,7 +17,8 @@ use tribune_state::ServiceName;
 use tribune_state::catalog::{Instance, Neighbourhood, ServiceRow};
 use tribune_state::listing::is_sidecar;
 
-/// The estimated memory for all copies of one pair while a response is built, excluding its names.
+/// The estimated memory that one pair of a calling and a called service takes while a response is
+/// built. It covers all clones of the pair, but not the two service names.
 pub(super) const PAIR_BYTES: usize = 512;
 
 /// A calling service and the service that it calls.
@@ -44,12 +45,13 @@ impl Pair {
 #[derive(Default)]
 pub(super) struct Declared {
     pub pairs: SortedSet<Pair>,
-    /// For each caller of the selected service, the pairs that result when its calls are routed to
-    /// other destinations.
+    /// Where the calls to the requested service go if the mesh routes them to other destinations.
+    /// The key is the calling service, and each pair in the value names one such destination.
     pub via: SortedMap<String, SortedSet<Pair>>,
 }
 
-/// The data from which the plans of a datacenter's proxies are built.
+/// The data from which the listeners, routes and targets of a datacenter's mesh proxies are
+/// computed.
 pub(super) struct Declarations<'a> {
     pub entries: &'a EntryTables,
     pub catalog: &'a [Instance],
@@ -57,7 +59,8 @@ pub(super) struct Declarations<'a> {
 }
 
 impl Declarations<'_> {
-    /// Computes the declared pairs: all of them, or only those with `service` at either end.
+    /// Computes which services are configured to call which others. If `service` is given, only the
+    /// calls from or to that service are included.
     pub fn pairs(
         &self,
         service: Option<&str>,
@@ -79,7 +82,8 @@ impl Declarations<'_> {
             .sidecars(selection.as_ref())
             .chain(self.gateways(selection.as_ref()))
         {
-            // Most sidecars of a service have the same upstreams, and each plan takes time.
+            // Skip a proxy that has the same upstreams as the previous proxy of its service. That
+            // is true of most sidecars, and computing a proxy's routes is slow.
             let upstreams = proxy.proxy.upstreams.clone();
             let earlier = last_upstreams.insert((proxy.kind, proxy.service.clone()), upstreams);
             if earlier.as_ref() == Some(&proxy.proxy.upstreams) {
@@ -135,8 +139,8 @@ impl Declarations<'_> {
         )
     }
 
-    /// Returns the sidecars with upstreams. With a selection, returns only those that can call the
-    /// selected service or make calls on its behalf.
+    /// Returns the sidecars that have upstreams. If `selection` names a service, returns only those
+    /// that may carry calls to or from that service.
     fn sidecars(&self, selection: Option<&Selection<'_>>) -> impl Iterator<Item = Registration> {
         let is_involved = move |proxy: &Registration| {
             let related = plan::related_services(&proxy.proxy);
@@ -152,8 +156,9 @@ impl Declarations<'_> {
             .filter(is_involved)
     }
 
-    /// Returns the ingress gateways. With a selection, returns only those that are the selected
-    /// service or can call it. A gateway needs only a configuration entry, not a running instance.
+    /// Returns the ingress gateways that have a configuration entry, even if no instance of them is
+    /// running. If `selection` names a service, returns only the gateways that have that name or
+    /// can call that service.
     fn gateways(&self, selection: Option<&Selection<'_>>) -> impl Iterator<Item = Registration> {
         let mut rows = self.entries.list(kind::INGRESS);
         if let Some(selection) = selection {
@@ -179,8 +184,9 @@ impl Declarations<'_> {
     }
 }
 
-/// Returns the part of the catalog that is needed to compute the pairs of a service. `None` means
-/// the whole catalog, which is needed for an ingress gateway with a wildcard.
+/// Returns the part of the catalog that is needed to find which services `service` calls, and which
+/// ones call it. `None` means the whole catalog, which is needed for an ingress gateway with a
+/// wildcard.
 pub(super) fn needed_for(entries: &EntryTables, service: &str) -> Option<Neighbourhood> {
     let mut gateways = entries.list(kind::INGRESS).into_iter();
     if gateways.any(|row| row.name.eq_ignore_ascii_case(service) && row.links_to(WILDCARD)) {
@@ -215,8 +221,8 @@ impl<'a> Selection<'a> {
     }
 }
 
-/// Returns whether a proxy has an upstream for `service` in the local datacenter. Gateways always
-/// count as local.
+/// Returns whether a sidecar has an upstream for `service` in the local datacenter. Always returns
+/// true if the proxy is a gateway.
 fn asks_locally(proxy: &Registration, service: &str, datacenter: &str) -> bool {
     if proxy.kind != ProxyKind::Sidecar {
         return true;

@@ -124,8 +124,11 @@ pub async fn intentions(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     })
 }
 
-/// Reads a gateway's links for a UI endpoint. An empty list has index 1, as in the recording
-/// internal/ui. A request with `index` gets the real index, or its client could never block.
+/// Reads the services that a gateway is configured for, for a UI endpoint.
+///
+/// An empty list is reported with index 1, as Consul does in transcripts/internal/ui.txt. A
+/// blocking query gets the real index instead. Otherwise, the client would keep sending index 1,
+/// and each of its queries would return at once.
 async fn links_for_ui(api: &Api, call: &Call) -> Result<(Entries, Vec<GatewayService>), HttpError> {
     let (mut found, links) = links(api, call).await?;
     if links.is_empty() && call.params.find("index").is_none() {

@@ -17,8 +17,8 @@ pub(super) struct CatalogPart {
 }
 
 impl CatalogPart {
-    /// Reads the instances in the `wanted` neighbourhood. Reads all instances if `wanted` is
-    /// `None`, or if the server is too old to support the query.
+    /// Reads the instances and mesh endpoints of the services that `wanted` selects. Reads all
+    /// instances if `wanted` is `None`, or if the server is too old to support the query.
     pub async fn read(
         api: &Api,
         wanted: Option<Neighbourhood>,
@@ -77,8 +77,11 @@ impl CatalogPart {
     }
 }
 
-/// Returns whether an error may mean that a server is too old for the query. That includes
-/// `AnswerTooLong`: a follower with a stalled disk reports it if its leader cannot decode a query.
+/// Returns whether an error may mean that a server is too old for the query.
+///
+/// That includes `AnswerTooLong`. A follower with a stalled disk relies on the leader to answer
+/// queries, and reports `AnswerTooLong` whenever the leader sends no answer. That also happens if
+/// the leader is too old to decode the query.
 fn may_be_earlier_server(error: &HttpError) -> bool {
     error.unsupported.is_some()
 }

@@ -35,7 +35,8 @@ const DEFAULTS_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Streams configuration updates to a proxy, as one JSON object per line.
 ///
 /// The parameter `id` selects a registered proxy, or `service` describes one as JSON. `format` is
-/// the newest plan format that the proxy understands, and `running` means that it is reconnecting.
+/// the newest version of the update format that the proxy understands. `running` means that the
+/// proxy is reconnecting.
 pub async fn updates(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     access::refuse_blocked(&api, "/v1/agent/connect/ca/leaf/")?;
     let format = call.params.get("format").parse().unwrap_or(1);
@@ -127,8 +128,8 @@ pub fn accept(api: Arc<Api>, caller: Caller, report: Report) -> Task<Result<(), 
     })
 }
 
-/// Sends a proxy's call statistics to the leader. While a server runs an older version, falls back
-/// to a report that contains only the counts.
+/// Sends a proxy's call statistics, such as counts and latencies, to the leader. If a server is too
+/// old to understand this report, falls back to an older format with only the numbers of calls.
 async fn report_calls(
     api: &Api,
     caller: Caller,

@@ -67,7 +67,8 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     }
     let neighbours = callers.with_services(&api, names, &options).await?;
 
-    // Without servers, a client agent answers from copies of different ages. Report the oldest.
+    // While no server is reachable, a client agent answers each read from its cache, so the results
+    // may differ in age. Report the age and index of the oldest result.
     for part in [&callers, &neighbours] {
         let part_meta = api.meta(part.instances.shared(), &options);
         meta.last_contact_ms = meta.last_contact_ms.max(part_meta.last_contact_ms);

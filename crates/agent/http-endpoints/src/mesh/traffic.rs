@@ -34,7 +34,8 @@ use super::declared::{Declarations, PAIR_BYTES, Pair, needed_for};
 use super::neighbourhood::CatalogPart;
 use crate::folded_health::FoldedHealth;
 
-/// The estimated memory for all copies of one data point in a call history, excluding its JSON.
+/// The estimated memory that one data point of a traffic history takes while a response is built.
+/// It covers all clones of the point, but not its JSON.
 const POINT_BYTES: usize = 128;
 
 /// What is known about one pair of a calling and a called service.
@@ -42,7 +43,8 @@ const POINT_BYTES: usize = 128;
 struct Evidence {
     calls: PairCalls,
     is_declared: bool,
-    /// True if the destination speaks plain TCP. Computed only while the pair's calls are failing.
+    /// True if the called service speaks plain TCP. This is computed only while the calls between
+    /// the two services are failing.
     is_tcp: bool,
 }
 
@@ -122,7 +124,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         hides_instances,
     );
     if service.is_some() && span.is_some() {
-        // A pair that is configured but has seen no calls gets an empty history.
+        // If one service is configured to call another but has made no calls, show an empty history
+        // for those calls.
         for evidence in pairs.values_mut() {
             evidence.calls.hour.get_or_insert_default();
         }
@@ -207,7 +210,8 @@ async fn reported(
             });
             return Ok(Reported { list: *list, span });
         }
-        // A server runs an older version, so fall back to the plain counts below.
+        // A server is too old to provide detailed statistics, such as latencies and history. Fall
+        // back to asking only for the numbers of calls.
         Ok(_) | Err(ClusterError::UnknownRequest) => {}
         Err(error) => return Err(error),
     }
@@ -255,8 +259,8 @@ struct Registered<'a> {
     proxies: Vec<&'a Instance>,
 }
 
-/// Describes each registered service that appears in a pair, keyed by the name as the pair spells
-/// it.
+/// Describes each registered service that is a caller or a destination in `pairs`. The map's keys
+/// are the service names as `pairs` spells them, which may differ in case from the catalog.
 fn services(
     pairs: &SortedMap<Pair, Evidence>,
     catalog: &[Instance],
@@ -362,7 +366,8 @@ fn mark_tcp(pairs: &mut SortedMap<Pair, Evidence>, entries: &EntryTables, catalo
     }
 }
 
-/// Builds the response's rows, adding to each pair the intention that applies to it.
+/// Builds one row of the response for each pair of a calling and a called service. Each row
+/// includes the intention that applies to those calls.
 fn with_verdicts(
     pairs: SortedMap<Pair, Evidence>,
     entries: &EntryTables,

@@ -16,7 +16,8 @@ use tribune_cluster::server_call::{
 use tribune_http_api::{Api, Call, HttpError, options};
 use tribune_http_server::Reply;
 
-/// The size limit of a request to settle differences, which is enough for thousands of names.
+/// The size limit of a request to resolve differences between replicated data and its source
+/// datacenter. It is enough for a request that names thousands of differences.
 const BODY_BYTES_MAX: usize = 512 << 10;
 
 pub async fn differences(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -28,8 +29,8 @@ pub async fn differences(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     reply(outcome, api.layout(&call.params))
 }
 
-/// Resolves differences between this datacenter's copies and their sources, and responds with the
-/// differences that were resolved.
+/// Resolves differences between the data that this datacenter has replicated and the original data
+/// in the source datacenter. Responds with the differences that were resolved.
 pub async fn settle(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let too_large = |_, _| "the body is too large: settle fewer names at once".to_owned();

@@ -30,7 +30,9 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let home = pool
         .iter()
         .find(|datacenter| datacenter.is_named(federation.home()));
-    // A client agent reaches other datacenters only through its own servers, whose report is first.
+    // A client agent reaches other datacenters only through its own datacenter's servers. The first
+    // entry of `reports` is from those servers, so an error there means that the agent can reach no
+    // datacenter.
     let is_cut_off =
         !api.config.role.server && reports.first().is_some_and(|(_, outcome)| outcome.is_err());
 

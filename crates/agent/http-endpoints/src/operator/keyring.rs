@@ -145,8 +145,8 @@ async fn obstacles(
     request: &KeyringRequest,
     caller: &Caller,
 ) -> Result<Vec<String>, HttpError> {
-    // A datacenter whose servers have all failed in the WAN pool would miss a change in that pool,
-    // even if its server port still answers.
+    // A key change spreads through WAN gossip. If gossip considers all servers of a datacenter
+    // failed, they would miss the change, even if their RPC ports still answer.
     if !datacenter.servers.iter().any(|server| server.is_alive) {
         return Err(HttpError::internal("all its servers have failed"));
     }
@@ -154,8 +154,8 @@ async fn obstacles(
     if !cut_off.is_empty() {
         return Ok(cut_off);
     }
-    // The keys of the WAN pool and of the local datacenter are checked by the server that makes the
-    // change, so only the leader needs checking here.
+    // For the local datacenter, check only that it has a leader. The server that makes the key
+    // change will itself verify the keyrings of the WAN pool and the local LAN pool.
     if datacenter.is_named(&home.config.node.datacenter) {
         check_leader(home).await?;
         return Ok(Vec::new());
@@ -164,8 +164,9 @@ async fn obstacles(
         return Ok(Vec::new());
     };
     check_leader(&api).await?;
-    // A datacenter that rejects the token is not an obstacle. It keeps its LAN keys, while its
-    // servers still apply the change in the WAN pool, whose key authenticates them to others.
+    // A datacenter that rejects the caller's token does not block the key change. Its LAN keyring
+    // stays as it is. Its servers still get the change through WAN gossip, so they keep the WAN key
+    // that they need to authenticate to other datacenters.
     let list = KeyringRequest {
         action: KeyAction::List,
         ..request.clone()
@@ -218,8 +219,10 @@ async fn cut_off_servers(home: &Api, datacenter: &Datacenter) -> Result<Vec<Stri
         .collect())
 }
 
-/// Fails if a datacenter has no leader, which means that most of its servers are down. They would
-/// miss the key change, and could never elect a leader again.
+/// Fails if a datacenter has no leader, which means that most of its servers are down.
+///
+/// A server that is down would miss the key change, and could not communicate with the others when
+/// it restarts. With most servers in that state, the datacenter could never elect a leader again.
 async fn check_leader(api: &Api) -> Result<(), HttpError> {
     let error = match api
         .cluster
@@ -278,7 +281,7 @@ async fn carry_out(
 }
 
 /// Carries out a keyring request in another datacenter. Returns `None` if that datacenter rejects
-/// the token, in which case the operator has to repeat the request there.
+/// the caller's ACL token. The operator must then send the request to that datacenter separately.
 async fn ask_remote(api: &Api, request: &KeyringRequest, caller: &Caller) -> Option<PoolOutcome> {
     let datacenter = api.config.node.datacenter.clone();
     let call = ServerCall::Keyring(KeyringRequest {

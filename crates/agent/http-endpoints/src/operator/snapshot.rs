@@ -46,6 +46,8 @@ pub async fn save(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     )))
 }
 
+/// Replaces the cluster's data with the snapshot archive in the request body.
+///
 /// Source: transcripts/status/basic.txt.
 pub async fn restore(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     restore_rows(api, call, RestoreScope::All(Index(0))).await
@@ -209,8 +211,8 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
             name: resync::EVENT.into(),
             payload: Vec::new(),
         };
-        // Ignore a failure: without the event, the agents in that datacenter still register their
-        // services again at their next full sync.
+        // Tell the agents of the restored datacenter to register their services again. A failure
+        // can be ignored, because they also do so at their next full sync.
         let _ = api.cluster.call(announce, call.caller.clone()).await;
     } else if shown_prefix.is_none() {
         resync::announce(&api.membership.lan, api.local.clone()).await;
@@ -239,8 +241,9 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
     Ok(with_optional_warning(reply, warning))
 }
 
-/// The status for a restore during a migration from Consul that would fail again with the same
-/// archive. Consul returns 500 for every failed restore, but the migration retries after a 500.
+/// The HTTP status for a snapshot that is refused during a migration from Consul, if retrying
+/// cannot help. Consul returns 500 for every failed restore, but a 500 would make the migration
+/// send the same archive again.
 const REFUSED_IN_MIGRATION: StatusCode = StatusCode::UNPROCESSABLE_ENTITY;
 
 fn archive_error(error: io::Error, is_migration: bool) -> HttpError {

@@ -73,8 +73,10 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&diagnosis, layout))
 }
 
-/// Asks a server for its diagnosis. No tokens exist before the first election, so every caller then
-/// gets the anonymous view, which includes the servers that the cluster is waiting for.
+/// Asks a server to diagnose the cluster's problems.
+///
+/// No tokens exist before the first election, so the request is then repeated without a token. Even
+/// that anonymous diagnosis lists the servers that the cluster is waiting for.
 async fn ask_server(
     api: &Api,
     audience: Audience,
@@ -102,7 +104,8 @@ fn before_first_election(outcome: CallOutcome) -> CallOutcome {
     json.map_or(outcome, |json| CallOutcome::Diagnosis(json.into()))
 }
 
-/// Builds a diagnosis from an error that means that no server answers. Returns any other error.
+/// If `error` means that no server answers, builds a diagnosis that says so. Any other error is
+/// returned unchanged as `Err`.
 async fn without_answer(
     api: &Api,
     audience: Audience,
@@ -130,7 +133,8 @@ fn last_heard_ms(api: &Api) -> Option<u64> {
         .map(|silence| wall_ms().saturating_sub(whole_ms(silence)))
 }
 
-/// Reads the failing services and nodes from a server that is too old to make a diagnosis.
+/// Reads the failing services and nodes with ordinary list queries. This is the fallback if the
+/// server is too old to compile the list of problems itself.
 async fn failing_rows(api: &Api, caller: &Caller) -> Result<FailingRows, ClusterError> {
     let mut rows = FailingRows::default();
     for list in [List::Services, List::Nodes] {

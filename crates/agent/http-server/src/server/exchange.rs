@@ -70,8 +70,9 @@ fn has_unsupported_coding(headers: &HeaderMap) -> bool {
     !first.as_bytes().eq_ignore_ascii_case(b"chunked") || codings.next().is_some()
 }
 
-/// Marks the client as waiting for its response until a streamed body ends. A complete body needs
-/// no such mark, because hyper takes all of it at once.
+/// Sets `awaits_answer` until a streamed body ends, so that a client that half-closes its
+/// connection still receives the rest. A complete body does not need this, because hyper takes all
+/// of it at once.
 fn track_stream(body: ReplyBody, transfer: Arc<Transfer>) -> ReplyBody {
     transfer.set_awaits_answer(matches!(body, Either::Right(_)));
     let Either::Right(parts) = body else {

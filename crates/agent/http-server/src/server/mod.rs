@@ -168,7 +168,9 @@ impl<S: Service> Server<S> {
     }
 
     /// Serves a connection until it is closed. `begun` holds any bytes already read from it.
-    /// This is not an `async fn`, whose future would hold each argument twice while it is idle.
+    ///
+    /// This is not an `async fn`, because such a future would store each argument twice. That would
+    /// waste memory on every idle connection.
     pub fn keep(
         &self,
         mut stream: impl Stream,
@@ -245,8 +247,9 @@ impl<S: Service> Server<S> {
         }
         let parts = connection.into_parts();
         let (stream, lines) = parts.io.into_inner().into_parts();
-        // hyper's header timeout runs from the end of the last response. A request that began later
-        // has not had its full time yet, so it is served again with a new timeout.
+        // hyper's header timeout runs from the end of the previous response, so it can expire just
+        // after the next request has begun. In that case, hand back the connection and the bytes
+        // read so far, to be served with a new timeout.
         if parts.read_buf.is_empty() || transfer.requests() > 0 {
             return Some((stream, lines, parts.read_buf));
         }

@@ -11,7 +11,8 @@ use std::task::{Context, Poll, Wake, Waker};
 /// A busy connection lets other tasks run after this many polls.
 pub const POLLS_MAX: usize = 3;
 
-/// A waker that only sets a flag while the future is being polled, and otherwise wakes the task.
+/// A waker that wakes the task, except while the future is being polled. During a poll, it sets a
+/// flag instead.
 struct Wakeups {
     task: Waker,
     is_polling: AtomicBool,

@@ -102,7 +102,8 @@ impl<'a> ServiceAnnotations<'a> {
 }
 
 pub(super) struct Weight {
-    /// The nearest valid weight, or 1 if the annotation is not a number.
+    /// The number in the `service-weight` annotation, clamped to the range 1 to 65535. It is 1 if
+    /// the annotation is missing or cannot be parsed.
     pub value: u16,
     pub is_valid: bool,
 }

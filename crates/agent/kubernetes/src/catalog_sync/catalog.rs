@@ -122,7 +122,8 @@ impl<'a> Catalog<'a> {
                 let source = ("external-source".to_owned(), "kubernetes".to_owned());
                 let registration = CatalogRegistration {
                     node,
-                    // Each instance has its own address, so the node's is never used.
+                    // This node address is a placeholder. It is never used, because each service
+                    // instance has its own address.
                     address: "127.0.0.1".to_owned(),
                     node_meta: Some(TextMap::from([source])),
                     skip_node_update: true,

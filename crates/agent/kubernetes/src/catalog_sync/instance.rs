@@ -21,7 +21,9 @@ pub(super) struct Instance {
 }
 
 impl Instance {
-    /// Returns the cluster that the instance is marked with, or `None` if no sync registered it.
+    /// Returns the name of the Kubernetes cluster that the instance comes from, according to its
+    /// metadata. Returns `None` if the instance was not registered by Tribune's Kubernetes catalog
+    /// sync.
     pub fn cluster(&self) -> Option<&str> {
         self.meta
             .get(CLUSTER_KEY)

@@ -68,8 +68,9 @@ struct ShownSidecar {
 }
 
 impl DetailedWhy {
-    /// Adds details to `why`. `rows` holds the catalog row of each of `why.instances`, in the same
-    /// order, and `endpoints` holds the service's mesh endpoints, which include its sidecars.
+    /// Extends the explanation in `why` with facts about each instance, such as its metadata,
+    /// locality and sidecar. `rows` holds the catalog row of each of `why.instances`, in the same
+    /// order. `endpoints` holds the service's mesh endpoints, which include its sidecars.
     pub fn new(why: Why, rows: &[&Instance], endpoints: &[Instance]) -> DetailedWhy {
         let nodes: HashSet<_> = rows.iter().map(|row| &row.node.node).collect();
         let nearby = endpoints
@@ -142,7 +143,8 @@ impl ShownSidecar {
     }
 }
 
-/// Estimates the memory that an instance's metadata takes: once as a copy, and once as JSON.
+/// Estimates the memory that an instance's metadata adds to a response. The metadata counts twice,
+/// because it is first cloned into the response struct and then encoded as JSON.
 pub(super) fn bytes(instance: &Instance) -> usize {
     let pairs = instance.service.meta.iter().flat_map(|meta| meta.iter());
     pairs

@@ -163,8 +163,11 @@ struct ServiceRows {
     meta: Meta,
 }
 
-/// Reads the instances of a service and, if `folds` is set, its mesh endpoints. The endpoints are
-/// skipped while there is no leader, because the agent's local copy does not include sidecars.
+/// Reads the instances of a service. If `folds` is set, this also reads the service's mesh
+/// endpoints, so that each instance can be shown with its sidecar.
+///
+/// The endpoints are skipped while there is no leader. The agent then answers from its cache, which
+/// does not include sidecars.
 async fn read(
     api: &Api,
     name: &str,
@@ -299,8 +302,9 @@ fn apply_panic_threshold(
     }
 }
 
-/// Adds a note to each instance that DNS omits for callers in this agent's zone, because nearer
-/// instances exist.
+/// With `dns_config.prefer_zone`, DNS returns only the instances nearest to the caller's
+/// availability zone. For each instance that callers in this agent's zone would not get, this adds
+/// a sentence that says so to the instance's `dns.notes`.
 fn add_zones<'a>(
     api: &Api,
     all: &[Instance],
@@ -313,7 +317,8 @@ fn add_zones<'a>(
     let tagged = all
         .iter()
         .filter(|entry| tags.iter().all(|tag| has_tag(&entry.service, tag)));
-    // While the panic threshold makes DNS ignore checks, DNS ignores zones too.
+    // If so many instances fail that DNS ignores their health checks, DNS also stops preferring the
+    // caller's availability zone.
     if consumer.mass_failure(tagged).is_some() {
         return;
     }
