@@ -9,8 +9,8 @@ use crate::codec::{self, Decoder, Keyword, Opaque, objects};
 use crate::entry::{Action, DecodeError, IntentionSource, Permission, SourceType, StringMap};
 
 objects! {
-    /// An intention in the HTTP API. `id` is empty if the intention was created by its source and
-    /// destination names.
+    /// An intention in the HTTP API. `id` is empty if the intention was created through the API
+    /// that identifies intentions by source and destination name.
     pub struct ApiIntention {
         pub created_at: String = "CreatedAt",
         pub updated_at: String = "UpdatedAt",

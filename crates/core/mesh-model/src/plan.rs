@@ -17,8 +17,9 @@ use crate::entry::{
 };
 use crate::{Protocol, WILDCARD};
 
-/// The newest format of a plan. Format 2 added `limits` and `trusted_proxies`. Format 3 added
-/// `version`, `is_partial`, `is_draining` and `is_probe`.
+/// The newest format version of `Plan`, the configuration that an agent sends to a mesh proxy.
+/// Format 2 added `limits` and `trusted_proxies`. Format 3 added `version`, `is_partial`,
+/// `is_draining` and `is_probe`.
 pub const FORMAT: u32 = 3;
 
 /// The maximum number of retries per request. More would multiply the load on a failing service.
@@ -36,12 +37,13 @@ pub const RETRY_ON_RESET: u64 = 1000;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
-    /// The proxy reports this number once the plan is in effect; 0 if nobody waits for that report.
+    /// The version of this proxy configuration. The proxy reports it to its agent after applying
+    /// the configuration. It is 0 if nobody waits for that report.
     #[serde(default, skip_serializing_if = "is_default")]
     pub version: u64,
-    /// True if the plan contains only the inbound listeners. A proxy gets such a plan if its token
-    /// is revoked or its agent is short of memory. The proxy then takes over the new intentions,
-    /// and keeps the rest of its current plan.
+    /// True if this proxy configuration contains only the inbound listeners. The agent sends a
+    /// partial configuration if the proxy's token is revoked, or if the agent is short of memory.
+    /// The proxy then applies the new intentions, and keeps the rest of its current configuration.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_partial: bool,
     /// True while the proxy is not registered.
@@ -78,7 +80,7 @@ pub enum LogSink {
     File(String),
 }
 
-/// The settings of a plan that only Envoy uses.
+/// The part of a proxy's configuration that only Envoy uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EnvoySettings {
     /// The entries of [`Plan::warnings`] that concern only the built-in proxy.
@@ -94,11 +96,13 @@ pub struct EnvoySettings {
     pub addresses_for_both_families: Vec<String>,
 }
 
-/// The routes for a client without a sidecar, whose plan contains no listeners.
+/// The routes for an xDS client that calls a service directly, without a sidecar. They are stored
+/// here because the client has no listeners that could hold them.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DirectRoutes {
     pub routes: Vec<Route>,
-    /// Positions in `Plan::targets`: first the service's own instances, then its failover targets.
+    /// Indexes into `Plan::targets`, which lists the groups of instances that the client can call.
+    /// The called service's own instances come first, followed by the groups that it fails over to.
     pub own_targets: Vec<usize>,
 }
 
@@ -139,7 +143,8 @@ pub enum Role {
 #[serde(deny_unknown_fields)]
 pub struct Site {
     pub service: String,
-    /// The prefix of the TLS server name (SNI) with which callers select this site.
+    /// The prefix of the TLS server name (SNI) that a caller sends to reach this service on the
+    /// listener.
     pub server_name: String,
     pub protocol: Protocol,
     #[serde(skip)]
@@ -242,7 +247,7 @@ pub struct TlsFiles {
     pub key: Option<String>,
 }
 
-/// Describes where the instances of a target come from.
+/// Describes how to look up a group of instances to which a proxy sends traffic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Source {
@@ -261,24 +266,28 @@ pub enum SourceKind {
     Address,
     Mesh,
     PreparedQuery,
-    /// The service's own instances in the catalog, as a terminating gateway calls them.
+    /// The service's own instances in the catalog, rather than their sidecars. A terminating
+    /// gateway, for example, connects to these directly.
     Catalog,
 }
 
 impl Plan {
-    /// Returns the warnings that apply if an xDS client, such as Envoy, runs this plan.
+    /// Returns the warnings about this proxy configuration that apply if the proxy is an xDS
+    /// client, such as Envoy.
     pub fn warnings_for_envoy(&self) -> impl Iterator<Item = &String> {
         self.warnings
             .iter()
             .filter(|warning| !self.envoy.irrelevant_warnings.contains(warning))
     }
 
-    /// Removes the parts of the plan that a proxy would refuse if it supports only `format`.
+    /// Downgrades this configuration for a proxy that understands only format versions up to
+    /// `format`, by removing the parts that the proxy would reject.
     pub fn adapt_to(&mut self, format: u32) {
         if format < 3 {
             self.version = 0;
-            // An older proxy keeps its ports open. If a listener were removed instead, its open
-            // connections would no longer get new intentions.
+            // A proxy that predates format 3 cannot drain a listener, so its ports stay open.
+            // Removing the listener is no alternative, because its open connections would stop
+            // receiving changes to intentions.
             self.set_draining(false);
             for site in self
                 .listeners
@@ -308,9 +317,11 @@ impl Plan {
         }
     }
 
-    /// Copies the intentions from the plan `new`, along with the protocols that they need. A
-    /// service that is missing from `new` denies all callers, unless it is listed in `unknown`, in
-    /// which case it keeps its current intentions.
+    /// Copies the intentions and the protocol of each inbound service from the configuration `new`.
+    /// The protocol is included because intentions on HTTP requests depend on it.
+    ///
+    /// If a service is missing from `new`, all its callers are denied. The exception is a service
+    /// listed in `unknown`, which keeps its current intentions.
     pub fn take_intentions(&mut self, new: &Plan, unknown: &[String]) {
         let inbound = self
             .listeners
@@ -341,14 +352,16 @@ impl Plan {
         }
     }
 
-    /// Returns true if the plan has an inbound listener, which enforces intentions.
+    /// Returns true if the proxy has an inbound listener, which accepts calls from other services
+    /// and enforces intentions on them.
     pub fn has_callers(&self) -> bool {
         self.listeners
             .iter()
             .any(|listener| listener.role == Role::Inbound)
     }
 
-    /// Reduces the plan to its inbound listeners, so that it updates only a proxy's intentions.
+    /// Reduces this proxy configuration to its inbound listeners and marks it as partial. A proxy
+    /// that receives it updates its intentions, and keeps its other settings.
     pub fn make_partial(&mut self) {
         self.is_partial = true;
         self.listeners
@@ -357,8 +370,9 @@ impl Plan {
         self.envoy.irrelevant_warnings.clear();
     }
 
-    /// Denies all callers. The agent does this when it has no memory to load the intentions,
-    /// because any of them could be a new deny.
+    /// Makes every inbound listener deny all callers. The agent does this when it lacks the memory
+    /// to load the current intentions. Keeping the old intentions could let in a caller that has
+    /// since been denied.
     pub fn deny_for_lack_of_memory(&mut self) {
         let inbound = self
             .listeners
@@ -372,7 +386,8 @@ impl Plan {
         }
     }
 
-    /// Returns the plan that is in effect after a proxy with this plan receives the plan `new`.
+    /// Returns the configuration that a proxy ends up with if it runs `self` and then receives
+    /// `new`. A complete `new` replaces `self`, and a partial one is merged into it.
     pub fn followed_by(&self, new: Plan) -> Plan {
         if !new.is_partial {
             return new;
@@ -425,8 +440,9 @@ impl Plan {
 }
 
 impl Source {
-    /// Returns the filter expression for the catalog query, if the source has a filter. Terminating
-    /// gateways always pass, because they apply a subset's filter to the instances behind them.
+    /// Returns the filter expression for the catalog query that finds the instances, or `None` if
+    /// `filter` is empty. The expression also matches every terminating gateway, because a gateway
+    /// applies the filter itself to the instances behind it.
     pub fn catalog_filter(&self) -> Option<String> {
         if self.filter.is_empty() {
             return None;
@@ -443,9 +459,9 @@ impl Role {
 }
 
 impl Site {
-    /// Returns true if the site's listener offers HTTP/2 in the TLS handshake. Consul's built-in
-    /// proxy accepts that offer whatever protocol its application speaks, so the inbound listener
-    /// of an HTTP/1.1 service does not offer HTTP/2.
+    /// Returns true if a listener with this `role` offers HTTP/2 in the TLS handshake for this
+    /// service. The inbound listener of an HTTP/1.1 service does not, because Consul's built-in
+    /// proxy would accept the offer even if its application does not speak HTTP/2.
     pub fn offers_http2(&self, role: Role) -> bool {
         if role == Role::Inbound {
             self.protocol.is_http2()

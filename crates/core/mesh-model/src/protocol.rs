@@ -35,7 +35,8 @@ impl Protocol {
     }
 }
 
-/// An agent of version 0.4 may send any string as the protocol. An unknown one is treated as TCP.
+/// Parses the name of a protocol. An unknown name is treated as TCP, because an agent that runs
+/// Tribune 0.4 may send any string.
 impl From<String> for Protocol {
     fn from(name: String) -> Protocol {
         Keyword::parse(&name).known().unwrap_or_default()

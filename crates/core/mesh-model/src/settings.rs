@@ -107,8 +107,8 @@ impl ProxySettings {
 
         let mut config: ProxyConfig = findings.decode(others, "Config");
         config.protocol = findings.protocol(&config.protocol, "Config.protocol");
-        // An idle timeout of zero is a real setting. `add_marked` treats zero as unset and skips
-        // it, so the finding has to be added here.
+        // `Findings::add_marked` records the settings that only Envoy applies, but skips zero
+        // values as unset. An idle timeout of zero is a real setting, so record it here.
         if config.local_idle_timeout_ms == Some(0) {
             findings
                 .only_for_envoy

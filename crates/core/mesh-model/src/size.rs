@@ -60,7 +60,8 @@ pub fn of_plan(plan: &Plan) -> usize {
         + sites * log_bytes
 }
 
-/// Estimates the memory of a listener in bytes. `targets` is the plan's list of targets.
+/// Estimates the memory of a listener in bytes. `targets` must be `Plan::targets`, because the
+/// listener's routes refer to their destinations by index into that list.
 pub fn of_listener(listener: &Listener, targets: &[Target]) -> usize {
     let sites = listener.sites.iter().map(|site| of_site(site, targets));
     size_of::<Listener>() + sites.sum::<usize>()

@@ -25,8 +25,9 @@ pub const NOTE_START: &str = "The proxy ";
 pub const NOTE_HANGS: &str = "it seems to hang";
 pub const NOTE_CANNOT_LISTEN: &str = "cannot listen on";
 
-/// Returns true if this note from a proxy's check says that calls fail although the check passes.
-/// The note is matched as text, because agents of any version write it into the check's output.
+/// Returns true if `note`, a line in the output of a proxy's health check, says that the proxy
+/// hangs or cannot open a port. Calls then fail even if the check passes. The line is matched as
+/// text, because an agent of any version may have written it.
 pub fn fails_calls(note: &str) -> bool {
     note.contains(NOTE_HANGS) || note.contains(NOTE_CANNOT_LISTEN)
 }
@@ -40,14 +41,14 @@ pub enum Update {
     /// Explains why a part of the configuration is missing or outdated. The proxy keeps
     /// what it has.
     Problem(String),
-    /// The agent cannot currently read the instances of this source.
+    /// The agent cannot currently fetch the list of instances that the `Source` describes.
     Unavailable(Source),
     /// The proxy's token has lost its permission: see [`REVOKED_WARNING`].
     Revoked {
         trust_domain: String,
     },
-    /// The proxy is not registered, and the agent has no plan for it. The proxy drains the
-    /// listeners of its current plan.
+    /// The proxy is not registered, so the agent has no configuration for it. The proxy drains the
+    /// listeners that it currently has.
     Unregistered,
 }
 
@@ -55,7 +56,8 @@ const TOO_OLD_WARNING: &str = "it gets no new configuration or intentions, becau
     invalid or its agent lacks memory: see its check, and upgrade the proxy";
 
 impl Update {
-    /// Converts the update into one that a proxy understands if it supports only the plan `format`.
+    /// Downgrades this update for a proxy that understands the agent's configuration messages only
+    /// up to format version `format`.
     pub fn adapted_to(mut self, format: u32) -> Update {
         match &mut self {
             Update::Plan(plan) if plan.is_partial && format < 3 => {
@@ -94,19 +96,20 @@ impl Update {
 pub enum Report {
     /// The proxy with this id has opened a port.
     Listening(String),
-    /// The calls that the named service has received since the last report, by calling service.
+    /// The name of a service, and the calls that it has received since the proxy last reported
+    /// them. The calls are grouped by the name of the caller.
     Calls(String, Vec<(String, Calls)>),
-    /// The plan with this version is in effect.
+    /// The proxy has applied the configuration with this version number.
     Applied(u64),
-    /// The plan with this version is in effect, but a part of it does not work, for the
-    /// given reason.
+    /// The proxy has applied the configuration with this version number, but a part of it does not
+    /// work. The string gives the reason.
     AppliedInPart(u64, String),
     /// The calls since the last report, including latencies and failures. An agent of an earlier
     /// version refuses this report with status 400.
     Traffic(Box<CallReport>),
-    /// The proxy is still running, with this version of the plan. After the first such report, the
-    /// agent expects one every [`ALIVE_INTERVAL_S`] seconds. An agent of an earlier version refuses
-    /// this report with status 400.
+    /// A heartbeat from the proxy, with the version number of its current configuration. After the
+    /// first heartbeat, the agent expects one every [`ALIVE_INTERVAL_S`] seconds. Agents that run
+    /// an older version of Tribune reject this message with status 400.
     Alive(u64),
 }
 
@@ -175,8 +178,10 @@ impl fmt::Display for ProxyState {
     }
 }
 
-/// One xDS stream of an agent, as `/v1/agent/xds` lists it. In a response about a single proxy, a
-/// row without an address contains only that proxy's state.
+/// One xDS stream of an agent, as `/v1/agent/xds` lists it.
+///
+/// A response about a single proxy may have one extra item with an empty `address`. That item is
+/// not a stream, and only carries the proxy's `state`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct XdsClient {

@@ -13,27 +13,29 @@ use crate::intention::Verdict;
 pub struct Traffic {
     pub default_action: Verdict,
     pub pairs: Vec<TrafficPair>,
-    /// The services with more callers than were counted. `*` stands for any service.
+    /// The services whose callers are not all listed in `pairs`, because a limit on the number of
+    /// tracked pairs was reached. If the list contains `*`, any service may be affected.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub incomplete: Vec<String>,
     /// Details of the services that appear in `pairs`. Services that are not registered are
     /// omitted.
     #[serde(default)]
     pub services: BTreeMap<String, TrafficService>,
-    /// The callers whose calls to the requested service are routed to other services. Only a
-    /// response about a single service contains this list.
+    /// The services that call the requested service, but whose calls are routed to other services.
+    /// This list is only present if the request asks about a single service.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub via: Vec<RoutedCaller>,
     #[serde(flatten)]
     pub span: Option<HistorySpan>,
 }
 
-/// A caller whose calls to a service are routed to other services, and are counted there.
+/// A caller that asks for one service, but is routed to other services. The traffic statistics
+/// count its calls under the services that receive them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct RoutedCaller {
     pub source: String,
-    /// The services in this datacenter to which the calls are routed.
+    /// The services in this datacenter that receive the calls from `source`.
     pub targets: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remote_targets: Vec<RemoteTarget>,
@@ -67,7 +69,8 @@ pub struct TrafficService {
     pub kind: String,
     /// True if at least one of the service's proxies is known to report incoming calls.
     pub is_counted: bool,
-    /// How many of the service's proxies report their calls, or `None` if no agent has said so.
+    /// Whether all, some or none of the service's proxies report traffic statistics. `None` if none
+    /// of their agents has announced this information.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reporting: Option<Reporting>,
 }
@@ -87,12 +90,12 @@ pub enum Reporting {
 /// recorded. Returns `None` if the connections are merely denied by an intention.
 pub fn cause_over_tcp(reported: FailureCause, verdict: Verdict) -> Option<FailureCause> {
     match reported {
-        // A proxy of an earlier version reports no cause, so the leader assumes error
-        // responses. TCP has no responses, and such a proxy counts an error when it cannot
-        // connect to its application.
+        // Older versions of the proxy do not report why calls fail, and the leader then records
+        // `ErrorResponses`. That cannot be right for TCP, which has no responses. Over TCP, those
+        // proxies count an error when they cannot connect to their application.
         FailureCause::ErrorResponses => Some(FailureCause::ApplicationDown),
-        // When a proxy of an earlier version denies a call, the caller sees only a broken
-        // connection.
+        // Older versions of the proxy deny a call by closing the connection, which the caller
+        // reports as broken. If an intention denies the call, that is not a failure.
         FailureCause::Broken if verdict == Verdict::Deny => None,
         cause => Some(cause),
     }
@@ -107,10 +110,11 @@ pub struct TrafficPair {
     /// The datacenter of the destination, or empty if the destination is in this datacenter.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub datacenter: String,
-    /// True if the plan of one of the source's proxies leads to the destination.
+    /// True if one of the source's proxies is configured with a route to the destination.
     #[serde(rename = "Declared")]
     pub is_declared: bool,
-    /// True if a proxy of the destination has allowed a call.
+    /// True if a call from the source has actually reached one of the destination's proxies, and
+    /// was allowed.
     #[serde(rename = "Observed")]
     pub is_observed: bool,
     #[serde(flatten)]

@@ -124,10 +124,12 @@ pub fn is_name_of_server(host: &str, domain: &str, datacenters: &BTreeSet<String
     }
 }
 
-/// Checks the hosts that a write adds to the entry of an ingress gateway.
+/// Checks the host names that a write adds to an `ingress-gateway` entry. These names end up in the
+/// gateway's certificate.
 ///
 /// # Errors
-/// Fails if a new host is the name of a server. Hosts that the entry already had are accepted.
+/// Fails if a new name would let the gateway impersonate the cluster's servers, as
+/// `server.dc1.consul` would. Names that the entry already had are accepted.
 pub fn check_hosts(
     entries: &EntryTables,
     new: &EntryRow,

@@ -31,7 +31,8 @@ pub const ONLY_OWN_PROXY: &str = "Tribune's own proxy obeys these settings, but 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Warning {
     General(String),
-    /// Envoy applies the settings, so the warning concerns only the built-in proxy.
+    /// A warning about settings that Envoy supports but the built-in proxy does not. It is
+    /// irrelevant to users of Envoy.
     UnlessEnvoy(String),
 }
 
@@ -43,8 +44,9 @@ impl Warning {
     }
 }
 
-/// Returns all warnings for the user who writes an entry: the unsupported parts that [`of_entry`]
-/// finds, and the pitfalls that the entry would also have in Consul.
+/// Returns all warnings for a user who writes a configuration entry. [`of_entry`] supplies those
+/// about unsupported settings. The others cover settings that Envoy ignores, fields that have no
+/// effect, and a missing `SNI` in a terminating gateway.
 pub fn for_writer(entry: &Entry) -> Vec<String> {
     let mut warnings = of_entry(entry);
     warnings.extend(ignored_by_envoy(entry));
@@ -157,8 +159,8 @@ fn ignored_by_envoy(entry: &Entry) -> Option<String> {
     only_for_own_proxy(&paths)
 }
 
-/// Returns a warning if the entry sets a field that has no effect because another field is set, or
-/// is missing.
+/// Returns a warning if the entry sets a field that has no effect in combination with its other
+/// fields. An example is `SNI` without `CAFile`.
 fn ineffective_field(entry: &Entry) -> Option<&'static str> {
     match entry {
         Entry::ServiceRouter(entry) => {

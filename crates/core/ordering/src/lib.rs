@@ -95,8 +95,9 @@ fn sorted_positions(len: usize, compare: &mut dyn FnMut(usize, usize) -> Orderin
 #[inline(never)]
 fn rearrange(mut sources: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
     for start in 0..sources.len() {
-        // A permutation consists of cycles. Each swap settles one position of the cycle, and
-        // carries the item from `start` along to the last one.
+        // Follow the cycle of the permutation that begins at `start`. Each swap puts the right item
+        // at `position`. The item that began at `start` moves on with each swap, until it reaches
+        // the last position of the cycle, where it belongs.
         let mut position = start;
         while sources[position] != start {
             let source = sources[position];

@@ -122,8 +122,9 @@ fn expand_enum(name: &Ident, data: &DataEnum) -> TokenStream {
     code
 }
 
-/// Generates the call that asks the format for the fields of a variant. The visitor that the call
-/// passes then calls `from_fields`.
+/// Generates the call to serde's `struct_variant` or `tuple_variant` that deserializes the fields
+/// of an enum variant. The call passes a `FieldsVisitor`, which reads the fields with
+/// `from_fields`.
 fn visit_fields_of_variant(variant_index: u32, fields: &Fields) -> TokenStream {
     let visitor = quote!(::tribune_positional::FieldsVisitor::of_variant(#variant_index));
     if let Fields::Named(_) = fields {

@@ -21,18 +21,19 @@ use crate::leader::node_reconciliation::{PoolMember, PoolMembers, PoolStatus};
 pub const ROLE: &str = "role";
 /// The role of a server.
 pub const ROLE_SERVER: &str = "consul";
-/// The role of a client agent.
+/// The value of the gossip tag `role` for a client agent.
 pub const ROLE_CLIENT: &str = "node";
 
 /// The tag that holds the version of the server port's protocol that an agent speaks. Agents
 /// without this tag speak version 1, in which neither side proves that it knows the gossip key.
 pub const PORT_VERSION: &str = "port_vsn";
-/// The protocol version from which servers accept requests from other datacenters. Since version 2,
-/// agents prove that they know the gossip key.
+/// Version 3 of the server port's protocol, which lets servers accept requests from other
+/// datacenters. Like version 2, it requires agents to prove that they know the gossip key.
 pub const PORT_VERSION_DATACENTERS: &str = "3";
 
-/// The tag that holds the true role of a Tribune agent in a pool that Consul's agents can join. In
-/// such a pool, a server's `role` tag says "client agent" unless it offers to serve those agents.
+/// The gossip tag that says whether a Tribune agent is a server or a client, in a pool that
+/// Consul's agents can join. The usual `role` tag is unreliable there: a Tribune server poses as a
+/// client in it, unless it wants Consul's agents to use it as their server.
 pub const TRIBUNE_ROLE: &str = "tribune_role";
 pub const TRIBUNE_ROLE_SERVER: &str = "server";
 pub const TRIBUNE_ROLE_CLIENT: &str = "client";
@@ -40,12 +41,16 @@ pub const TRIBUNE_ROLE_CLIENT: &str = "client";
 /// Set on a server with `serve_consul_agents`. Its value is a [`crate::clusters::ClaimTag`].
 pub const SERVES_CONSUL: &str = "tribune_serves";
 
-/// Set on a server that met another cluster's servers in its pool while its own cluster was new,
-/// until its cluster has a mode. The tag informs the first leader, which may never have seen them.
+/// A gossip tag that a server sets if it sees another cluster's servers in the pool while its own
+/// cluster is new. The tag tells the new cluster's first leader to put the cluster in standby,
+/// where it rejects writes. The leader may never have seen the other servers itself.
+///
+/// The tag is removed once the leader has decided whether to use standby.
 pub const MET_SERVERS: &str = "tribune_met";
 
-/// Set on a server with `start_in_standby`, until it knows that its cluster has a mode or is in
-/// use.
+/// A gossip tag with which a server that has `start_in_standby` asks the leader to put an unused
+/// cluster in standby, where it rejects writes. The server removes the tag once its cluster has
+/// user data or is more than a few minutes old.
 pub const ASKS_FOR_STANDBY: &str = "tribune_standby";
 
 /// The tag in which a server lists the Consul agents that recently tried to stream from it, one
@@ -56,9 +61,9 @@ pub const STREAMING_AGENT: &str = "tribune_streams";
 /// refused to sign, one name per line.
 pub const UNCERTIFIED_AGENT: &str = "tribune_uncertified";
 
-/// The tag in which a server lists the Consul agents that work again, although another server still
-/// reports them as uncertified. Each line contains `c` (the agent has connected) or `s` (its
-/// certificate was signed), and the agent's name.
+/// The gossip tag in which a server announces that a Consul agent's certificate problem is fixed,
+/// while another server still lists that agent in `UNCERTIFIED_AGENT`. Each line contains `c` (the
+/// agent has connected) or `s` (its certificate was signed), and the agent's name.
 pub const CERTIFIED_AGENT: &str = "tribune_certified";
 
 /// The tag that holds the expiry date of one of the agent's certificates. It is set only while that
@@ -71,7 +76,8 @@ pub const ENVOY: &str = "envoy";
 /// Set while the servers refuse the token of one of the agent's services or checks.
 pub const REFUSED_TOKEN: &str = "refused";
 
-/// Set while a client agent cannot reach any of the servers that gossip reports as alive.
+/// A gossip tag that a client agent sets while it cannot reach any of the servers that gossip
+/// reports as alive.
 pub const CUT_OFF: &str = "tribune_cut_off";
 
 /// Set while the disk of a server has almost no free space.
@@ -81,18 +87,20 @@ pub const LOW_SPACE: &str = "tribune_low_space";
 /// which the server's clock is ahead.
 pub const CLOCK_OFFSET: &str = "tribune_clock";
 
-/// The tag in which an agent lists those of its mesh proxies that do not report their calls.
+/// The gossip tag in which an agent lists its mesh proxies that do not send it traffic statistics.
 pub const SILENT_PROXIES: &str = "tribune_silent";
 
 /// Set on a keeper: a client agent that stores services for other agents to use while no server is
 /// reachable. The value is the keeper's port.
 pub const KEEPER: &str = "keeper";
 
-/// The tag in the WAN pool that holds a server's primary datacenter. It is set if the server has
-/// ACLs enabled, or follows or has followed a primary.
+/// The tag in the WAN pool that holds the name of a server's primary datacenter. It is set if the
+/// server has ACLs enabled. With the mesh enabled, it is also set if the server's datacenter
+/// replicates, or once replicated, from a primary.
 pub const PRIMARY: &str = "primary";
-/// The tag in the WAN pool that holds the last promotion that a server knows of, as
-/// `TERM/DATACENTER`.
+/// The tag in the WAN pool that names the datacenter that was most recently promoted to primary, as
+/// far as the server knows. The value is `TERM/DATACENTER`, where `TERM` is a number that grows
+/// with each promotion.
 pub const PROMOTION: &str = "promotion";
 /// Set in the WAN pool while a server cannot replicate data with its replication token.
 pub const BAD_TOKEN: &str = "bad_token";
@@ -181,8 +189,9 @@ fn is_foreign(member: &Member, own_cluster: Option<Uuid>) -> bool {
     }
 }
 
-/// Returns the addresses of the live keepers by name. Keepers that are known to belong to another
-/// cluster are left out.
+/// Returns the addresses of the live keepers, by node name. A keeper is a client agent that stores
+/// services for other agents to use while no server is reachable. Keepers that are known to belong
+/// to another cluster are left out.
 pub fn keepers(
     members: &Members,
     datacenter: &str,
@@ -210,14 +219,16 @@ fn keeper_address(member: &Member) -> Option<SocketAddr> {
 /// know the gossip key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OldAgents {
-    /// The addresses of the old servers, including failed ones.
+    /// The addresses of the servers whose version is too old to prove that they know the gossip
+    /// key. Failed servers are included.
     servers: BTreeSet<SocketAddr>,
     running_servers: BTreeSet<IpAddr>,
     running_clients: BTreeSet<IpAddr>,
 }
 
 impl OldAgents {
-    /// Finds the old agents among the members of the pool.
+    /// Finds the datacenter's Tribune agents whose version is too old to prove, on the server port,
+    /// that they know the gossip key.
     pub fn of(members: &Members, datacenter: &str) -> OldAgents {
         let mut old = OldAgents::default();
         for member in members.values().filter(|member| is_of(member, datacenter)) {
@@ -245,13 +256,14 @@ impl OldAgents {
         old
     }
 
-    /// True if the server at this address runs an old version.
+    /// True if the server at this address runs a version of Tribune that is too old to prove that
+    /// it knows the gossip key.
     pub fn has_server_at(&self, address: &SocketAddr) -> bool {
         self.servers.contains(address)
     }
 
-    /// Returns the IP addresses of the old client agents that are alive if `is_client` is true, and
-    /// otherwise those of the old servers that are alive.
+    /// Returns the IP addresses of the live agents whose version is too old to prove that they know
+    /// the gossip key. `is_client` selects either the client agents or the servers.
     pub fn running(&self, is_client: bool) -> &BTreeSet<IpAddr> {
         if is_client {
             &self.running_clients

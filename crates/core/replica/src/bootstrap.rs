@@ -19,7 +19,8 @@ use crate::clusters::{ClusterId, ClusterTag};
 use crate::leader::node_reconciliation::{PoolMember, PoolMembers, PoolStatus};
 use crate::message::Hello;
 
-/// A server that is allowed to start a cluster alone waits this long for another agent to answer.
+/// How long a server without data waits for its gossip join to succeed, before it may start a new
+/// cluster on its own.
 const JOIN_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Only a cluster younger than this is abandoned in favour of another. The age is measured from the
@@ -40,19 +41,23 @@ pub(crate) fn is_young(began_s: i64, wall_ms: u64, uptime: Duration) -> bool {
 /// Why a server without data does not start a cluster now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// No other agent has answered yet.
+    /// This server is still trying to join the gossip pool, so it cannot tell yet whether a cluster
+    /// exists.
     Joining,
-    /// The named server is in the gossip pool, but has not introduced itself yet.
+    /// The named server is in the gossip pool, but has not yet sent the `Hello` message that says
+    /// whether it has data and a leader.
     Unknown(NodeName),
-    /// The named server has data and a leader, and that leader will add the server without data.
+    /// The named server belongs to a cluster that has a leader. That leader will add this server to
+    /// the cluster.
     HasLeader(NodeName),
     /// The named server has data, or had data when it was last seen in the gossip pool.
     HasData { name: NodeName, is_alive: bool },
 }
 
 impl Obstacle {
-    /// The obstacle with the lowest rank is reported. A server that has a leader comes first,
-    /// because it shows that the cluster works, whatever state the other servers are in.
+    /// Ranks the reasons not to start a new cluster; only the one with the lowest rank is reported.
+    /// `HasLeader` comes first, because it shows that a working cluster exists, whatever state the
+    /// other servers are in.
     fn rank(&self) -> u8 {
         match self {
             Obstacle::HasLeader(_) => 0,
@@ -68,10 +73,11 @@ impl Obstacle {
 /// The cluster that a server wants to join.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct WantedCluster {
-    /// The id of the cluster. `None` if the pool shows neither a server of that cluster nor any
-    /// other cluster.
+    /// The id of the cluster to join. It is `None` unless the gossip pool shows a server of the
+    /// cluster to join, or an agent of a different cluster.
     pub id: Option<Uuid>,
-    /// True until the server has joined the gossip pool. It does not introduce itself before then.
+    /// True while this server is still trying to join the gossip pool. During that time, it sends
+    /// no `Hello` messages to other servers.
     pub is_joining: bool,
 }
 
@@ -82,8 +88,8 @@ pub(crate) struct ClusterDiscovery<'a> {
     pub own: &'a NodeName,
     /// The agents in the pool.
     pub pool: &'a PoolMembers,
-    /// True if this server has other agents to join, and none has answered yet. Some of them may
-    /// already be in `pool`, because their gossip packets have arrived.
+    /// True if this server has addresses to join, but no gossip join has succeeded yet. `pool` may
+    /// already list some agents, because their gossip packets can arrive before a join completes.
     pub joins: bool,
     /// The cluster that this server belonged to before its log was lost.
     pub remembered: Option<Uuid>,
@@ -102,8 +108,9 @@ impl ClusterDiscovery<'_> {
 
     /// Returns the most important reason not to start a new cluster, if there is one.
     ///
-    /// `introduced` contains the recent introductions; servers without a leader keep repeating
-    /// theirs. `has_met` is true for every server that has ever introduced itself.
+    /// `introduced` yields the `Hello` messages that other servers have sent recently. A server
+    /// repeats its `Hello` for as long as it has no leader. `has_met` says whether the named server
+    /// has ever sent one.
     pub fn obstacle<'a>(
         &self,
         introduced: impl Iterator<Item = &'a Hello> + Clone,
@@ -119,7 +126,8 @@ impl ClusterDiscovery<'_> {
                 .find(|hello| hello.server.name.folded() == name)
         };
 
-        // A server of the wanted cluster matters more than a server of any other cluster.
+        // If the pool has servers of several clusters, prefer to report a server of the cluster
+        // that this server wants to join.
         let wanted = self.wanted_id();
         let most_important = self
             .others()
@@ -140,19 +148,21 @@ impl ClusterDiscovery<'_> {
         Some(Obstacle::Unknown(unknown.name.clone()))
     }
 
-    /// True for a live server that announces no cluster, and must introduce itself before this
-    /// server may start one.
+    /// True if this server must wait for a `Hello` message from `other` before it starts a new
+    /// cluster. This only applies if `other` is a live server whose gossip tags name no cluster.
     fn needs_introduction_from(&self, other: &PoolMember) -> bool {
         let is_live_server = other.is_server && other.status == PoolStatus::Alive;
         if !is_live_server || other.cluster.cluster().is_some() {
             return false;
         }
-        // If a server has no cluster tag, only its introduction can tell whether it has data.
+        // If `other` lacks the gossip tag `cluster`, only its `Hello` message can tell whether it
+        // has data.
         other.cluster == ClusterTag::Unknown || self.now < JOIN_TIME_MAX
     }
 
-    /// Returns the cluster that this server wants to join. The server announces it in its
-    /// introduction, so that other clusters do not accept the server.
+    /// Returns the cluster that this server should join. The gossip pool may contain several
+    /// clusters, so the server names this one in its `Hello` messages. That keeps the other
+    /// clusters from adding it.
     pub fn wanted_cluster(&self) -> WantedCluster {
         WantedCluster {
             id: self.wanted_id(),
@@ -170,9 +180,10 @@ impl ClusterDiscovery<'_> {
             }
         };
 
-        // The id is announced if the pool shows another cluster, or a server that stores the wanted
-        // cluster on disk. Even if only one cluster is visible, a server that the pool does not
-        // show yet may have started another one, which must not add this server.
+        // Returning the id keeps every other cluster from adding this server. That is needed if the
+        // pool shows a second cluster. It is also needed if the pool shows only the cluster to
+        // join, with a server that stores it on disk: a server that is not visible yet may have
+        // started a second cluster.
         let must_announce = present_others(self.pool, self.own).any(|other| {
             let Some(cluster) = other.cluster.cluster() else {
                 return false;
@@ -193,7 +204,8 @@ fn is_server_with_data(member: &PoolMember) -> bool {
     member.is_server && is_durable && member.status != PoolStatus::Left
 }
 
-/// Returns the obstacle that a server with data presents. `hello` is its recent introduction.
+/// Returns the reason why `server`, which already has data, keeps this server from starting a new
+/// cluster. `hello` is the `Hello` message that `server` has sent recently, if any.
 fn obstacle_of(
     server: &PoolMember,
     hello: Option<&Hello>,
@@ -212,7 +224,8 @@ fn obstacle_of(
             is_alive: true,
         },
         None if !has_met(&name) => Obstacle::Unknown(name),
-        // A server stops repeating its introduction once it has a leader.
+        // No recent `Hello` also means that the server has a leader, because it stops repeating
+        // that message once it has one.
         _ => Obstacle::HasLeader(name),
     }
 }
@@ -228,8 +241,12 @@ pub(crate) struct NewCluster<'a> {
 }
 
 impl NewCluster<'_> {
-    /// Returns the cluster in favour of which this one is abandoned, and a live server of it. That
-    /// is the established cluster with the most agents. If two clusters are both new, both stay.
+    /// Decides whether this server should give up the empty cluster that it has just started, and
+    /// join an existing one. If so, returns a live server of the cluster to join, and that
+    /// cluster's id.
+    ///
+    /// Only clusters that have user data or are more than a few minutes old are candidates. The one
+    /// with the most agents is chosen.
     pub fn successor(&self) -> Option<(NodeName, ClusterId)> {
         let mut clusters = SortedMap::<Uuid, Vec<(&PoolMember, ClusterId)>>::new();
         for server in present_others(self.pool, self.own).filter(|other| other.is_server) {
@@ -247,7 +264,8 @@ impl NewCluster<'_> {
                 .iter()
                 .any(|(server, _)| matches!(server.cluster, ClusterTag::Of(_)))
         });
-        // If another server reports this cluster as established, that server may know of user data.
+        // Keep this cluster if another of its servers announces it as permanent. That server may
+        // know of user data that would otherwise be lost.
         if clusters.contains_key(&self.id) {
             return None;
         }

@@ -12,33 +12,37 @@ use crate::consensus::ELECTION_TICKS;
 /// multiply it, and with it all timeouts of consensus.
 const TICK: Duration = Duration::from_millis(100);
 
-/// The wall clock has jumped if it has moved this much more or less than the monotonic clock. The
-/// driver does not read both at the same instant.
+/// The wall clock counts as having jumped if its progress differs from that of the monotonic clock
+/// by at least this much. Smaller differences are expected, because the two clocks are not read at
+/// the same instant.
 const JUMP_MS_MIN: u64 = 2000;
 
-/// If log entries arrive equally late for this long, the cause is a difference between the clocks
-/// and not a passing delay.
+/// A log entry's timestamp may lag behind this server's wall clock merely because the entry was
+/// delayed. If the lag stays constant for this long, this server's clock is taken to be ahead of
+/// the leader's.
 const STEADY_MS_MIN: u64 = 10_000;
 
 /// The replica's clock.
 #[derive(Debug)]
 pub(crate) struct Clock {
     tick: Duration,
-    /// The clock advances by at most this much between two steps.
+    /// The most that one call of `advance` can move this clock forward. Any time beyond that is
+    /// treated as a suspension of the process, and is not counted.
     gap_max: Duration,
-    /// The driver's time at the last call of [`Clock::advance`].
+    /// The monotonic time that was last passed to [`Clock::advance`].
     stepped_at: Duration,
     now: Duration,
     ticked_at: Duration,
-    /// The wall time at the last step, in milliseconds since 1970. It may jump.
+    /// The latest reading of the wall clock, in milliseconds since 1970. It may jump.
     pub wall_ms: u64,
-    /// The wall time minus the driver's time at the last step. This offset only changes when the
-    /// wall clock jumps.
+    /// The wall time minus the monotonic time, as of the last call of `set_wall`. A change in this
+    /// offset reveals that the wall clock has jumped.
     wall_offset_ms: Option<i64>,
 }
 
 impl Clock {
-    /// Creates a clock that reads zero at `driver_now`. `multiplier` scales the tick interval.
+    /// Creates a clock that starts at zero. `driver_now` is the caller's current monotonic time.
+    /// `multiplier` scales the interval between Raft ticks, and with it all Raft timeouts.
     pub fn new(driver_now: Duration, multiplier: u32) -> Clock {
         let tick = TICK * multiplier.max(1);
         Clock {
@@ -67,13 +71,15 @@ impl Clock {
         self.now
     }
 
-    /// The driver's time at the last step.
+    /// The monotonic time that was last passed to `advance`. Unlike `now`, it is not adjusted for
+    /// suspensions of the process.
     pub fn driver_now(&self) -> Duration {
         self.stepped_at
     }
 
-    /// Advances the clock to the driver's time. Returns true after a long pause, of which only a
-    /// part is counted. The other servers may have elected a new leader during such a pause.
+    /// Advances this clock by the time since the last call, but by at most `gap_max`. `driver_now`
+    /// is the caller's current monotonic time. Returns true if more than `gap_max` has passed, in
+    /// which case the other servers may have elected a new leader.
     pub fn advance(&mut self, driver_now: Duration) -> bool {
         let passed = driver_now.saturating_sub(self.stepped_at);
         self.stepped_at = self.stepped_at.max(driver_now);
@@ -110,17 +116,21 @@ impl Clock {
     }
 }
 
-/// Compares this server's wall clock with the timestamps that leaders have put on log entries.
+/// Detects a wrong clock by comparing this server's wall clock with the timestamps that leaders
+/// have put on log entries.
 ///
-/// An entry from the future proves that a clock is wrong. An entry from the past may only be late,
-/// so it takes two entries that are equally late to show that this clock is ahead.
+/// A timestamp in the future proves that a clock is wrong. A timestamp in the past may only mean
+/// that the entry was delayed. So this server's clock only counts as ahead if entries written at
+/// different times lag behind it by the same amount.
 ///
-/// The diagnosis `clock-differs` uses the same limit, [`BACKDATING_S`], but compares the clocks of
-/// the running servers. Only the log shows that a lone server, or every server, went back in time.
+/// Differences up to [`BACKDATING_S`] are tolerated, as in the cluster diagnostic `clock-differs`.
+/// That diagnostic compares the running servers with each other, so it cannot notice if the clocks
+/// of all servers, or of the only server, were set back.
 #[derive(Debug, Default)]
 pub(crate) struct ClockSkew {
     last_stamp_ms: u64,
-    /// The first of the recent entries that were all equally late.
+    /// The first in the current series of log entries whose timestamps all lag behind this server's
+    /// wall clock by about the same amount.
     first_late: Option<LateEntry>,
     is_reported: bool,
 }
@@ -132,8 +142,10 @@ struct LateEntry {
 }
 
 impl ClockSkew {
-    /// Records the timestamp of the newest applied entry. Each time the clocks start to differ,
-    /// returns once how many milliseconds the wall clock is ahead (negative if it is behind).
+    /// Compares this server's wall clock with the leader's timestamp on the newest applied entry.
+    /// If that shows that the clocks differ, returns how many milliseconds this server's clock is
+    /// ahead (negative if it is behind). After that, returns `None` until the clocks have agreed
+    /// again.
     pub fn observe(&mut self, wall_ms: u64, stamp_ms: u64) -> Option<i64> {
         if stamp_ms == self.last_stamp_ms {
             return None;
@@ -153,7 +165,8 @@ impl ClockSkew {
         Some(lag_ms)
     }
 
-    /// Records a late entry. Returns true if entries have been equally late for a while.
+    /// Records a log entry whose timestamp lags behind this server's wall clock. Returns true if
+    /// the lag has stayed about the same for at least `STEADY_MS_MIN`.
     fn is_steady(&mut self, entry: LateEntry) -> bool {
         match self.first_late {
             Some(first) if first.lag_ms.abs_diff(entry.lag_ms) < JUMP_MS_MIN => {

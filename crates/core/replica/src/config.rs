@@ -13,12 +13,15 @@ use crate::message::Hello;
 /// The configuration of a replica.
 #[derive(Default)]
 pub struct ReplicaConfig {
-    /// This server's Raft id. It is not 0, and no other data directory ever has the same.
+    /// This server's Raft id, which is never 0. The id belongs to the server's data directory, so a
+    /// server that starts over with an empty directory gets a new id.
     pub id: u64,
-    /// The Raft ids of the initial voters, or empty if this server waits for a cluster. A snapshot
-    /// replaces the voters, and log entries change them.
+    /// The Raft ids of the initial voters, or empty if this server has yet to join or start a
+    /// cluster. If there is a snapshot, its list of voters is used instead. Membership changes in
+    /// the log are applied on top.
     pub voters: Vec<u64>,
-    /// The number of entries after which a snapshot may be due.
+    /// The minimum number of log entries between two routine snapshots. Once it is reached, a
+    /// snapshot is written if that would noticeably speed up the next start.
     pub snapshot_entries: u64,
     /// The total size of new entries, in bytes, after which a snapshot is due.
     pub snapshot_bytes: u64,
@@ -55,13 +58,16 @@ pub struct ReplicaConfig {
     pub seed: u64,
 }
 
-/// The configuration entries that a new cluster creates by itself. They do not count as user data,
-/// because nothing is lost if the cluster is abandoned.
+/// The configuration entries that a new cluster creates automatically. A new cluster without user
+/// data may be discarded so that its server can join an existing one. These entries do not count as
+/// user data, because discarding them loses nothing.
 #[derive(Clone, Debug, Default)]
 pub struct AutomaticEntries {
-    /// The entries in `config_entries.bootstrap` when this server started.
+    /// The configuration entries that the setting `config_entries.bootstrap` listed when this
+    /// server started.
     pub bootstrap: EntryTables,
-    /// True in a secondary datacenter, which copies the entries of the primary instead.
+    /// True in a secondary datacenter. It replicates its configuration entries from the primary
+    /// datacenter, rather than creating those in `bootstrap`.
     pub are_copies: bool,
 }
 

@@ -38,7 +38,8 @@ pub enum Expected {
     Float,
     Duration,
     Object,
-    /// A single value was expected, but the key occurs in several spellings.
+    /// The object sets the same field more than once, under keys that differ only in case or in
+    /// underscores.
     OneValue,
 }
 

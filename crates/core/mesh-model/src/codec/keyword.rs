@@ -103,7 +103,7 @@ impl<T: Word> Keyword<T> {
         Keyword::parse(&self.as_str().to_lowercase())
     }
 
-    /// Returns this keyword if it is set, and `other` otherwise.
+    /// Returns `other` if `self` is `Keyword::Unset`, and a clone of `self` otherwise.
     pub fn or(&self, other: Keyword<T>) -> Keyword<T> {
         if self.is_set() { self.clone() } else { other }
     }

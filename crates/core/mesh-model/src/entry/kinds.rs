@@ -118,7 +118,8 @@ entry_kinds! {
     ExportResource = kind::EXPORT_RESOURCE,
 }
 
-/// The field `Kind`, whose value follows from the type of its entry.
+/// The `Kind` field of a configuration entry of type `T`. It stores nothing, because its value is
+/// always `T::KIND`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KindOf<T>(PhantomData<T>);
 

@@ -118,7 +118,8 @@ fn new_row(kind: &str, name: &str, entry: &dyn Field) -> EntryRow {
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct StoredEntry {
-    /// The entry's fields as raw JSON, so that a response also contains those from later versions.
+    /// The fields of the configuration entry. They are kept as raw JSON, so that API responses also
+    /// include fields that only newer versions of Tribune know.
     #[serde(flatten)]
     fields: Value,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -20,8 +20,9 @@ const CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
 pub(super) const DEPTH_MAX: usize = 32;
 /// The maximum number of routes, splits and redirects in one chain. Nested splitters multiply them.
 pub(super) const STEPS_MAX: usize = 4096;
-/// The memory limit for one chain, which allows 4 KiB for each step. The limit covers the decoded
-/// entries, and the parts of them that the steps copy.
+/// The memory limit for one whole discovery chain, chosen as 4 KiB times `STEPS_MAX`. It covers the
+/// decoded configuration entries, and the parts of them that are copied into the chain's routes,
+/// splits and redirects.
 pub(super) const CHAIN_BYTES_MAX: usize = 16 << 20;
 
 /// Compiles the discovery chain of a service.
@@ -32,8 +33,9 @@ pub fn compile(entries: &EntryTables, request: &ChainRequest<'_>) -> Result<Chai
     compile_within(entries, request, CHAIN_BYTES_MAX)
 }
 
-/// Compiles a discovery chain with the memory limit `bytes_max`. Plans use a limit of their own,
-/// because stored entries may exceed the one that applies to new writes.
+/// Compiles a discovery chain with the memory limit `bytes_max`. Agents pass their own limit when
+/// they configure a proxy, because configuration entries that are already stored may exceed
+/// `CHAIN_BYTES_MAX`, the limit for new writes.
 pub(crate) fn compile_within(
     entries: &EntryTables,
     request: &ChainRequest<'_>,
@@ -80,8 +82,8 @@ pub(crate) fn compile_within(
             .splitter_of(&target, &[])
             .map(|_| target.service.clone());
         let splits = compiler.splits(target, &[])?;
-        // A plan copies a route's header changes into each of its splits, so count them
-        // once per split.
+        // A proxy's configuration stores the route's header changes in each of its splits, so count
+        // them against the memory limit once per split.
         let header_bytes = (definition.destination.as_ref()).map_or(0, |to| {
             to.request_headers.heap_bytes() + to.response_headers.heap_bytes()
         });
@@ -200,7 +202,8 @@ impl<'a> Compiler<'a> {
         !given.is_set() || given.known().is_some_and(Protocol::is_http)
     }
 
-    /// Checks that `service` has the same protocol as the rest of the chain, and counts one step.
+    /// Checks that `service` has the same protocol as the rest of the discovery chain. Each call
+    /// also counts towards `STEPS_MAX`, the limit on the chain's size.
     fn note_protocol(&mut self, service: &str) -> Result<(), ChainError> {
         // In a chain, a `service-defaults` entry without a protocol hides the protocol from
         // `proxy-defaults`, so the service counts as TCP.

@@ -27,9 +27,11 @@ pub use self::dependants::with_dependants;
 pub use self::response::shown;
 use crate::OVER_LIMIT;
 
-/// The memory limit for one proxy's plan on an agent with up to 1 GiB; larger agents allow more.
-/// This fits a gateway with ten thousand services. A plan needs its own limit because hosts,
-/// subsets and addresses multiply the contents of the entries.
+/// The memory limit for the computed configuration of one proxy, which fits a gateway with ten
+/// thousand services. Agents with more than 1 GiB of memory allow more.
+///
+/// Limiting the size of configuration entries is not enough, because their contents are copied for
+/// each host, subset and address of the proxy.
 pub const PLAN_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Clone, Debug, Default)]
@@ -79,7 +81,8 @@ pub struct ChainTarget {
     pub resolver: Arc<ServiceResolver>,
 }
 
-/// Why a discovery chain or a plan cannot be built. Clients match some of these messages.
+/// Why a discovery chain or a proxy's configuration cannot be built. Clients depend on the exact
+/// text of some of these messages.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChainError {
     #[error(

@@ -16,12 +16,15 @@ pub struct Versions<'a> {
     pub source: Option<&'a EntryRow>,
 }
 
-/// Returns the copy's entry, updated with each of the source's intentions that is more restrictive.
+/// Merges two datacenters' versions of a `service-intentions` entry. The result starts as the
+/// replicating datacenter's version (`versions.copy`). For each caller, the intention from
+/// `versions.source` is used instead if it allows less.
 pub fn with_denies(versions: Versions<'_>) -> Option<EntryRow> {
     let mut merged = callers(versions.copy);
     for (caller, in_source) in callers(versions.source) {
-        // If the copy has no intention for this caller, wildcards and the default policy decide.
-        // Only a deny is then certain to be more restrictive.
+        // If the replicating datacenter has no intention for this caller, wildcards and the default
+        // policy decide there, and they may already deny the caller. So adopt only a deny, which
+        // cannot widen access.
         let copy_reach = merged.get(&caller).map_or(Reach::Some, Reach::of);
         if Reach::of(&in_source) < copy_reach {
             merged.insert(caller, in_source);
@@ -30,8 +33,9 @@ pub fn with_denies(versions: Versions<'_>) -> Option<EntryRow> {
     entry_of(versions, merged)
 }
 
-/// Returns the copy's entry, updated with each change that the source has made since its version
-/// `earlier`.
+/// Applies another datacenter's changes to the replicating datacenter's `service-intentions` entry
+/// (`versions.copy`), and returns the result. The changes are the differences between that other
+/// datacenter's previous entry (`earlier`) and its current one (`versions.source`).
 pub fn with_changes(versions: Versions<'_>, earlier: Option<&EntryRow>) -> Option<EntryRow> {
     let mut merged = callers(versions.copy);
     let before = callers(earlier);
@@ -69,7 +73,8 @@ pub fn without_deleted(
     entry_of(versions, kept)
 }
 
-/// Returns the copy's entry with only its denies, for when the source has deleted the whole entry.
+/// Returns the `service-intentions` entry `copy` with only its deny intentions. A replicating
+/// datacenter uses this when the entry has been deleted in the datacenter that it replicates from.
 pub fn only_denies(copy: &EntryRow) -> Option<EntryRow> {
     let mut kept = callers(Some(copy));
     kept.retain(|_, intention| Reach::of(intention) == Reach::Nothing);
@@ -135,8 +140,8 @@ fn callers(row: Option<&EntryRow>) -> Callers {
         .collect()
 }
 
-/// Builds the entry with the `merged` intentions. If either version already has exactly these
-/// intentions, that version is returned unchanged, byte for byte.
+/// Builds a `service-intentions` entry with the `merged` intentions. If `source` or `copy` already
+/// has exactly these intentions, that entry is returned unchanged, byte for byte.
 fn entry_of(Versions { copy, source }: Versions<'_>, merged: Callers) -> Option<EntryRow> {
     let mut sides = source.into_iter().chain(copy);
     if let Some(same) = sides.find(|side| callers(Some(side)) == merged) {
@@ -147,8 +152,9 @@ fn entry_of(Versions { copy, source }: Versions<'_>, merged: Callers) -> Option<
     }
     let base = copy.or(source)?;
 
-    // If either version has a field from a later release, keep the copy as it is. Encoding the
-    // entry again would drop that field, which may restrict access.
+    // If `source` or `copy` has a field that only a newer version of Tribune knows, skip the merge
+    // and return `copy` unchanged. Encoding the entry again would drop that field, which may
+    // restrict access.
     if source
         .into_iter()
         .chain(copy)

@@ -21,7 +21,7 @@ pub struct Policy(Vec<(String, Arc<Decision>)>);
 /// What one caller may do.
 #[derive(Debug, Default)]
 pub struct Decision {
-    /// The name of the intention from which this decision comes.
+    /// The name of the intention that determines what the caller may do.
     pub name: String,
     allows: bool,
     permissions: Vec<RequestRule>,

@@ -33,7 +33,7 @@ pub(super) struct Builder<'a> {
     pub config: ProxyConfig,
     pub findings: Findings,
     pub routing: Routing<'a>,
-    /// The builder of intention rules, which is created when a site first needs it.
+    /// Converts intentions into the rules that the proxy enforces. It is created on first use.
     caller_rules: Option<CallerRules<'a>>,
     needs_tls13: bool,
     pub plan: Plan,
@@ -48,8 +48,9 @@ impl<'a> Builder<'a> {
             limits,
             trusted_networks,
         } = read_settings(&proxy, &mut findings);
-        // Warn only about the proxy's own settings for other kinds of proxy. The defaults are
-        // shared by all kinds, so they are expected to contain such settings.
+        // Warn about settings that only apply to a different kind of proxy, but only if they are in
+        // this proxy's own registration. The defaults are shared by all kinds of proxy, so they are
+        // expected to contain such settings.
         let registered_config = read_settings(&registration.proxy, &mut Findings::default()).config;
         findings.without_effect.extend(warnings::of_other_kinds(
             registration.kind,
@@ -112,8 +113,8 @@ impl<'a> Builder<'a> {
         self.plan.warnings.push(warning.into());
     }
 
-    /// Counts one more site with these intentions against the plan's memory limit. The site's
-    /// routes are counted separately.
+    /// Counts one more service behind a listener, with its `intentions`, against the memory limit
+    /// of the proxy's configuration. The service's routes are counted separately.
     pub fn reserve_site(&mut self, intentions: &[Rule]) -> Result<(), ChainError> {
         let logs = &self.proxy.access_logs;
         let log_bytes = logs.text_format.len() + logs.json_format.len();
@@ -137,8 +138,9 @@ impl<'a> Builder<'a> {
         });
     }
 
-    /// Returns the unenforceable setting that makes the proxy deny all callers of `service`, if
-    /// there is one, and adds a warning about it to the plan.
+    /// Looks for a setting that restricts access to `service` in a way that Tribune cannot enforce.
+    /// If there is one, returns it and records a warning. The proxy must then deny all callers of
+    /// `service`.
     pub fn restriction(&mut self, service: &str) -> Option<Restriction> {
         let entries = self.inputs.entries;
         let defaults = entries.find_or_empty::<ServiceDefaults>(service);
@@ -213,8 +215,8 @@ impl<'a> Builder<'a> {
 
             let bytes = size::of_listener(&listener, &self.routing.targets);
             for (position, address) in addresses.into_iter().enumerate() {
-                // The memory of the listener itself is already counted, so only its copies can
-                // exceed the limit.
+                // The listener is cloned for each address. The first clone is already counted
+                // against the memory limit, and each further one is added only if it fits.
                 if position == 0 || self.reserve_listener_copy(bytes).is_ok() {
                     self.plan.listeners.push(Listener {
                         address,
@@ -225,7 +227,8 @@ impl<'a> Builder<'a> {
         }
     }
 
-    /// Counts a copy of a listener, which is `bytes` large, against the plan's memory limit.
+    /// Counts `bytes` against the memory limit of the proxy's configuration, for a listener that is
+    /// cloned to listen on one more address.
     fn reserve_listener_copy(&mut self, bytes: usize) -> Result<(), ChainError> {
         let site = self.reserve_site(&[]);
         let contents = self.routing.reserve(bytes);
@@ -288,8 +291,9 @@ fn is_covered_by_all_interfaces(address: &str, addresses: &BTreeSet<String>) -> 
     on_all_interfaces != address && addresses.contains(&on_all_interfaces)
 }
 
-/// Returns true if a proxy must require TLS 1.3. Proxies do not apply a list of cipher suites, but
-/// such a list restricts only TLS 1.2, so requiring TLS 1.3 satisfies any list.
+/// Returns true if a proxy must require TLS 1.3. That includes the case that cipher suites are
+/// configured, because proxies do not enforce that setting. It only restricts TLS 1.2, so requiring
+/// TLS 1.3 ensures that it is never violated.
 pub(super) fn needs_tls13(min_version: &Keyword<TlsVersion>, cipher_suites: &[String]) -> bool {
     *min_version == TlsVersion::V1_3 || !cipher_suites.is_empty()
 }

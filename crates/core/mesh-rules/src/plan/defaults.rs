@@ -8,7 +8,8 @@ use tribune_mesh_model::entry::{ServiceDefaults, StoredEntries as _, UpstreamOve
 use tribune_mesh_model::settings::RawConfig;
 use tribune_mesh_model::{EntryTables, Protocol};
 
-/// Returns the services whose entries a sidecar needs: its upstreams, and its own service.
+/// Returns the names of a sidecar's upstream services and of its own service. The sidecar needs the
+/// configuration entries of these services.
 pub fn related_services(proxy: &ConnectProxy) -> Vec<String> {
     let upstreams = proxy
         .upstreams
@@ -129,7 +130,8 @@ fn config_of_override(settings: &UpstreamOverride) -> RawConfig {
     ])
 }
 
-/// Builds a `Config` from pairs of a key and a field of an entry. Absent fields are skipped.
+/// Builds the `Config` map of a proxy or an upstream. Each item of `fields` gives a key, and the
+/// field of a configuration entry that supplies its value. Fields that are not set are skipped.
 fn config_of(fields: &[(&str, &dyn Field)]) -> RawConfig {
     let given = fields.iter().filter(|(_, field)| field.is_shown());
     given

@@ -29,9 +29,11 @@ impl DirectName<'_> {
     }
 }
 
-/// Builds the plan for a client that calls `name` directly. If the name cannot be resolved, the
-/// plan contains a warning instead of routes. The `server_name` of each target is the name under
-/// which the client requests that target's instances.
+/// Builds the configuration for an xDS client that calls the service `name` without a sidecar. If
+/// `name` cannot be resolved, the result contains a warning instead of routes.
+///
+/// Each item of `Plan::targets` is a group of instances. Its `server_name` is set to the name that
+/// the client uses to request those instances from the agent.
 pub fn direct(name: &str, inputs: PlanInputs<'_>) -> Plan {
     let mut routing = Routing::new(inputs.entries, inputs.agent_memory_bytes, false);
     let mut plan = Plan::default();

@@ -146,13 +146,14 @@ fn add_listener(builder: &mut Builder<'_>, entry: &IngressGateway, listener: &In
     });
 }
 
-/// Sets the host names for the gateway's certificate, except for those that could impersonate a
-/// server.
+/// Sets the host names for the gateway's certificate. Names such as `server.dc1.consul` are left
+/// out, because they would let the gateway impersonate the cluster's servers.
 fn add_host_names(builder: &mut Builder<'_>, entry: &IngressGateway) {
     let datacenter = builder.inputs.datacenter;
     let domain = builder.inputs.domain.trim_matches('.');
-    // Only this datacenter is known here. The server that signs the certificate knows the other
-    // datacenters, and removes the names that would cover their servers.
+    // This code knows only the local datacenter, so it misses a wildcard such as `*.dc2.consul`,
+    // which matches the servers of another datacenter. The server that signs the certificate knows
+    // all datacenters, and removes those wildcards.
     let datacenters = [datacenter.to_owned()].into();
     let is_allowed = |host: &String| !gateway::is_name_of_server(host, domain, &datacenters);
     let (mut host_names, server_names): (Vec<_>, Vec<_>) =
@@ -256,8 +257,8 @@ fn copies_bytes(builder: &Builder<'_>, routes: &[Route], item: &IngressService) 
         + routes.len() * item.hosts.heap_bytes()
 }
 
-/// Returns a copy of the routes for each host of a service, with the gateway's header changes for
-/// that service added to every split.
+/// Prepares the routes of one service behind an ingress gateway. Adds the header changes from
+/// `item` to every traffic split, and then repeats the routes for each of the service's host names.
 fn for_hosts(mut routes: Vec<Route>, service: &str, item: &IngressService) -> Vec<Route> {
     let headers = HeaderRules::new(&item.request_headers, &item.response_headers);
     if let Some(headers) = headers {

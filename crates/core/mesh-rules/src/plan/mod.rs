@@ -23,7 +23,8 @@ pub use self::direct::{DirectName, direct};
 pub use self::sidecar::{ClosedUpstream, check_upstream};
 pub use self::ways::{CallPath, Callee, callees};
 
-/// Everything that a plan depends on, apart from the proxy's own registration.
+/// Everything that is needed to compute a proxy's configuration, apart from the proxy's own
+/// registration.
 #[derive(Clone, Copy)]
 pub struct PlanInputs<'a> {
     pub entries: &'a EntryTables,
@@ -31,16 +32,18 @@ pub struct PlanInputs<'a> {
     /// The cluster's DNS domain, such as `consul`.
     pub domain: &'a str,
     pub allows_by_default: bool,
-    /// The services that a gateway's wildcard stands for.
+    /// The names of the services that `*` matches in a gateway's configuration entry.
     pub wildcard: &'a [String],
-    /// The services for which the proxy's token lacks permission. `entries` omits their entries.
+    /// The services that the proxy's ACL token may not access. Their configuration entries are
+    /// missing from `entries`.
     pub forbidden: &'a [String],
-    /// The memory of the agent, or 0 if it is unknown. An agent with more memory allows
-    /// larger plans.
+    /// The memory of the agent, or 0 if it is unknown. The size limit for a proxy's configuration
+    /// grows with this value.
     pub agent_memory_bytes: usize,
 }
 
-/// Builds the plan of a proxy. A part that cannot work is left out, and the plan gets a warning.
+/// Computes a proxy's configuration: its listeners, routes, destinations and intentions. A part
+/// that cannot work is left out, and is reported in `Plan::warnings`.
 pub fn build(registration: &Registration, inputs: PlanInputs<'_>) -> Plan {
     let mut builder = Builder::new(registration, inputs);
     match registration.kind {
@@ -51,8 +54,8 @@ pub fn build(registration: &Registration, inputs: PlanInputs<'_>) -> Plan {
     builder.finish()
 }
 
-/// Makes the listeners on `0.0.0.0` accept IPv6 too, except for upstream listeners. A listener is
-/// left as it is if the plan already has an IPv6 listener on the same port.
+/// Makes a proxy's listeners on `0.0.0.0` accept IPv6 too, except for upstream listeners. A
+/// listener is left as it is if the proxy already has an IPv6 listener on the same port.
 pub fn open_to_ipv6(plan: &mut Plan) {
     let addresses = plan
         .listeners

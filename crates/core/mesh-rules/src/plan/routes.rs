@@ -15,7 +15,8 @@ use crate::chain::{
     self, Chain, ChainError, ChainRequest, ChainRoute, ChainTarget, PLAN_BYTES_MAX, hundredths,
 };
 
-/// Collects the targets of a plan while it is built, and tracks the memory that the plan uses.
+/// Collects the targets (the groups of instances that routes send traffic to) while a proxy's
+/// configuration is built. It also tracks how much memory the configuration uses.
 pub(super) struct Routing<'a> {
     entries: &'a EntryTables,
     /// True if connections to other proxies must use TLS 1.3.
@@ -48,8 +49,8 @@ impl<'a> Routing<'a> {
         chain::compile_within(self.entries, request, self.bytes_max / 2)
     }
 
-    /// Counts `bytes` against the plan's memory limit. Once a call has failed, all later
-    /// calls fail.
+    /// Counts `bytes` against the memory limit of the proxy's configuration, and fails if the limit
+    /// is exceeded. After one failure, all later calls fail too.
     pub fn reserve(&mut self, bytes: usize) -> Result<(), ChainError> {
         self.bytes = self.bytes.saturating_add(bytes);
         if self.is_full() {
@@ -106,8 +107,9 @@ impl<'a> Routing<'a> {
         route
     }
 
-    /// Builds the site that routes calls to the instances of a service, or to the results of a
-    /// prepared query. If this fails, the targets that it has added are removed again.
+    /// Builds a proxy's routes to one service or prepared query, and returns them in a `Site`. The
+    /// groups of instances that the routes lead to are added to `self.targets`. On failure,
+    /// `self.targets` is left as it was.
     pub fn site(
         &mut self,
         request: &ChainRequest<'_>,
@@ -150,8 +152,8 @@ impl<'a> Routing<'a> {
         })
     }
 
-    /// Converts one route of a chain. `shared` holds the fields that all targets of the
-    /// site have in common.
+    /// Converts one route of a discovery chain into a route for the proxy. `shared` holds the
+    /// settings, such as connection limits, that are the same for all targets of the chain.
     fn route(
         &mut self,
         request: &ChainRequest<'_>,
@@ -198,8 +200,8 @@ impl<'a> Routing<'a> {
     }
 }
 
-/// Converts the target of a chain into the target of a plan. The fields that the chain does not
-/// determine come from `rest`.
+/// Converts a target of a discovery chain into a `Target`, which tells a proxy which instances to
+/// call and how. The fields that the chain does not determine are taken from `rest`.
 pub(super) fn target(found: &ChainTarget, protocol: Protocol, rest: Target) -> Target {
     let subset = found.subset_definition();
     let mut balancing = found.resolver.load_balancer.clone().unwrap_or_default();
@@ -228,7 +230,8 @@ pub(super) fn target(found: &ChainTarget, protocol: Protocol, rest: Target) -> T
     }
 }
 
-/// Returns a template for a target whose instances are the services themselves, not their sidecars.
+/// Returns a `Target` for connecting directly to a service's instances, rather than to their
+/// sidecars. All other fields have default values, for the caller to fill in.
 pub(super) fn in_catalog() -> Target {
     Target {
         source: Source {

@@ -45,8 +45,9 @@ pub(super) fn add_listener(builder: &mut Builder<'_>) {
     builder.add_inbound(sites);
 }
 
-/// Returns one site for the service and one for each of its subsets, as far as the plan's memory
-/// limit allows.
+/// Returns the intentions and routes with which the gateway serves `service`: one `Site` for the
+/// whole service, and one for each subset. The list is cut short if the gateway's configuration
+/// reaches its memory limit.
 fn sites_of(builder: &mut Builder<'_>, service: &str, item: &LinkedService) -> Vec<Site> {
     let inputs = builder.inputs;
     let resolver = Arc::new(inputs.entries.find_or_empty::<ServiceResolver>(service));

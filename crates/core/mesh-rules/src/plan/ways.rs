@@ -12,9 +12,10 @@ use tribune_ordering::Order as _;
 pub struct CallPath {
     pub port: u16,
     pub protocol: Protocol,
-    /// The service that the client asks for, if that is a different service whose chain leads here.
+    /// The service that the client asks for, if the calls only reach their destination through that
+    /// service's discovery chain. `None` if the client asks for the destination itself.
     pub through: Option<String>,
-    /// One item for each share of the traffic, which lists that share's targets in failover order.
+    /// One list for each traffic split. Each list holds the split's targets in failover order.
     pub choices: Vec<Vec<Target>>,
 }
 
@@ -26,8 +27,9 @@ struct LiveRoute<'a> {
 }
 
 impl CallPath {
-    /// Finds the way of the calls that ask for `service`. If there are none, finds the way of the
-    /// calls that ask for another service and are routed to `service`.
+    /// Finds the listener and the targets through which a proxy calls `service`. A route for
+    /// `service` itself is preferred. Otherwise, this uses a route for another service that sends
+    /// its traffic to `service`.
     pub fn find(plan: &Plan, service: &str) -> Option<CallPath> {
         let routes = live_routes(plan);
         let ends_there = |target: &&Target| target.source.name.eq_ignore_ascii_case(service);
@@ -81,8 +83,9 @@ fn server_names(targets: &[Target]) -> Vec<String> {
         .collect()
 }
 
-/// Returns the services in the mesh that a proxy may call, and whose intentions therefore decide on
-/// its calls. A split with a weight of zero counts too, since a rollout is about to raise it.
+/// Returns the mesh services that a proxy may call. Their intentions decide whether the calls are
+/// allowed. A service behind a traffic split with weight zero is included, because a rollout may
+/// raise that weight at any time.
 pub fn callees(plan: &Plan) -> BTreeSet<Callee<'_>> {
     let mut callees = BTreeSet::new();
     for LiveRoute { route, .. } in live_routes(plan) {
@@ -101,8 +104,8 @@ pub fn callees(plan: &Plan) -> BTreeSet<Callee<'_>> {
 pub struct Callee<'a> {
     pub service: &'a str,
     pub datacenter: &'a str,
-    /// The service that the client asks for. Its chain leads to `service`, and the two may
-    /// be equal.
+    /// The service that the client asks for. It differs from `service` if the discovery chain
+    /// routes the calls to another service.
     pub asked_for: &'a str,
 }
 

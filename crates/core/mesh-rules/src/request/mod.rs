@@ -129,8 +129,8 @@ fn compile_named(conditions: &[NamedCondition]) -> Result<Vec<(String, TextMatch
         .collect()
 }
 
-/// Estimates the memory that the built-in proxy needs for the regular expressions in a plan's
-/// routes, in bytes.
+/// Estimates the memory in bytes that the built-in proxy needs for the regular expressions in its
+/// configured routes.
 pub fn route_regex_bytes(plan: &Plan) -> usize {
     let sites = plan.listeners.iter().flat_map(|listener| &listener.sites);
     sites
@@ -139,8 +139,8 @@ pub fn route_regex_bytes(plan: &Plan) -> usize {
         .sum()
 }
 
-/// Estimates the memory that the built-in proxy needs for the regular expressions in a plan's
-/// intentions, in bytes.
+/// Estimates the memory in bytes that the built-in proxy needs for the regular expressions in the
+/// intentions that it enforces.
 pub fn intention_regex_bytes(plan: &Plan) -> usize {
     let sites = plan.listeners.iter().flat_map(|listener| &listener.sites);
     let permissions = sites

@@ -9,8 +9,8 @@ pub enum Part {
     Variable(Variable, String),
     /// A variable that Envoy substitutes, but the built-in proxy does not.
     OfEnvoy(String),
-    /// A variable that no proxy substitutes. Some of these, such as `%ENVIRONMENT()%`, would let
-    /// the owner of a service read the secrets of its callers.
+    /// A variable that no proxy substitutes. If proxies did substitute variables such as
+    /// `%ENVIRONMENT()%`, the owner of a service could use them to read the secrets of its callers.
     Unknown(String),
 }
 

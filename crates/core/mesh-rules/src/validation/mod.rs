@@ -27,7 +27,8 @@ const ENTRY_BYTES_MAX: usize = 480 << 10;
 const META_PAIRS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 256;
 
-/// Validates an entry without regard to other entries. `row` must be the same entry as a row.
+/// Validates a configuration entry without regard to other entries. `row` must be the serialized
+/// form of `entry`.
 ///
 /// # Errors
 /// Returns the first rule that the entry breaks.

@@ -68,7 +68,8 @@ pub fn boot(
             }
             restored
         }
-        // Without a snapshot, only the recorded vote can show that the log is another server's.
+        // Without a snapshot there is no member list to check. But if the stored Raft vote is for a
+        // server that this one does not know, the log must belong to another server.
         None if voted_for_unknown_server => {
             return Err(BootError::OtherServer(config.id));
         }
@@ -93,9 +94,11 @@ pub fn writer(recovered: &RecoveredLog) -> Option<u64> {
     }
 }
 
-/// Writes a snapshot and returns the input that tells the replica the result. After a failure that
-/// the replica will retry, the error is returned too. `disk` may be any handle of the data
-/// directory, and the log may be written at the same time.
+/// Writes a snapshot, and returns an `Input` that reports success or failure to the replica. If the
+/// write failed but can be retried, the second value holds the error.
+///
+/// It is safe to call this while the log is being written, and `disk` need not be the handle that
+/// the log uses.
 ///
 /// # Errors
 /// Fails if earlier writes may have been lost. The process must then stop.

@@ -15,29 +15,36 @@ use crate::consensus::message::{MessageKind, RaftMessage, StateHash};
 use crate::fatal::Fatal;
 use crate::message::{MessageBody, ServerMessage};
 
-/// How long the leader keeps comparing the hashes after one entry before it picks a newer entry.
+/// The leader detects diverging servers by comparing their state hashes at one log index. After
+/// this long, it starts a new comparison at a newer index.
 const ROUND: Duration = Duration::from_secs(10);
-/// How long the leader waits for a majority before it declares its own state to be the right one.
+/// How long the leader waits for a majority of the voters to confirm its state hash. After that, it
+/// declares its hash correct anyway, and followers with a different hash must stop.
 const DECIDE_AFTER: Duration = Duration::from_secs(5);
 
-/// The chain hashes that this server has collected for the entry that is being compared.
+/// Detects servers whose state has diverged. Each server keeps a running hash of the log entries
+/// that it has applied, and heartbeats compare these hashes at a log index that the leader picks.
 #[derive(Debug, Default)]
 pub(crate) struct ChainCheck {
-    /// On a follower, the hash from the leader's latest heartbeat.
+    /// On a follower, the hash of the leader's state, as sent in its latest heartbeat.
     leader: Option<StateHash>,
-    /// On a follower, this server's hash after the entry that the leader's heartbeat refers to.
+    /// On a follower, the hash of its own state at the log index that the leader's heartbeat names.
     own: Option<StateHash>,
-    /// On the leader, the hash that is being compared, and the time at which it was chosen.
+    /// On the leader, its own state hash at the log index that all servers currently compare, and
+    /// the time when that comparison began.
     round: Option<(StateHash, Duration)>,
-    /// On the leader, the chain hash that each follower has reported in this round, by Raft id.
+    /// On the leader, the state hash that each follower has reported for the log index in `round`,
+    /// by Raft id.
     answers: SortedMap<u64, u64>,
 }
 
 impl ChainCheck {
-    /// Compares this server's state with the leader's. Call this after each applied entry.
+    /// Compares the hash of this server's state with the leader's. Call this after each applied
+    /// entry.
     ///
     /// # Errors
-    /// Fails if the leader's hash is known to be right, and this server's hash differs from it.
+    /// Fails if the hashes differ and the leader has declared its own hash correct. The leader does
+    /// so once a majority has confirmed its hash, or after a timeout.
     pub fn verify(&mut self, own_hash: StateHash) -> Result<(), Fatal> {
         let Some(leader) = self.leader else {
             return Ok(());
@@ -84,8 +91,9 @@ impl ChainCheck {
         Ok(())
     }
 
-    /// Adds the hash that is being compared to outgoing heartbeats and heartbeat responses.
-    /// `own_hash` identifies this server's newest state.
+    /// Attaches a hash of this server's state to each outgoing heartbeat and heartbeat response, so
+    /// that the servers can detect diverging states. `own_hash` is the hash after the last applied
+    /// entry.
     pub fn add_state(
         &mut self,
         messages: &mut [ServerMessage],
@@ -107,7 +115,9 @@ impl ChainCheck {
         }
     }
 
-    /// Returns the hash for the leader's next heartbeat, and starts a new round if one is due.
+    /// Returns the state hash that the leader sends in its next heartbeat, for followers to compare
+    /// with their own. The leader repeats the same hash until `ROUND` has passed, and then switches
+    /// to its newest one, `own_hash`.
     fn heartbeat_hash(
         &mut self,
         own_hash: StateHash,
@@ -130,8 +140,8 @@ impl ChainCheck {
         }
     }
 
-    /// True if a majority of the voters has this chain hash. `extra_votes` is added to the number
-    /// of followers that reported the hash, which lets the leader count itself.
+    /// True if a majority of the voters has reported the state hash `chain`. The leader passes 1 as
+    /// `extra_votes` to count itself in addition to the followers.
     fn is_majority(&self, chain: u64, extra_votes: usize, members: &Members) -> bool {
         let agreeing = members
             .voters

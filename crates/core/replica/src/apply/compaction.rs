@@ -25,17 +25,20 @@ pub(crate) struct Compaction {
     compacted_index: u64,
     /// The bytes of the entries since the last snapshot, or since the one being written.
     bytes: u64,
-    /// The bytes of the entries that the snapshot being written contains.
+    /// The value that `bytes` had when the current snapshot write began. It is added back to
+    /// `bytes` if the write fails.
     covered_bytes: u64,
-    /// The number of changes to rows other than keys in the entries that `bytes` counts. Such
-    /// changes are slow to replay.
+    /// The number of changes since the last snapshot was started, not counting changes to the KV
+    /// store. They are tracked because they take much longer to replay than KV writes.
     slow_changes: u64,
-    /// The number of slow changes in the entries that the snapshot being written contains.
+    /// The value that `slow_changes` had when the current snapshot write began. It is added back to
+    /// `slow_changes` if the write fails.
     covered_slow_changes: u64,
     /// True while a snapshot is being written.
     is_running: bool,
-    /// True while a backup is being restored. The entries of a restore consist of the restored
-    /// rows, so loading them from a snapshot would be no faster than replaying them.
+    /// True while a backup is being restored. The log may then grow larger before a snapshot is
+    /// due. A snapshot would not speed up the next start, because replaying the restored rows from
+    /// the log is as fast as loading them from a snapshot.
     pub is_restoring: bool,
     /// After a failure, no snapshot is due before this time.
     not_before: Duration,
@@ -45,9 +48,9 @@ pub(crate) struct Compaction {
 /// would cost more than reading this much log at the next start.
 pub const LOG_BYTES_MIN: u64 = 16 << 20;
 
-/// A large state allows one slow change (a change to a row other than a key) per this many bytes of
-/// its snapshot before the next snapshot is due. With a fixed number of changes, the snapshot cost
-/// per change would grow with the state.
+/// Changes outside the KV store are slow to replay, so enough of them make a snapshot due. The
+/// threshold is at least the size of the last snapshot divided by this constant. With a fixed
+/// threshold, the cost of snapshots per change would grow with the size of the state.
 const SLOW_CHANGE_BYTES: u64 = 2 << 10;
 
 /// During a restore, the log may grow to this multiple of its usual limit, or to the size of the
@@ -74,9 +77,11 @@ impl Compaction {
         self.bytes += bytes as u64;
     }
 
-    /// Counts the slow changes among the `events` that a batch of `entries` entries produced.
+    /// Counts the changes that are slow to replay, which are those outside the KV store. `entries`
+    /// is the number of log entries just applied, and `events` lists the changes that they made.
     pub fn changed(&mut self, entries: usize, events: &[Event]) {
-        // An entry that produces no event may take as long to replay as one that does.
+        // A log entry that changes nothing may still be slow to replay. So if there are more
+        // entries than changes, count each extra entry as a slow change.
         self.slow_changes += entries.saturating_sub(events.len()) as u64;
         for event in events {
             self.slow_changes += match event {
@@ -87,8 +92,8 @@ impl Compaction {
         }
     }
 
-    /// True if the caller must write a snapshot now, which then counts as being written.
-    /// `is_wanted` is true if a follower needs a snapshot.
+    /// Returns true if the caller must write a snapshot now, and in that case records that the
+    /// write has started. `is_wanted` is true if a follower needs a snapshot.
     pub fn due(
         &mut self,
         now: Duration,

@@ -79,7 +79,8 @@ impl LockDelays {
         }
     }
 
-    /// Returns the running lock delays, to be sent to a follower along with a snapshot offer.
+    /// Returns the lock delays that have not expired yet. The leader includes them in the message
+    /// that tells a follower to fetch a snapshot.
     pub fn for_offer(&self, now: Duration) -> Vec<LockDelay> {
         let mut bytes = 0;
         let mut delays = Vec::new();
@@ -91,7 +92,8 @@ impl LockDelays {
             let left_ms = u64::try_from((*end - now).as_millis()).unwrap_or(u64::MAX);
             delays.push(LockDelay {
                 key: key.clone(),
-                // Round up, so that the delay does not expire earlier on the other server.
+                // Round up, so that the lock delay does not end earlier on the follower than on the
+                // leader.
                 left_ms: left_ms + 1,
             });
         }

@@ -22,12 +22,14 @@ use crate::consensus::entry::KIND_COMMAND;
 use crate::consensus::message::StateHash;
 use crate::fatal::Fatal;
 
-/// The maximum number of events to collect. If there are more, every blocking query checks its
-/// answer instead. Otherwise entries that change thousands of services each could use more memory
-/// than the state itself.
+/// The maximum number of change events that are collected for one batch of log entries. Without a
+/// limit, entries that change thousands of services each could use more memory than the state
+/// itself. Beyond the limit, the events are replaced by `Event::Reset`, which makes every blocking
+/// query run again.
 pub(crate) const EVENTS_MAX: usize = 1 << 18;
 
-/// The state, its newest view, and the lock delays.
+/// The state machine to which committed log entries are applied. It holds the mutable state, an
+/// immutable `View` of its latest version for readers, and the lock delays.
 #[derive(Debug)]
 pub(crate) struct Apply {
     store: Store,
@@ -113,8 +115,8 @@ pub(crate) fn replay(store: &mut Store, entry: &LogEntry) -> Result<Vec<Event>, 
     }
 }
 
-/// Decodes an entry and adds its bytes to the chain hash. Returns `None` if the entry contains no
-/// command or has already been applied.
+/// Decodes a log entry, and adds its bytes to the running hash with which servers detect diverging
+/// states. Returns `None` if the entry contains no command or has already been applied.
 fn decode(store: &mut Store, entry: &LogEntry) -> Result<Option<Entry>, Fatal> {
     let at = LogIndex(entry.index);
     if at <= store.at() {
@@ -139,8 +141,9 @@ fn decode(store: &mut Store, entry: &LogEntry) -> Result<Option<Entry>, Fatal> {
 #[derive(Debug, Default)]
 struct Changes {
     events: Vec<Event>,
-    /// True once there were more than `EVENTS_MAX` events. One `Event::Reset` then replaces all
-    /// events except those of sessions and restores, which the leader needs for its timers.
+    /// True once this batch of log entries has produced more than `EVENTS_MAX` events. They are
+    /// then replaced by one `Event::Reset`, which makes every blocking query run again. Only the
+    /// events about sessions and restores are kept, because the leader needs them for its timers.
     is_reset: bool,
 }
 

@@ -11,12 +11,12 @@ use tribune_storage::LogEntry;
 use crate::consensus::entry::KIND_COMMAND;
 use crate::fatal::Fatal;
 
-/// Converts the entries after the snapshot that are in format 1. `snapshot` is the format of the
-/// snapshot, if there is one.
+/// Converts the log entries that are in data format 1 to format 2. `snapshot` is the format of the
+/// snapshot that precedes `entries`, if there is one.
 ///
-/// Entries of formats 1 and 2 carry the same format marker, so they are told apart by their term.
-/// Each start of a server begins a new term, and only since format 2 does a server record itself in
-/// the state. The terms before the first such entry are therefore the ones in format 1.
+/// Both formats begin with the same marker byte, so entries are told apart by their Raft term. Each
+/// start of a server begins a new term, and a server that uses format 2 then writes a `PutServer`
+/// command. All terms before that of the first `PutServer` are therefore in format 1.
 ///
 /// # Errors
 /// Fails if an entry is in neither format.
@@ -32,8 +32,9 @@ pub(crate) fn upgrade(snapshot: Option<DataFormat>, entries: &mut [LogEntry]) ->
     let first_new_term = first_new_entry.map_or(u64::MAX, |entry| entry.term);
     commands.retain(|entry| entry.term < first_new_term);
 
-    // A new server may have stopped before it recorded itself in the state. Its entries are
-    // already in format 2, so a log that decodes without errors is left alone.
+    // A freshly installed server may have stopped before it wrote its first `PutServer` command,
+    // which marks the start of format 2. Its entries would be mistaken for format 1. So if there is
+    // no snapshot and all of them decode as format 2, leave them alone.
     let is_old = |entry: &&mut LogEntry| decode_entry(&entry.data).is_err();
     if snapshot.is_none() && !commands.iter().any(is_old) {
         return Ok(());

@@ -13,23 +13,29 @@ use uuid::Uuid;
 use crate::agents::{ROLE, ROLE_SERVER, SERVES_CONSUL};
 use crate::consul_members::{ConsulQuorum, ServingPolicy};
 
-/// How strong a cluster's claim to serve Consul's agents is. The greater value wins. Between two
-/// claims of the same variant, the older one is greater.
+/// A cluster's priority for acting as the servers of the Consul agents in its gossip pool. If
+/// several Tribune clusters share the pool, only the one with the greatest value may do so. Between
+/// two values of the same variant, the one with the earlier timestamp is greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Claim {
     #[default]
     None,
-    /// The cluster is withdrawn, and waits for a migration from Consul.
+    /// The cluster is waiting for a migration from Consul. Until then, it rejects writes and hides
+    /// its servers from Consul's agents.
     Reserved,
-    /// The cluster has offered to serve Consul's agents, or has been ordered to, since this wall
-    /// time in milliseconds.
+    /// The cluster is ready to act as the servers of Consul's agents: it has advertised its servers
+    /// to them, or an operator has told it to take over. The value is the wall time at which it
+    /// became ready, in milliseconds.
     Ready(Reverse<u64>),
-    /// The cluster has offered to serve while a Consul client agent was in the pool, since this
-    /// wall time in milliseconds.
+    /// The cluster has advertised its servers to Consul's agents while at least one Consul client
+    /// agent was in the pool. The value is the wall time at which this first happened, in
+    /// milliseconds.
     Held(Reverse<u64>),
 }
 
-/// How a server with an up-to-date state currently treats Consul's agents.
+/// Whether a server may be used by Consul's agents, whether it advertises itself to them, and
+/// whether the pool has any Consul client agents. This is only determined once the server has
+/// caught up with the Raft log.
 #[derive(Clone, Copy, Debug)]
 pub struct ServingState {
     pub policy: ServingPolicy,
@@ -38,8 +44,9 @@ pub struct ServingState {
 }
 
 impl Claim {
-    /// Returns the claim that follows from how a server serves. `self` must be the strongest claim
-    /// among the cluster's servers, so that new servers inherit it.
+    /// Returns the cluster's updated priority for acting as the servers of Consul's agents, given
+    /// this server's current situation. `self` must be the highest priority that any server of the
+    /// cluster announces, so that new servers inherit it.
     #[must_use]
     pub fn next(self, serving: ServingState, wall_ms: u64) -> Claim {
         let earned = match serving.policy.mode {
@@ -55,21 +62,27 @@ impl Claim {
     }
 }
 
-/// The value of the tag [`SERVES_CONSUL`], and the form in which a server stores it.
+/// The value of the gossip tag [`SERVES_CONSUL`], in which a server announces its cluster's
+/// priority for acting as the servers of Consul's agents. The server also saves this value on disk,
+/// so that it survives a restart.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClaimTag {
     pub claim: Claim,
-    /// The cluster that served Consul's agents before this server restarted, until the pool lists
-    /// it again. Gossip does not tell a newcomer of failed members, so it may merely be down.
+    /// Another Tribune cluster that Consul's agents were using before this server restarted. This
+    /// server does not take over from that cluster while it is missing from the gossip pool. Its
+    /// servers may only be down, because gossip does not tell a restarted agent about failed
+    /// members.
     pub awaited: Option<Uuid>,
 }
 
 impl ClaimTag {
-    /// Reads a member's claim. Returns `None` unless it is a server with `serve_consul_agents`.
+    /// Reads the gossip tag `SERVES_CONSUL` of `member`. Returns `None` if the tag is missing,
+    /// which means that `member` is not a server with `serve_consul_agents`.
     pub fn of(member: &Member) -> Option<ClaimTag> {
         Some(match member.tags.get(SERVES_CONSUL)? {
-            // Older versions set the tag to "1" and keep no claim. If such a server offers to
-            // serve, it must outrank every other claim.
+            // Older versions of Tribune set `SERVES_CONSUL` to "1" and announce no priority. If one
+            // of those servers already advertises itself to Consul's agents, give it the highest
+            // priority, so that other clusters stand back.
             "1" if member.tags.get(ROLE) == Some(ROLE_SERVER) => ClaimTag {
                 claim: Claim::Held(Reverse(0)),
                 awaited: None,
@@ -78,7 +91,8 @@ impl ClaimTag {
         })
     }
 
-    /// Parses the value of the tag. Unknown words are ignored, because later versions may add some.
+    /// Parses the value of the gossip tag `SERVES_CONSUL`. Unknown words are ignored, because newer
+    /// versions of Tribune may add some.
     pub fn parse(text: &str) -> ClaimTag {
         let mut tag = ClaimTag::default();
         for word in text.split_whitespace() {

@@ -23,18 +23,20 @@ use crate::leader::node_reconciliation::PoolStatus;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnCluster {
     id: Option<ClusterId>,
-    /// The agent's previous cluster, which `id` has replaced. The agent returns to it as soon as
-    /// one of its servers is alive again.
+    /// The cluster that this agent belonged to before it switched to the cluster `id`. The agent
+    /// switches back as soon as a server of the previous cluster is alive again.
     earlier: Option<ClusterId>,
-    /// The number of servers in the cluster, up to three. It is remembered because an agent that
-    /// has just started does not learn of failed servers from the pool.
+    /// The number of servers in the agent's cluster, capped at three. The agent only switches to
+    /// another cluster that has at least this many live servers. The number is stored because,
+    /// after a restart, gossip does not tell the agent about servers that are down.
     pub size: usize,
     /// The addresses of the servers that the agent uses.
     pub servers: BTreeSet<SocketAddr>,
     /// The servers of other clusters, by their names.
     pub foreign: SortedMap<String, ClusterId>,
-    /// The addresses used only by servers of other clusters. The agent must not be connected to
-    /// any of them.
+    /// The addresses of the servers that share the gossip pool but belong to a different cluster.
+    /// The agent must not be connected to any of them. An address that one of the agent's own
+    /// servers also uses is left out.
     pub foreign_addresses: BTreeSet<SocketAddr>,
     /// True until the agent knows the whole pool. Until then it chooses no cluster, because the
     /// first server that it sees may belong to the wrong one.
@@ -44,8 +46,8 @@ pub struct OwnCluster {
 }
 
 impl OwnCluster {
-    /// Starts from what the agent has stored: its cluster `id`, and the `earlier` cluster which
-    /// that one has replaced.
+    /// Restores what the agent has saved on disk. `id` is the cluster that it belongs to. If it has
+    /// switched clusters, `earlier` is the one that it belonged to before.
     pub fn new(id: Option<ClusterId>, earlier: Option<ClusterId>) -> OwnCluster {
         OwnCluster {
             id,
@@ -59,7 +61,8 @@ impl OwnCluster {
         self.id
     }
 
-    /// The cluster to which this agent returns when it can.
+    /// The cluster that this agent belonged to before it switched to its current one. The agent
+    /// switches back as soon as a server of the previous cluster is alive again.
     pub fn earlier(&self) -> Option<ClusterId> {
         self.earlier
     }
@@ -72,7 +75,8 @@ impl OwnCluster {
     /// True if the agent may use a server whose data belongs to `cluster`. A server without data
     /// has the nil id.
     pub fn may_use(&self, cluster: Uuid) -> bool {
-        // Servers that keep everything in memory get a new cluster id when they restart.
+        // If the agent's cluster exists only in memory, accept any cluster id, because the servers
+        // get a new one each time they restart.
         self.id
             .is_none_or(|own_id| own_id.is_temporary || own_id.id == cluster)
     }
@@ -93,9 +97,12 @@ impl OwnCluster {
         ))
     }
 
-    /// Returns the cluster that may have replaced this agent's cluster. All live servers must
-    /// belong to it, and there must be at least as many as this agent's cluster had. The size
-    /// matters because a server that lost its data may start a cluster before the others are back.
+    /// Returns another cluster that seems to have taken the place of this agent's cluster. All live
+    /// servers in the pool must belong to the other cluster.
+    ///
+    /// The other cluster must also have at least as many servers as the agent's cluster had.
+    /// Otherwise, one server that lost its data and started a new cluster could attract the agent
+    /// while the remaining servers are briefly down.
     fn successor(&self, members: &Members, datacenter: &str) -> Option<ClusterId> {
         let own_id = self.id?;
         let servers = servers(members, datacenter);
@@ -157,8 +164,9 @@ impl OwnCluster {
         }
         self.id = self.id.and_then(|own_id| latest_identity(&servers, own_id));
 
-        // Servers of older versions do not announce their cluster, so the agent does not choose a
-        // cluster while one of them is alive.
+        // An agent without a cluster id adopts one from the gossip tags in the pool. Older versions
+        // of Tribune do not announce their cluster id, so wait while such a server is alive: the
+        // agent might adopt the wrong cluster.
         let has_old_server = servers
             .iter()
             .any(|server| server.is_old && server.status == PoolStatus::Alive);
@@ -190,7 +198,8 @@ impl OwnCluster {
         };
     }
 
-    /// Divides the servers into those that the agent may use, and those of other clusters.
+    /// The gossip pool may contain servers of several clusters. Records which servers this agent
+    /// may use, and which it must avoid because they belong to a different cluster.
     fn update_servers(&mut self, servers: &[PoolServer], has_old_server: bool) {
         let is_own = |server: &&PoolServer| match (self.id, server.tag) {
             (_, ClusterTag::Unknown) => true,
@@ -207,16 +216,19 @@ impl OwnCluster {
             .collect();
         let with_cluster = foreign().filter(|server| server.tag.cluster().is_some());
         self.foreign_addresses = with_cluster.map(|server| server.address).collect_set();
-        // A new server may have the address of one that has failed.
+        // One of the agent's own servers may have reused the address of another cluster's failed
+        // server. The agent must still be able to connect to that address.
         for server in servers.iter().filter(is_own) {
             self.foreign_addresses.remove(&server.address);
         }
     }
 }
 
-/// Returns the identity of the agent's cluster after its latest recovery, so that servers with
-/// older data are no longer used. Returns `None` if the cluster existed only in memory, and all its
-/// servers are gone.
+/// Returns `own_id` with the highest recovery count that any server of that cluster announces. The
+/// count rises each time the cluster is recovered from one server's data. Adopting it makes the
+/// agent avoid servers that missed the recovery and have outdated data.
+///
+/// Returns `None` if the cluster existed only in memory, and all its servers are gone.
 fn latest_identity(servers: &[PoolServer], own_id: ClusterId) -> Option<ClusterId> {
     let latest_announced = servers
         .iter()
@@ -230,7 +242,9 @@ fn latest_identity(servers: &[PoolServer], own_id: ClusterId) -> Option<ClusterI
     }
 }
 
-/// Chooses a cluster for an agent that has none, from the tags of the datacenter's agents.
+/// Chooses a cluster for an agent that does not belong to one yet. The gossip pool may contain
+/// several clusters, for example if one was started by mistake. Normally, the cluster that most
+/// agents of the datacenter announce is chosen.
 fn choose_cluster(members: &Members, datacenter: &str) -> Option<ClusterId> {
     let agents = members
         .values()
@@ -242,16 +256,21 @@ fn choose_cluster(members: &Members, datacenter: &str) -> Option<ClusterId> {
     choose(agents)
 }
 
-/// Another cluster counts as a replacement once `retry_join` has led to its servers for this long.
-/// The delay is needed because the servers of the agent's own cluster may all be down for a moment.
+/// How long a client agent waits before it switches clusters, once its own servers are gone and
+/// `retry_join` has reached the servers of a different cluster. The delay is needed because its own
+/// servers may all be down for only a moment.
 const REPLACED_AFTER: Duration = Duration::from_secs(10);
 
-/// Decides when another cluster has replaced the cluster of a client agent.
+/// Decides when a client agent switches to a different cluster. That happens if all servers of its
+/// own cluster are gone and `retry_join` reaches the servers of another one, for example after an
+/// operator has rebuilt the cluster from scratch.
 #[derive(Debug, Default)]
 pub struct Replacement {
-    /// The agents that `retry_join` has led to since the last server of the cluster answered.
+    /// The names of the agents that were reached through `retry_join` since a server of this
+    /// agent's own cluster was last alive.
     found: BTreeSet<String>,
-    /// When the agent will move to the other cluster, unless its own servers come back first.
+    /// When the agent will switch to the cluster that it has found through `retry_join`, unless its
+    /// own servers come back first.
     due_at: Option<Duration>,
 }
 
@@ -268,8 +287,9 @@ impl Replacement {
         self.due_at
     }
 
-    /// Processes a change in the pool, or the passing of time. Returns true if the agent has just
-    /// moved to another cluster, because that one has replaced its own.
+    /// Processes a change in the gossip pool, or the passing of time. Returns true if the agent has
+    /// just switched clusters, because its own servers are gone and `retry_join` has reached the
+    /// servers of a different cluster.
     pub fn update(
         &mut self,
         now: Duration,
@@ -279,8 +299,9 @@ impl Replacement {
     ) -> bool {
         own_cluster.update(members, datacenter);
         let servers = servers(members, datacenter);
-        // Joins do not count while the agent's own cluster is alive, because `retry_join` then
-        // leads to that cluster. One of its new servers may answer before it announces a cluster.
+        // While a server of the agent's own cluster is alive, forget which agents `retry_join` has
+        // reached. They are no sign that another cluster has taken over: even one without a cluster
+        // id may just be a new server of the agent's own cluster.
         if own_cluster.id.is_some_and(|id| is_answering(&servers, id)) {
             self.found.clear();
         }
@@ -304,7 +325,8 @@ impl Replacement {
     }
 }
 
-/// The maximum number of agents that are remembered as results of `retry_join`.
+/// The maximum size of `Replacement::found`, the set of agents that were reached through
+/// `retry_join`.
 const FOUND_MAX: usize = 64;
 
 /// A server in the pool.
@@ -354,8 +376,8 @@ fn servers(members: &Members, datacenter: &str) -> Vec<PoolServer> {
         .collect()
 }
 
-/// True if a server has left this cluster. The remembered size is then out of date, and only the
-/// pool shows how many servers there are.
+/// True if a server has left `cluster` gracefully. The server count stored in `OwnCluster::size` is
+/// then out of date, so the servers must be counted in the gossip pool.
 fn has_shrunk(servers: &[PoolServer], cluster: ClusterId) -> bool {
     servers
         .iter()

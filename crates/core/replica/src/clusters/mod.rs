@@ -23,26 +23,30 @@ use crate::leader::node_reconciliation::PoolStatus;
 /// The gossip tag in which an agent announces its cluster.
 pub const CLUSTER: &str = "cluster";
 
-/// A cluster with at least this many servers is assumed not to have been started by mistake.
+/// A cluster with at least this many servers is assumed not to have been started by mistake. Agents
+/// that choose between several clusters therefore trust it even if it has only just started.
 const SERVERS_USUAL: usize = 3;
 
 /// What an agent announces about its cluster in the [`CLUSTER`] tag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ClusterTag {
-    /// The agent has no tag: it runs an older version, or its cluster has only just started.
+    /// The agent has no `cluster` gossip tag. Either it runs an older version of Tribune, or its
+    /// cluster has only just started.
     #[default]
     Unknown,
-    /// The agent belongs to no cluster, and has no data.
+    /// The agent is a server that has no data, and has not joined or started a cluster yet.
     Empty,
-    /// The agent belongs to a new cluster, which may still be abandoned in favour of an established
-    /// one.
+    /// The agent belongs to a cluster that is only a few minutes old and has no user data. Its
+    /// servers may still discard that cluster, and join an existing one that they find in the pool.
     New(ClusterId),
-    /// The agent belongs to an established cluster, which is never abandoned automatically.
+    /// The agent belongs to a permanent cluster, normally one that has user data or is more than a
+    /// few minutes old. Its servers never discard it on their own to join another cluster.
     Of(ClusterId),
 }
 
-/// Identifies a cluster. A recovery from one server's data changes the identity, so the servers
-/// that still have the older data count as another cluster.
+/// Identifies a cluster. When an operator recovers a cluster from the data of a single server,
+/// `recoveries` goes up. Servers that missed the recovery keep the old value, and so count as a
+/// different cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClusterId {
     /// The random id that the cluster got when it was started.
@@ -103,7 +107,7 @@ impl FromStr for ClusterId {
 }
 
 impl ClusterTag {
-    /// Reads the tag of a member.
+    /// Parses the `cluster` gossip tag of `member`.
     pub fn of(member: &Member) -> ClusterTag {
         match member.tags.get(CLUSTER) {
             Some(EMPTY) => ClusterTag::Empty,
@@ -119,7 +123,8 @@ impl ClusterTag {
         }
     }
 
-    /// The value of the tag; none if the agent has no such tag.
+    /// Formats `self` as the value of the `cluster` gossip tag. Returns `None` if the agent should
+    /// not set that tag.
     pub fn value(self) -> Option<String> {
         match self {
             ClusterTag::Unknown => None,
@@ -138,8 +143,9 @@ impl ClusterTag {
     }
 }
 
-/// Returns the clusters of the two named agents if they differ, and neither agent will move to the
-/// other's cluster by itself.
+/// Returns the clusters of the two named agents if they belong to different clusters, and will stay
+/// that way without an operator's help. Returns `None` if one agent is expected to switch to the
+/// other's cluster automatically.
 pub fn apart(members: &Members, names: [&str; 2]) -> Option<[ClusterId; 2]> {
     let [own_name, other_name] = names;
     let own_cluster = ClusterTag::of(members.get(own_name)?).cluster()?;
@@ -153,13 +159,14 @@ pub fn apart(members: &Members, names: [&str; 2]) -> Option<[ClusterId; 2]> {
     Some([own_cluster, other_cluster])
 }
 
-/// True if the agents of `cluster` will move to `other` by themselves.
+/// True if the agents of `cluster` are expected to leave it and join the cluster `other`, without
+/// an operator's help.
 fn will_join(members: &Members, cluster: ClusterId, other: ClusterId) -> bool {
     match live_server_tags(members, cluster).as_slice() {
-        // Client agents change their cluster if none of its servers is alive.
+        // `cluster` has no live server, so its client agents will switch to another cluster.
         [] => true,
-        // The only server of a new cluster joins an established one, unless it keeps everything in
-        // memory.
+        // A lone server discards its newly started, empty cluster to join a permanent one. This
+        // does not happen if either cluster exists only in memory.
         [ClusterTag::New(only)] if !only.is_temporary => live_server_tags(members, other)
             .iter()
             .any(|tag| matches!(tag, ClusterTag::Of(established) if !established.is_temporary)),
@@ -167,7 +174,7 @@ fn will_join(members: &Members, cluster: ClusterId, other: ClusterId) -> bool {
     }
 }
 
-/// Returns the cluster tag of each live server that belongs to `cluster`.
+/// Returns the parsed `cluster` gossip tag of each live server that belongs to `cluster`.
 fn live_server_tags(members: &Members, cluster: ClusterId) -> Vec<ClusterTag> {
     members
         .values()
@@ -200,8 +207,9 @@ pub(crate) fn choose(
         .into_iter()
         .filter(|(_, tally)| tally.servers > 0)
         .max_by_key(|(cluster, tally)| {
-            // A new cluster may soon be abandoned, so it loses even if it has more agents. The id
-            // breaks the last tie, so that all agents choose the same cluster.
+            // A cluster that has only just started may soon be discarded by its servers, so prefer
+            // one that will last, even if it has fewer agents. The cluster id breaks any remaining
+            // tie, so that all agents choose the same cluster.
             let will_last = tally.is_established || tally.servers >= SERVERS_USUAL;
             (
                 !cluster.is_temporary,
@@ -219,7 +227,8 @@ pub(crate) fn choose(
 #[derive(Default)]
 struct ClusterTally {
     servers: usize,
-    /// True if a server reports that the cluster has user data, or is no longer new.
+    /// True if one of the cluster's servers reports that the cluster has user data or is more than
+    /// a few minutes old.
     is_established: bool,
     has_live_server: bool,
     /// The number of agents, including the servers.

@@ -19,23 +19,30 @@ use crate::leader::node_reconciliation::PoolStatus;
 /// What a server knows of the servers outside its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OtherServers {
-    /// Another Tribune cluster that serves Consul's agents instead of this one.
+    /// The id of another Tribune cluster that has precedence in acting as the servers of Consul's
+    /// agents. While this is set, this server does not advertise itself to those agents.
     pub winner: Option<Uuid>,
-    /// The names of the `winner`'s servers, or its cluster id if the pool lists none of them.
+    /// The server names of the other Tribune cluster that Consul's agents should use (`winner`). If
+    /// the gossip pool lists none of its servers, this holds its cluster id instead.
     pub preferred: BTreeSet<String>,
-    /// The cluster that served Consul's agents before this server restarted, as long as the pool
-    /// does not list it again.
+    /// Another Tribune cluster that Consul's agents were using before this server restarted. This
+    /// becomes `None` once a server of that cluster appears in the gossip pool again.
     pub awaited: Option<Uuid>,
-    /// The strongest claim among the servers of this server's own cluster.
+    /// The priority of this server's cluster for acting as the servers of Consul's agents. It is
+    /// the highest priority that any server of the cluster announces.
     pub own_claim: Claim,
-    /// True if the pool lists one of Consul's servers, even one that has failed or left.
+    /// True if the gossip pool lists a server that runs Consul rather than Tribune, even one that
+    /// has failed or left.
     pub lists_consul_server: bool,
-    /// True if a server that may belong to this cluster has the tag [`MET_SERVERS`].
+    /// True if a server of this cluster reports, with the gossip tag [`MET_SERVERS`], that it has
+    /// seen another cluster's servers in the pool. A report from a server that has no cluster id
+    /// yet counts too.
     pub were_met: bool,
 }
 
-/// A cluster that claims Consul's agents, with those of its servers that have not left. Failed
-/// servers count, because they are expected to come back.
+/// A Tribune cluster that competes to act as the servers of the Consul agents in the pool.
+/// `servers` omits the servers that have left, but includes failed ones, because they are expected
+/// to come back.
 #[derive(Debug, Default)]
 struct Contender {
     claim: Claim,
@@ -94,16 +101,23 @@ impl OtherServers {
         found
     }
 
-    /// True while the leader may still put this cluster in standby. Until it has decided, no server
-    /// may offer to serve Consul's agents. A cluster that has already served them keeps doing so,
-    /// even if a new server has met another cluster.
+    /// True if this new cluster has seen another cluster's servers in the pool, and its leader has
+    /// yet to decide whether to put it in standby, where it rejects writes. Until the leader
+    /// decides, no server may advertise itself to Consul's agents.
+    ///
+    /// This is false for a cluster that those agents already use, so that adding a server to it
+    /// does not cut them off.
     pub fn is_undecided(&self, mode: Option<Mode>) -> bool {
         mode.is_none() && self.were_met && self.own_claim == Claim::None
     }
 }
 
-/// True if a cluster with `own_claim` must leave Consul's agents to the highest-ranking cluster. A
-/// tie between two clusters that have never offered to serve does not need to be settled.
+/// True if this cluster must let another cluster act as the servers of Consul's agents. `own_claim`
+/// is this cluster's priority, and `strongest_claim` is that of the other cluster, which ranks
+/// first in the pool.
+///
+/// If the priorities are equal, this cluster yields too, unless neither cluster is ready for
+/// Consul's agents yet.
 fn must_yield(own_claim: Claim, strongest_claim: Claim) -> bool {
     strongest_claim > own_claim || own_claim > Claim::Reserved
 }

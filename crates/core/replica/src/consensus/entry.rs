@@ -6,7 +6,8 @@ use tribune_storage::LogEntry;
 
 /// The kind of an empty entry, which each leader appends first.
 const KIND_EMPTY: u8 = 0;
-/// The kind of a log entry that contains a command. All other entries belong to consensus.
+/// The kind of a log entry that contains a command for the state machine. Entries of all other
+/// kinds are internal to Raft.
 pub(crate) const KIND_COMMAND: u8 = 1;
 /// The kind of an entry that changes the members of the cluster.
 pub(crate) const KIND_MEMBERS: u8 = 2;
@@ -40,7 +41,8 @@ pub(super) fn raft_entry(entry: &LogEntry) -> Entry {
     }
 }
 
-/// The bytes of the entries that are not durable yet, by their position on the way to the disk.
+/// The size of the log entries that are not yet synced to disk, split by the stage of writing that
+/// they have reached.
 #[derive(Default)]
 pub(super) struct UnsyncedBytes {
     /// Bytes that were proposed to the `raft` crate since the last poll.
