@@ -38,13 +38,14 @@ pub enum MessageBody {
     Request(Box<LeaderRequest>),
     /// The leader's answer to a request.
     Response(Box<LeaderResponse>),
-    /// A server introduces itself, or another server that it has met. Sending a server its own
-    /// introduction asks it for a new one; older versions ignore that request.
+    /// The description of a server: usually the sender itself, or a server whose `Hello` the sender
+    /// passes on. If it describes the receiver, it asks the receiver to send a fresh `Hello`. Older
+    /// versions of Tribune ignore that request.
     Hello(Box<Hello>),
-    /// Tells the receiver that the sender does not accept it. The refusal only applies if `process`
-    /// is the receiver's current process.
+    /// Tells the receiver that the sender refuses to have it in the cluster. The receiver ignores
+    /// this message if it has restarted since, which it can tell from `process`.
     Refuse {
-        /// The process that introduced itself.
+        /// The random id that the refused server chose at startup, copied from its message.
         process: u64,
         why: Refusal,
     },
@@ -202,12 +203,12 @@ impl ServerMessage {
     }
 }
 
-/// The introduction of a server.
+/// The message in which a server describes itself and its cluster to other servers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, DeserializePositional)]
 pub struct Hello {
     pub server: ServerRow,
-    /// A random id of this start of the server, which the replica sets. Two running processes with
-    /// one Raft id have copies of one data directory.
+    /// A random id that the server chooses each time it starts. If two running processes have the
+    /// same Raft id but differ in this id, one of them uses a copy of the other's data directory.
     pub process: u64,
     /// True if the server knows of a leader.
     pub has_leader: bool,
@@ -218,9 +219,11 @@ pub struct Hello {
     pub recoveries: Vec<Recovery>,
     /// True if the server is a member of a cluster, or is starting one.
     pub is_member: bool,
-    /// The number of servers that the server expects before a cluster is started.
+    /// The server's `bootstrap_expect` setting: how many servers must be present to start a
+    /// cluster.
     pub bootstrap_expect: u32,
-    /// The Raft ids of the servers without a cluster that the server knows of, including its own.
+    /// The Raft ids of the servers that could start a new cluster together: this server, and each
+    /// server known to it that has no cluster yet and the same `bootstrap_expect`.
     pub candidates: BTreeSet<u64>,
 }
 

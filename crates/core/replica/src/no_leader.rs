@@ -16,7 +16,7 @@ pub enum NoLeaderCause {
     Electing,
     /// The cluster does not accept this server.
     Refused(Refusal),
-    /// This server has no data, and may not start a cluster.
+    /// This server has no data, but must not start a new cluster because one may already exist.
     Obstacle(Obstacle),
     /// No server has `bootstrap_expect` set.
     NoExpectation,
@@ -29,19 +29,20 @@ pub enum NoLeaderCause {
     },
     /// Fewer servers have been found than `bootstrap_expect` requires.
     TooFew {
-        /// The number that this server expects.
+        /// The number of servers that this server's `bootstrap_expect` requires.
         expected: u32,
         /// The names of the servers that have been found.
         found: Vec<String>,
     },
 }
 
-/// The voters that do not answer, so that the others have no majority.
+/// The voters that are unavailable when too few remain for a majority.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MissingVoters {
     /// The name of this server.
     pub own: String,
-    /// The names and addresses of the voters that do not answer, and could be started again.
+    /// The names and addresses of the voters that do not answer. They are not known to have lost
+    /// their data, so restarting them may restore the majority.
     pub silent: Vec<(String, String)>,
     /// The names of the voters in `silent` that still answer gossip, and still have their data.
     pub gossiping: Vec<String>,

@@ -16,11 +16,12 @@ use crate::message::Hello;
 /// longest time is forgotten.
 const SERVERS_MAX: usize = 256;
 
-/// If the accepted process is still heard this long after another one with its Raft id introduced
-/// itself, both are running. The last messages of a process that has exited arrive sooner.
+/// Used when a second process appears with the Raft id of a known server. If the first process
+/// still sends messages this long afterwards, both are running. Messages that were in flight from
+/// an exited process would have arrived sooner.
 const DUPLICATE_AFTER: Duration = Duration::from_secs(1);
 
-/// The process of each server, by Raft id.
+/// Records, for each Raft id, the one server process whose messages are accepted.
 #[derive(Debug, Default)]
 pub(crate) struct Processes {
     accepted: SortedMap<u64, Process>,
@@ -29,31 +30,33 @@ pub(crate) struct Processes {
 #[derive(Debug)]
 struct Process {
     id: u64,
-    /// The address of the process, or empty until it has introduced itself.
+    /// The address of this server process, or empty until its `Hello` message has arrived.
     address: String,
     heard_at: Duration,
-    /// Another process with the same Raft id, and when it introduced itself.
+    /// The arrival time and the `Hello` message of a second process that claims the same Raft id.
     duplicate: Option<(Duration, Hello)>,
 }
 
-/// The decision about a second process that introduced itself with the Raft id of an accepted one.
+/// The explanation for a second process that claims the Raft id of a known server from another
+/// address.
 #[derive(Debug, PartialEq)]
 pub(crate) enum DuplicateVerdict {
-    /// The earlier process is gone: the server has moved.
+    /// The process at the old address has gone silent, so the server has moved to the new address.
     Moved(Hello),
-    /// Both processes are running, with copies of one data directory. The string is the address of
-    /// the earlier process.
+    /// The original process is still running, so the second one uses a copy of its data directory.
+    /// The string is the address of the original process.
     Copy(Hello, String),
 }
 
 impl Processes {
-    /// Records a message from a server. Returns false if the message must be ignored, because
-    /// another process is accepted for that Raft id.
+    /// Records that a message has arrived from a server. Returns false if the message must be
+    /// ignored, because the sender's Raft id is taken by a different process.
     pub fn hear(&mut self, server: u64, process: u64, now: Duration) -> bool {
         match self.accepted.get_mut(&server) {
             Some(known) if known.id == process => known.heard_at = now,
-            // While a second process waits, its messages are ignored even if the first one is gone,
-            // because `decide` has yet to report its new address.
+            // Ignore other processes while the known one is still sending. Also ignore them while a
+            // duplicate is pending, even if the known process has gone silent, because `decide`
+            // must first report the duplicate's address.
             Some(known) if now < known.heard_at + GONE_AFTER || known.duplicate.is_some() => {
                 return false;
             }
@@ -67,7 +70,8 @@ impl Processes {
         self.accepted.get(&server).map(|known| known.heard_at)
     }
 
-    /// Returns the id of a server's process, if that server was heard recently.
+    /// Returns the random id that a server chose at startup, if the server has sent a message
+    /// recently.
     pub fn heard(&self, server: u64, now: Duration) -> Option<u64> {
         let known = self.accepted.get(&server);
         known
@@ -75,8 +79,9 @@ impl Processes {
             .map(|known| known.id)
     }
 
-    /// Processes an introduction. `is_direct` is false if another server has relayed it. Returns
-    /// false if the process is not accepted yet, because an earlier one was heard recently.
+    /// Handles a `Hello` message, in which a server process describes itself. `is_direct` is false
+    /// if another server has relayed the message. Returns false if the process is not accepted yet,
+    /// because a different process with the same Raft id has sent messages recently.
     pub fn introduce(&mut self, hello: &Hello, is_direct: bool, now: Duration) -> bool {
         let server = hello.server.raft_id;
         let address = hello.server.address.as_str();
@@ -121,8 +126,9 @@ impl Processes {
         );
     }
 
-    /// Decides for each waiting process whether its server has moved or was copied. A process keeps
-    /// waiting while that is not clear yet.
+    /// Settles each case in which two processes claim one Raft id: either the server has moved to a
+    /// new address, or its data directory was copied. A case that is not clear yet is left for a
+    /// later call.
     pub fn decide(&mut self, now: Duration) -> Vec<DuplicateVerdict> {
         let mut decided = Vec::new();
         for known in self.accepted.values_mut() {

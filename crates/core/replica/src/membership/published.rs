@@ -16,13 +16,16 @@ use crate::no_leader::NoLeaderCause;
 /// long. A normal election finishes sooner, and is not reported.
 const REPORT_NO_LEADER_AFTER: Duration = Duration::from_secs(5);
 
-/// The facts about membership that the replica last passed to its driver.
+/// The facts about membership that the replica last reported to its driver (the code that runs the
+/// replica and does its I/O).
 #[derive(Debug, Default)]
 pub(crate) struct DriverState {
-    /// The Raft ids and addresses of the servers that the driver keeps connections to.
+    /// The Raft ids and addresses of the servers that the network layer was last told to stay
+    /// connected to.
     pub(super) connected: Vec<(u64, String)>,
     names: MemberNames,
-    /// True once the driver has received this server's introduction.
+    /// True once the network layer has been given this server's `Hello` message, which it sends
+    /// first on every new connection.
     pub(super) is_introduced: bool,
     /// The cluster of this server.
     cluster: Option<ClusterTag>,
@@ -35,7 +38,7 @@ pub(crate) struct DriverState {
 }
 
 impl DriverState {
-    /// True if the driver keeps connections to exactly these servers.
+    /// True if the network layer was last told to stay connected to exactly these servers.
     pub(super) fn is_connected_to(&self, servers: &SortedMap<u64, &str>) -> bool {
         let connected = self
             .connected
@@ -44,7 +47,8 @@ impl DriverState {
         connected.eq(servers.iter().map(|(id, address)| (*id, *address)))
     }
 
-    /// Records this server's cluster tag, and returns it if the driver does not know it yet.
+    /// Records the gossip tag that says which cluster this server belongs to. Returns the tag if it
+    /// has changed, so that the caller can announce it.
     pub fn changed_cluster(&mut self, tag: ClusterTag) -> Option<ClusterTag> {
         if self.cluster == Some(tag) {
             return None;

@@ -18,7 +18,7 @@ pub(crate) struct RefusedServers {
     by_id: SortedMap<u64, RefusedServer>,
 }
 
-/// A server that does not belong here.
+/// A server that this one has refused to accept, for example because it is from another cluster.
 #[derive(Debug)]
 struct RefusedServer {
     process: u64,
@@ -48,8 +48,9 @@ impl RefusedServers {
         is_new
     }
 
-    /// Returns the refusal messages for servers that cannot work out the reason by themselves. A
-    /// message may be lost, so each is repeated for some time.
+    /// Returns the `Refuse` messages that tell refused servers why they are not accepted. Only
+    /// servers that cannot work out the reason by themselves get one. A message may be lost, so
+    /// each is repeated for some time.
     pub fn refusals(&self, now: Duration) -> Vec<(u64, MessageBody)> {
         if self.by_id.is_empty() {
             return Vec::new();
@@ -74,7 +75,8 @@ impl RefusedServers {
     }
 }
 
-/// True for a refusal whose reason the refused server cannot see by comparing the introductions.
+/// True if the refused server must be told this reason in a message. It can work out the other
+/// reasons by comparing its own `Hello` message with this server's.
 fn must_be_sent(refusal: &Refusal) -> bool {
     matches!(
         refusal,

@@ -20,7 +20,8 @@ use crate::disk_health::DiskHealth;
 use crate::leader::Leader;
 use crate::membership::GONE_AFTER;
 
-/// A member is marked unhealthy only at this interval, so that one late message seldom counts.
+/// The interval between the health checks that can mark a member as unhealthy. Checking more often
+/// would let a single late message make a member unhealthy too easily.
 const HEALTH_EVERY: Duration = Duration::from_secs(1);
 /// A server that is silent for this time is removed, if another one has replaced it.
 const REMOVE_AFTER: Duration = Duration::from_secs(60);
@@ -182,8 +183,8 @@ pub(super) fn dead_member(replica: &ReplicaState, members: &Members, now: Durati
             return Some(*voter);
         }
     }
-    // A learner must also have stopped sending. One that still introduces itself would be added
-    // again at once.
+    // Remove an unresponsive learner only if it has also stopped sending messages of any kind. If
+    // it still sent `Hello` messages to ask to join, it would be added again at once.
     members
         .learners
         .iter()
@@ -202,9 +203,11 @@ fn is_long_ago(contact_at: Option<Duration>, now: Duration) -> bool {
     now >= contact_at.unwrap_or_default() + REMOVE_AFTER
 }
 
-/// Raises the level to the highest that the members and the `added` servers support. Call it only
-/// while no change of the members is under way, and before the change that adds those servers. A
-/// new cluster then has its level before it has a second member, and before its first write.
+/// Raises the cluster's level (the newest data format that it may write) to the highest one that
+/// all members and all `added` servers support.
+///
+/// Call this only while no membership change is under way, and before the change that adds those
+/// servers. A new cluster then has its level before its second member and before its first write.
 pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: &[ServerRow]) {
     if level(replica) >= LEVEL_MAX {
         return;
@@ -214,7 +217,8 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
         .hello()
         .map_or(0, |hello| hello.bootstrap_expect);
     let servers = members.voters.len() + members.learners.len() + added.len();
-    // While a new cluster still waits for a server, that server may support only a lower level.
+    // Do not enable a newer data format while a new cluster still waits for an expected server.
+    // That server may run an older version that cannot read the format.
     let has_expected_servers = !added.is_empty() && servers >= expected as usize;
     let is_complete = replica.role.is_leader || has_expected_servers;
     let Some(common) = common_level(replica, members, added) else {
@@ -224,7 +228,9 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
         return;
     }
 
-    // Only a leader that already accepts writes needs the new level before the entry is applied.
+    // A leader that already accepts writes must use the newer data format at once, because those
+    // writes will follow the `Level` entry in the log. Otherwise it is enough to wait until that
+    // entry is applied.
     if replica.role.is_leader {
         replica.leadership.tasks.state.level = common;
     }
@@ -277,33 +283,36 @@ pub(super) fn commands(replica: &mut ReplicaState) -> Vec<Command> {
     commands
 }
 
-/// The highest level that all members and all `added` servers support. Returns `None` if the level
-/// of a member is not known yet.
+/// The newest data format that all members and all `added` servers support. Returns `None` if it is
+/// not yet known what one of the members supports.
 fn common_level(replica: &ReplicaState, members: &Members, added: &[ServerRow]) -> Option<Level> {
     let ids = members.voters.iter().chain(&members.learners);
     let member_levels = ids.map(|id| member_level(replica, *id));
     let added_levels = added.iter().map(|row| Some(row.level));
-    // `None` sorts before every level, so one unknown member makes the minimum unknown.
+    // `None` sorts before every `Some`, so the minimum is `None` if any member's supported format
+    // is unknown.
     let lowest = member_levels.chain(added_levels).min().flatten()?;
     Some(lowest.min(LEVEL_MAX))
 }
 
-/// The highest level that one member supports, if that is known.
+/// The newest data format that the member with this Raft id supports, if that is known.
 fn member_level(replica: &ReplicaState, id: u64) -> Option<Level> {
     let row = match replica.membership.hello() {
-        // After an upgrade, the state still contains the old row of this server.
+        // For this server, use its own `Hello`. Just after an upgrade of Tribune, the replicated
+        // state still describes the old version.
         Some(hello) if hello.server.raft_id == id => &hello.server,
         _ => replica.log.view().server(id)?,
     };
-    // A member that was rolled back to an older version introduces itself with a lower level
-    // before its row in the state can change.
+    // After a member is rolled back to an older version, its `Hello` message reports an older data
+    // format before the replicated state does. So take the older of the two formats.
     match replica.membership.met.level_of(id) {
         Some(introduced) => Some(introduced.min(row.level)),
         None => Some(row.level),
     }
 }
 
-/// The level at which the next entry will be applied, including a raise that is only proposed.
+/// The newest data format that the next log entry may use. This includes a format upgrade that has
+/// been proposed but not applied yet.
 pub(super) fn level(replica: &ReplicaState) -> Level {
     replica
         .leadership

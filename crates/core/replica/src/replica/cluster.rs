@@ -18,8 +18,8 @@ use crate::fatal::Fatal;
 use crate::foreign_servers::Refusal;
 use crate::leader::node_reconciliation::PoolStatus;
 
-/// Collects the facts for a server that is still looking for its cluster. Returns `None` if the
-/// server already has members or a leader.
+/// Collects what a server without a cluster needs to know to decide whether to join or start one.
+/// Returns `None` if this server already knows the Raft members or a leader.
 fn formation<'a>(replica: &'a ReplicaState, members: &Members) -> Option<ClusterDiscovery<'a>> {
     if !members.is_empty() || replica.log.consensus.leader() != 0 {
         return None;
@@ -33,8 +33,8 @@ fn formation<'a>(replica: &'a ReplicaState, members: &Members) -> Option<Cluster
     })
 }
 
-/// The cluster that this server wants to belong to. While a new server copies its leader's data, it
-/// keeps asking for the leader's cluster, so that no other cluster accepts it.
+/// Returns the cluster that this server wants to belong to. A new server that is still copying its
+/// leader's data names that leader's cluster, so that no other cluster adds the server.
 pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster {
     if let Some(forming) = formation(replica, members) {
         return forming.wanted_cluster();
@@ -80,8 +80,9 @@ pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
             ClusterTag::Of(cluster)
         };
     }
-    // The state has no cluster id yet in a cluster that is forming, and on a member that is still
-    // copying the data. Neither counts as empty.
+    // `Empty` means that this server has not joined or started any cluster. A missing cluster id
+    // does not prove that: the id is also missing while a cluster forms, and while a new member
+    // copies the data.
     let is_empty = members.is_empty() && replica.log.consensus.leader() == 0;
     if is_empty {
         ClusterTag::Empty
@@ -116,9 +117,10 @@ fn is_young(replica: &ReplicaState) -> bool {
         .is_some_and(|root| bootstrap::is_young(root.not_before_s, clock.wall_ms, clock.now()))
 }
 
-/// Puts a new cluster in standby if any of its servers has met another cluster's servers in the
-/// pool, or asks for standby. It does not matter whether the other servers still run: they have the
-/// data, and may come back.
+/// Puts a new cluster in standby, a mode in which it accepts no writes except restores. This
+/// happens if one of its servers was started with `start_in_standby`, or has seen servers of
+/// another cluster in the gossip pool. Those servers count even if they are down, because they hold
+/// the existing data and may come back.
 pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
     let tasks = &replica.leadership.tasks;
     let view = replica.log.view();
@@ -146,7 +148,8 @@ fn is_unused(replica: &ReplicaState) -> bool {
     if has_user_data(view, None) {
         return false;
     }
-    // In a young cluster, configuration entries may come from `config_entries.bootstrap`.
+    // If the cluster is only a few minutes old, do not count configuration entries as user data.
+    // They may come from the `config_entries.bootstrap` setting.
     is_young(replica) || view.entries().count() == 0
 }
 
@@ -194,7 +197,7 @@ fn has_user_data(view: &View, moving: Option<u64>) -> bool {
         || has_prepared_queries(view)
 }
 
-/// True if Tribune itself has registered this node with all of its services and checks.
+/// True if this node and all of its services and checks were registered by Tribune, not by a user.
 fn is_automatic_node(view: &View, node: &NodeName) -> bool {
     let catalog = view.catalog();
     let is_server = view.servers().any(|row| row.name == *node);
@@ -214,9 +217,9 @@ fn has_prepared_queries(view: &View) -> bool {
     matches!(queries, Body::Prepared(Ok(rows)) if !rows.is_empty())
 }
 
-/// Stops a server that has just started a cluster without data of users, if the gossip pool
-/// contains an established cluster. This happens when the first server has lost its disk, and did
-/// not know the other servers when it restarted.
+/// Stops this server if its own cluster is new and holds no user data, while the gossip pool
+/// contains an established cluster. This happens when the server that bootstrapped the established
+/// cluster loses its disk, and restarts without knowing the other servers.
 ///
 /// # Errors
 /// Returns `Fatal::GivesWay` if this server must stop, drop its data and join the other cluster.
@@ -227,10 +230,12 @@ pub(super) fn give_way(
 ) -> Result<(), Fatal> {
     let own_id = replica.config.id;
     let consensus = &replica.log.consensus;
-    // Without another voter, nobody else relies on this server's entries or can add any.
+    // The only voter can safely drop its log, because no other server relies on its entries or can
+    // add any.
     let is_alone = members.voters == [own_id] && !members.is_changing() && consensus.is_elected();
     let is_dispensable = is_alone || members.learners.contains(&own_id);
-    // Wait for the whole pool, because the first server that gossip finds may be a foreign one.
+    // Decide only once all members of the gossip pool are known. The first server that gossip finds
+    // may belong to an unrelated cluster, which this server must not join.
     let decides = is_dispensable && replica.leadership.tasks.pool.is_complete;
     let (ClusterTag::New(cluster), Some(hello)) = (tag, replica.membership.hello()) else {
         return Ok(());
@@ -249,8 +254,9 @@ pub(super) fn give_way(
     }
 }
 
-/// Stops a server that failed while a cluster was forming, if the others have formed one without
-/// it. This can happen only if there are more empty servers than `bootstrap_expect`.
+/// Stops this server if it dropped out while a cluster was forming, and the other servers have
+/// since formed one without it. This can happen only if more servers started without data than
+/// `bootstrap_expect` requires.
 ///
 /// # Errors
 /// Returns `Fatal::GivesWay` if this server must stop, drop its data and join the other cluster.
@@ -270,8 +276,8 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
             .learners
             .iter()
             .any(|id| log.consensus.has_entries(*id, u64::MAX));
-    // A server that is not alone may just be a member that lags behind. It gives up only once the
-    // other cluster's leader has refused it.
+    // If `is_alone` is false, this server may be a valid member of the cluster that has formed, and
+    // merely lag behind. So it drops its data only after that cluster's leader has refused it.
     let is_refused = membership.refused_by == Some(Refusal::Unformed)
         && !(log.follows() && membership.is_alive(log.consensus.leader(), replica.clock.now()));
     if !is_alone && !is_refused {
@@ -292,8 +298,9 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
     })
 }
 
-/// The number of servers in this server's cluster. A learner does not count if it announces another
-/// cluster: it was accepted while it had no data, and may have joined that cluster instead.
+/// The number of servers in this server's cluster. A learner does not count if its gossip tag names
+/// a different cluster. It was added before it had any data, and may have joined that cluster
+/// instead.
 pub(super) fn own_servers(replica: &ReplicaState) -> usize {
     let members = replica.log.members();
     let view = replica.log.view();

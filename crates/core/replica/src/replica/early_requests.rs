@@ -16,10 +16,11 @@ use crate::message::LeaderRequest;
 /// senders repeat them later.
 const READS_MAX: usize = 1024;
 
-/// The requests of other servers that wait until this newly elected leader is ready.
+/// Holds requests from other servers until this newly elected leader is ready to serve them.
 #[derive(Debug, Default)]
 pub(super) struct EarlyRequests {
-    /// Forwarded writes and signals, each with its sender's Raft id and its time of arrival.
+    /// Forwarded requests (writes, session renewals and the like), each with its sender's Raft id
+    /// and its time of arrival.
     requests: Vec<(u64, Duration, LeaderRequest)>,
     bytes: usize,
     /// Read index requests, each with its sender's Raft id.
@@ -59,8 +60,8 @@ impl EarlyRequests {
         std::mem::take(&mut self.reads)
     }
 
-    /// Removes and returns the forwarded writes and signals. The time that each has waited is
-    /// deducted from its `remaining_ms`.
+    /// Removes and returns the forwarded requests. The time that each has waited here is deducted
+    /// from its `remaining_ms`.
     pub fn take(&mut self, now: Duration) -> impl Iterator<Item = (u64, LeaderRequest)> + use<> {
         self.bytes = 0;
         std::mem::take(&mut self.requests).into_iter().map(

@@ -17,7 +17,8 @@ use crate::message::{LeaderAnswer, LeaderRequest, LeaderResponse, MessageBody, Q
 use crate::request_types::{ClusterError, LeaderWork, RequestId, Signal, SignalOutcome};
 
 /// Starts a request from a client of this server, and forwards it if another server leads. `origin`
-/// is set if the request comes from a client agent, which has already given it an identity.
+/// is the id by which retries of the request are recognized. It is set only if a client agent has
+/// sent the request, and so has already assigned that id.
 pub(super) fn request(
     replica: &mut ReplicaState,
     request: RequestId,
@@ -27,8 +28,9 @@ pub(super) fn request(
 ) {
     let is_local = matches!(work, LeaderWork::Signal(Signal::Members { is_stale: true }));
     if replica.leads() || is_local {
-        // An origin lets the request be repeated after a change of leader. The only server of a
-        // cluster never loses its leadership, so it needs none.
+        // Give the request an `Origin`, a unique id that lets it be retried after a change of
+        // leader without being applied twice. The only server of a cluster never loses its
+        // leadership, so it skips this.
         let origin = match origin {
             None if replica.log.consensus.has_peers() => Some(replica.requests.forwarding.begin()),
             origin => origin,
@@ -46,8 +48,9 @@ pub(super) fn request(
     }
 }
 
-/// Sends the waiting writes and signals to the leader, in a form that its version can read.
-/// The form is chosen only now, because the leader may be unknown when a request arrives.
+/// Sends the waiting requests to the leader, adapting each so that the leader's version of Tribune
+/// can decode it. This cannot be done when a request arrives, because the leader may be unknown
+/// then.
 pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let now = replica.clock.now();
     if !replica.requests.forwarding.has_unsent()
@@ -84,8 +87,9 @@ pub(super) fn forward(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     }
 }
 
-/// The highest level that the leader is known to support. The leader's introduction is consulted
-/// too, because the state of a new member is empty until it has copied the data.
+/// The newest data format that the leader is known to support. Besides the replicated state, this
+/// consults the leader's `Hello` message, because a new member's state is empty until it has copied
+/// the data.
 pub(super) fn leader_level(replica: &ReplicaState) -> Level {
     let introduced = replica
         .membership
@@ -204,8 +208,8 @@ pub(super) fn serve(replica: &mut ReplicaState, from: u64, request: LeaderReques
             write(replica, pending);
         }
         LeaderWork::Signal(signal) => {
-            // A signal without an outcome gets no response, so its server sends it again to the
-            // next leader.
+            // If the request has started a transfer of leadership, send no response. The forwarding
+            // server then repeats the request to the next leader.
             if let Some(outcome) = carry_out_signal(replica, &signal) {
                 let response = LeaderResponse {
                     process,
@@ -238,8 +242,8 @@ fn respond(replica: &mut ReplicaState, to: u64, response: LeaderResponse) {
         .send(to, MessageBody::Response(Box::new(response)));
 }
 
-/// Carries out a signal on the leader. Returns `None` if the signal has started a transfer of
-/// leadership, whose outcome only the next leader can report.
+/// Carries out a request that the leader handles in memory, without a log entry. Returns `None` if
+/// the request has started a transfer of leadership, whose outcome only the next leader can report.
 fn carry_out_signal(
     replica: &mut ReplicaState,
     signal: &Signal,
@@ -255,8 +259,9 @@ fn carry_out_signal(
     };
     Some(Ok(match signal {
         Signal::TransferLeadership { term, to } => transfer::request(replica, *term, *to)?,
-        // While Consul's servers may give the locks to others, no session is renewed. The error is
-        // `NoLeader` because servers of all versions can decode it.
+        // Renew no session while Consul servers may be in charge, as during a migration, because
+        // they may give this cluster's locks to other clients. The error is `NoLeader` because
+        // servers of all versions can decode it.
         Signal::SessionRenew(_) if policy.is_superseded() => {
             return Some(Err(ClusterError::NoLeader));
         }
@@ -280,7 +285,8 @@ fn carry_out_signal(
             if is_settled {
                 SignalOutcome::Done
             } else {
-                // This outcome asks the agent to report again soon.
+                // For this request, `NotFound` is the agreed way to ask the agent to resend its
+                // report of synced keys soon.
                 SignalOutcome::NotFound
             }
         }

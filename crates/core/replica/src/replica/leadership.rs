@@ -41,15 +41,16 @@ impl Leadership {
 pub(super) struct MemberHealth {
     /// The time since which each healthy member has been healthy without interruption.
     stable_since: SortedMap<u64, Duration>,
-    /// The time at which each member last responded to this leader. The initial value is the time
-    /// of the member's last message of any kind, so that a new member, or a member of a new leader,
-    /// has time for its first response.
+    /// The time at which each member last responded to this leader. Until a member first responds,
+    /// this is the time of its last message of any kind. Otherwise a member would look failed right
+    /// after it has joined, or right after an election.
     pub answered_at: SortedMap<u64, Option<Duration>>,
     /// The time of the last health check that could mark members as unhealthy.
     pub checked_at: Duration,
     /// The members whose failure has already been reported to the operator.
     pub failed: SortedSet<u64>,
-    /// The members whose bad disk has already been reported to the operator.
+    /// The members whose full, stalled or unwritable disk has already been reported to the
+    /// operator.
     pub bad_disks: SortedSet<u64>,
 }
 
@@ -87,12 +88,16 @@ pub(super) struct Transfer {
     /// later time without waiting for the lease to expire, so the lease is not renewed in this
     /// term.
     pub term: u64,
-    /// The term in which another server is expected to take over because of a full disk.
+    /// The term in which this leader, short of disk space, expects another server to take over the
+    /// leadership.
     pub takeover_term: u64,
-    /// The time until which writes wait for the takeover in `takeover_term` instead of failing.
+    /// While this leader is short of disk space and expects to be replaced, writes wait until this
+    /// time instead of failing. The deadline is set once for each `takeover_term`.
     pub takeover_until: Duration,
-    /// The write delays of the members, which show whether another server's disk is faster.
+    /// How long each voter takes to store a log entry. This shows whether another server's disk is
+    /// faster than the leader's.
     pub delays: WriteDelays,
-    /// The earliest time at which a leader with little disk space measures the write delays again.
+    /// The earliest time at which a leader with little disk space may append another test entry to
+    /// measure the speed of the voters' disks.
     pub probe_due: Duration,
 }

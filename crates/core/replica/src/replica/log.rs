@@ -58,8 +58,8 @@ impl ReplicatedLog {
             members: members.clone(),
         };
         if members.is_empty() {
-            // A server without members votes only when it starts a cluster, and then for itself.
-            // Such a vote therefore shows that this server was the first member.
+            // A server that knows no Raft members votes only when it starts a cluster, and then for
+            // itself. So a stored vote for itself shows that this server was the first member.
             let starts_cluster = config.voters.is_empty() && hard_state.vote == config.id;
             members = if starts_cluster {
                 Members::of_voters(&[config.id])
@@ -84,7 +84,8 @@ impl ReplicatedLog {
         let entries: Vec<LogEntry> = entries.collect();
         let view = store.view();
         if let Some(clock) = &view.system().age_clock {
-            // Prefer the cluster's age clock. This machine may have started with a wrong date,
+            // Measure the saved lock delays against the cluster's running time, which the state
+            // records, instead of the wall clock. This machine may have started with a wrong date,
             // which must not expire any lock delay.
             lock_delays = LockDelays::saved(&view, running_ms_at_end_of_log(clock, &entries));
         }
@@ -138,8 +139,12 @@ impl ReplicatedLog {
         self.consensus.term_of(self.apply.at()) == Some(self.consensus.term())
     }
 
-    /// Returns the work of consensus that is due, after adding the state hash to heartbeats and the
-    /// lock delays to snapshot offers.
+    /// Returns Raft's pending work: entries to store or apply, confirmed reads, and messages to
+    /// send.
+    ///
+    /// Two things are added to the messages. Heartbeats get a hash of the state, so that servers
+    /// can detect divergence. Messages that offer a snapshot get the lock delays, which snapshots
+    /// do not contain.
     pub fn poll(&mut self, now: Duration) -> ConsensusOutput {
         let mut output = self.consensus.poll(self.apply.at());
         if output.messages.is_empty() {
@@ -179,9 +184,12 @@ impl ReplicatedLog {
     }
 }
 
-/// Returns the cluster's running time at the last of the unapplied `entries`, stopping at the first
-/// entry without a command. A server may not know that these entries are committed, but the time
-/// that they record has passed all the same.
+/// Returns how long the cluster had been running when the last of the unapplied `entries` was
+/// written, as `clock` counts it. The entries may not be known to be committed, but their
+/// timestamps still show that the time has passed.
+///
+/// Counting stops at the first entry without a command, because `clock` does not count the time
+/// across those entries.
 fn running_ms_at_end_of_log(clock: &AgeClock, entries: &[LogEntry]) -> u64 {
     let last = entries
         .iter()

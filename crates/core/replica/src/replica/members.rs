@@ -22,12 +22,14 @@ use crate::message::{Hello, MessageBody, ServerMessage};
 use crate::processes::DuplicateVerdict;
 use crate::request_types::{LeaderWork, MemberStatus, RequestId, Write};
 
-/// How often a server that wants to join, or that has no leader, introduces itself.
+/// How often a server that wants to join, or that has no leader, sends its `Hello` message to the
+/// servers that it knows.
 const HELLO_EVERY: Duration = Duration::from_millis(200);
 /// The interval at which a server compares its registration with the catalog.
 const REGISTER_EVERY: Duration = Duration::from_secs(2);
 
-/// Screens a message from another server. Returns false if the message must be ignored.
+/// Checks whether the sender of a message is a server that this one accepts. Returns false if the
+/// message must be ignored.
 pub(super) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool {
     let ReplicaState {
         membership,
@@ -38,11 +40,12 @@ pub(super) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool 
         ..
     } = replica;
     match &message.body {
-        // A server's own introduction always passes, because it decides whether the other messages
-        // of that process are accepted.
+        // Always let through a `Hello` that describes its own sender. It is needed to decide
+        // whether to accept that sender's other messages.
         MessageBody::Hello(hello) if hello.server.raft_id == message.from => true,
-        // The sender is ignoring this server, and returns its old introduction to ask for a new
-        // one. Even a foreign sender gets it, because two servers may be wrong about each other.
+        // The sender is ignoring this server, and has sent back this server's old `Hello` to ask
+        // for a fresh one. Answer even if the sender seems to belong to another cluster, because
+        // both servers may have outdated information.
         MessageBody::Hello(hello) if hello.server.raft_id == config.id => {
             if let Some(own_hello) = membership.hello() {
                 outbox.send(
@@ -64,10 +67,11 @@ pub(super) fn hear(replica: &mut ReplicaState, message: &ServerMessage) -> bool 
     }
 }
 
-/// Processes an introduction, which a server has sent itself or which a member has passed on.
+/// Processes a `Hello` message, which describes a server. It comes either from that server or from
+/// a member that has passed it on.
 ///
 /// # Errors
-/// Fails if the introduction shows that this server has outdated data and must stop.
+/// Fails if the message shows that this server has outdated data and must stop.
 pub(super) fn receive(
     replica: &mut ReplicaState,
     from: u64,
@@ -104,8 +108,9 @@ pub(super) fn receive(
             refuse(replica, &hello, refusal, effects);
             return Ok(());
         }
-        // This server's data is outdated, but its old cluster still has a leader. It is unknown
-        // which of the two clusters the clients use, so the server keeps running.
+        // The other server's cluster was recovered without this server, but the original cluster
+        // still has a leader too. Clients may be using either cluster, so this server keeps
+        // running.
         Comparison::Outdated(_) if leader != 0 => {
             refuse(replica, &hello, Refusal::Divided, effects);
             return Ok(());
@@ -154,7 +159,8 @@ fn refuse(replica: &mut ReplicaState, hello: &Hello, refusal: Refusal, effects: 
     }
 }
 
-/// Processes a refusal from another server, unless it is meant for another process.
+/// Processes a message in which another server refuses to accept this one. The message is ignored
+/// if `process` shows that it was meant for a different run of this server.
 ///
 /// # Errors
 /// Fails if this server was refused because of outdated data, and so must stop.
@@ -183,8 +189,9 @@ pub(super) fn refused(
     Ok(())
 }
 
-/// Decides about processes that claim the Raft id of another process, and repeats refusals that may
-/// have been lost.
+/// Handles each second process that claims a known Raft id: accepts it if the server has moved, and
+/// refuses it if it runs on a copied data directory. Also resends all recent `Refuse` messages,
+/// which may have been lost.
 fn resolve_duplicate_processes(
     replica: &mut ReplicaState,
     now: Duration,
@@ -192,8 +199,9 @@ fn resolve_duplicate_processes(
 ) {
     for duplicate in replica.membership.processes.decide(now) {
         match duplicate {
-            // The server has moved, and the leader will write its new address to the state. Until
-            // then, or if the leader itself has moved, only the introduction contains the address.
+            // The server has a new address, which the leader will write to the state. Until then,
+            // or if it is the leader's own address that has changed, only the `Hello` message
+            // contains the address, so keep the message.
             DuplicateVerdict::Moved(hello) => {
                 replica.membership.processes.introduce(&hello, true, now);
                 replica.membership.accept(hello, now);
@@ -208,11 +216,12 @@ fn resolve_duplicate_processes(
     }
 }
 
-/// Introduces this server, and changes the members if that is due.
+/// Does the periodic membership work: sends this server's `Hello` message to other servers, and
+/// changes the Raft members if that is due.
 ///
 /// # Errors
-/// Fails if this server must give way to another cluster, or if the `raft` crate refuses to start a
-/// cluster.
+/// Fails if this server must drop its data and join another cluster, or if the `raft` crate refuses
+/// to start a cluster.
 pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Result<(), Fatal> {
     let now = replica.clock.now();
     let view = replica.log.view().clone();
@@ -240,7 +249,8 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     cluster::give_way(replica, &members, tag)?;
     cluster::give_up_forming(replica, &members)?;
     let obstacle = cluster::obstacle(replica, &members);
-    // A server that has heard a leader belongs to its cluster, however long the snapshot takes.
+    // Do not start a cluster once a leader is known. This server then belongs to that leader's
+    // cluster, even though `members` stays empty until the leader's snapshot has arrived.
     if members.is_empty()
         && !has_leader
         && obstacle.is_none()
@@ -270,8 +280,9 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     Ok(())
 }
 
-/// Sends this server's introduction to the servers that it knows, for as long as it is not a member
-/// or has no leader. A member without a leader does this so that servers without data keep asking.
+/// Sends this server's `Hello` message to the servers that it knows, for as long as it is not a
+/// member or has no leader. A member without a leader does this so that servers without data do not
+/// forget it, and keep asking it to let them join.
 fn introduce_to_known_servers(
     replica: &mut ReplicaState,
     members: &Members,
@@ -354,8 +365,8 @@ fn whole_ms(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A new leader writes the first settings of the cluster, and then its own registration, as in
-/// Consul.
+/// Makes a new leader's first writes, in the same order as Consul: any initial cluster settings
+/// that are missing, and then the leader's own entry in the catalog.
 pub(super) fn begin_leading(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let members = replica.log.members().clone();
     change_members(replica, &members, replica.clock.now(), effects);
@@ -367,8 +378,8 @@ pub(super) fn begin_leading(replica: &mut ReplicaState, effects: &mut Vec<Effect
     replica.leadership.tasks.state.registered_through = replica.log.consensus.last_index();
 }
 
-/// The leader adds servers that introduced themselves, gives learners their vote, and removes those
-/// that leave.
+/// Updates the Raft members on the leader: adds servers that have asked to join, promotes learners
+/// to voters, and removes servers that are leaving.
 fn change_members(
     replica: &mut ReplicaState,
     members: &Members,
@@ -458,8 +469,8 @@ fn change_members(
     }
 }
 
-/// Returns the rows that members have announced in their introductions, where these differ from
-/// the rows in the state.
+/// Returns the server records that need updating, because a member's `Hello` message describes it
+/// differently than the replicated state does.
 fn changed_rows(replica: &ReplicaState, members: &Members, view: &View) -> Vec<ServerRow> {
     let mut rows: Vec<ServerRow> = Vec::new();
     if let Some(hello) = replica.membership.hello()
@@ -541,7 +552,8 @@ fn leaving(replica: &ReplicaState, members: &Members, now: Duration) -> Option<u
     leaving.find(|id| leave::works_without(members, running, *id).is_ok())
 }
 
-/// True unless the server has left the cluster and this process of it is not allowed to return.
+/// True if the server that sent `hello` may join: either it has never left the cluster, or the way
+/// in which it left allows it to return.
 fn may_join(view: &View, hello: &Hello) -> bool {
     let left = view.left_server(hello.server.raft_id);
     left.is_none_or(|left| left.may_return(hello.process))

@@ -127,7 +127,7 @@ impl Replica {
         self.state.requests.forwarding.process()
     }
 
-    /// The newest state.
+    /// The state after the last applied log entry.
     pub fn view(&self) -> &View {
         self.state.log.view()
     }
@@ -160,7 +160,9 @@ impl Replica {
             self.state.leadership.lease.revoke();
         }
         if let Some(by_ms) = self.state.clock.set_wall(wall_ms) {
-            // Only a jump ahead is recorded, because the age clock ignores a jump back by itself.
+            // A forward jump must be recorded so that it is not added to the cluster's running
+            // time, by which the age of rows is measured. A backward jump is never counted, so it
+            // needs no record.
             if by_ms > 0 {
                 self.state.leadership.tasks.writes.has_clock_jumped_ahead = true;
             }
@@ -255,8 +257,9 @@ fn receive(
         replica.role.heard_at = replica.clock.driver_now();
     }
     match message.body {
-        // A server that has just started does not know whose lease its vote would break, and a
-        // server without members does not know who may ask for a vote.
+        // Ignore vote requests in two cases. Just after this server has started, its vote could
+        // elect a new leader while the old leader's read lease is still valid. And while it knows
+        // no Raft members, it cannot tell who may ask for a vote.
         MessageBody::Raft(raft) if raft.kind.is_vote_request() && !replica.may_vote() => {}
         // The leader's commit index for this server covers only entries that this server has
         // acknowledged. If the log lacks them, the server was started with outdated data.
@@ -353,8 +356,9 @@ fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     replica.log.disk.update(now, role::disk_health(replica));
     replica.log.apply.lock_delays.expire(now);
     if replica.role.is_leader {
-        // Check for standby again, because it needs a level that the cluster may have reached only
-        // after the pool last changed.
+        // Check on every tick whether a new cluster must go into standby (stop accepting writes).
+        // Checking when the gossip pool changes is not enough, because the cluster may enable the
+        // data format that standby needs only later.
         cluster::stand_by_if_new(replica);
         let (leader, context) = replica.leader_context();
         leader.tick(context);
@@ -430,7 +434,8 @@ fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Resu
     Ok(())
 }
 
-/// Moves the queued writes of a leader to the log, as far as its limit allows.
+/// Moves the leader's queued writes to the log, up to the limit on entries that are not yet
+/// durable.
 fn propose_queued(replica: &mut ReplicaState) {
     if replica.leadership.tasks.writes.has_queued() && replica.leads() {
         let (leader, context) = replica.leader_context();
@@ -438,8 +443,9 @@ fn propose_queued(replica: &mut ReplicaState) {
     }
 }
 
-/// Asks Raft to confirm the waiting reads and to renew the lease. The lease uses the driver's
-/// clock, which keeps running during a suspension, so that it expires then too.
+/// Asks Raft to confirm the waiting reads and to renew the leader's read lease. The lease is timed
+/// with `driver_now`, which keeps running while the process is suspended, so that a suspension
+/// cannot prolong the lease.
 fn confirm_reads(replica: &mut ReplicaState, now: Duration) {
     let driver_now = replica.clock.driver_now();
     let leader = (replica.log.consensus.leader(), replica.log.consensus.term());
@@ -451,7 +457,8 @@ fn confirm_reads(replica: &mut ReplicaState, now: Duration) {
         .forwarding
         .set_leader(now, leader, replica.config.leader_wait);
 
-    // The lease is not renewed in a term in which a transfer of leadership has begun.
+    // Do not renew the leader's read lease once a transfer of leadership has begun in this term.
+    // The successor may take over at any time, without waiting for the lease to expire.
     let may_renew = replica.role.is_leader && replica.leadership.transfer.term != replica.role.term;
     if may_renew && replica.leadership.lease.is_renewal_due(driver_now) {
         let number = replica.requests.reads.next_number();

@@ -14,7 +14,8 @@ use crate::disk_health::DiskHealth;
 use crate::effect::{Effect, Notice};
 use crate::no_leader::{MissingVoters, NoLeaderCause};
 
-/// Publishes this server's cluster tag and the reason why it has no leader, if either has changed.
+/// Emits effects for two facts, each only if it has changed: the gossip tag that names this
+/// server's cluster, and the reason that clients are given for the lack of a leader.
 pub(super) fn publish(
     replica: &mut ReplicaState,
     members: &Members,
@@ -47,7 +48,8 @@ fn find_cause(
     members: &Members,
     obstacle: Option<Obstacle>,
 ) -> NoLeaderCause {
-    // An earlier refusal does not matter to a member, unless that member has been removed.
+    // If the cluster once refused to accept this server, report that as the cause only if the
+    // server has still not joined, or has been removed.
     let refusal_matters = members.is_empty() || replica.membership.is_removed;
     if refusal_matters && let Some(refusal) = &replica.membership.refused_by {
         return NoLeaderCause::Refused(refusal.clone());

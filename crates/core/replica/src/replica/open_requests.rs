@@ -14,7 +14,7 @@ use crate::forwarding::{ClientAnswer, Forwarding, READY_AFTER};
 use crate::message::{LeaderResponse, MessageBody};
 
 pub(super) struct OpenRequests {
-    /// The writes and signals that wait for the leader's answer.
+    /// The requests (writes, session renewals and the like) that wait for the leader's answer.
     pub forwarding: Forwarding,
     pub reads: Reads,
     /// Requests from other servers that arrived after this server was elected, but before it was
@@ -54,8 +54,8 @@ impl OpenRequests {
         answer.map(client_effect)
     }
 
-    /// Fails the requests whose deadline has passed, and sends the queries that cannot wait for
-    /// this server's state to a server that is further ahead.
+    /// Fails the requests whose deadline has passed. Queries that have waited too long for this
+    /// server to catch up with the log are sent to a server that is further ahead.
     pub fn tick(
         &mut self,
         now: Duration,
@@ -78,7 +78,8 @@ impl OpenRequests {
     }
 }
 
-/// Adds an effect for each answer. Most steps have none, and the check is cheaper than `extend`.
+/// Appends an `Effect` that delivers each answer to its client. `answers` is usually empty, and
+/// testing for that is cheaper than calling `extend`.
 pub(super) fn answer_clients(answers: Vec<ClientAnswer>, effects: &mut Vec<Effect>) {
     if !answers.is_empty() {
         effects.extend(answers.into_iter().map(client_effect));

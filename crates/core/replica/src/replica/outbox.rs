@@ -7,7 +7,7 @@ use crate::message::{MessageBody, ServerMessage};
 #[derive(Default)]
 pub(super) struct Outbox {
     pub messages: Vec<ServerMessage>,
-    /// The role that was last published to the driver.
+    /// The role that was last reported in an `Effect::Role`.
     role: Role,
 }
 
@@ -22,7 +22,7 @@ impl Outbox {
         });
     }
 
-    /// Tells the driver the role, if it has changed.
+    /// Emits an `Effect::Role` if this server's role has changed since the last call.
     pub fn publish_role(&mut self, role: Role, effects: &mut Vec<Effect>) {
         if self.role != role {
             self.role = role;

@@ -13,7 +13,8 @@ use crate::forwarding::OwnRequest;
 use crate::leader::LeaderContext;
 use crate::leader::disk_space::DiskSpace;
 
-/// Publishes the role if it has changed.
+/// Recomputes this server's `Role` (who leads, and how current the state is). If it has changed,
+/// passes it on to the threads that serve requests.
 pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     let ReplicaState {
         log: ReplicatedLog {
@@ -55,20 +56,22 @@ pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
 }
 
 /// True if the state is at least as new as any that clients may have seen before this server
-/// started, and contains a new leader's own registration.
+/// started. If this server is the leader, the state must also contain its own catalog entry, which
+/// reads expect to find.
 fn is_state_current(replica: &ReplicaState) -> bool {
     let log = &replica.log;
-    // Clients cannot have seen entries that a leader has since replaced, so this server only has
-    // to catch up as far as its present log reaches.
+    // After a restart, this server must apply the entries that it had on disk before it serves
+    // reads. A leader may have truncated some of them since. Clients never saw those, so do not
+    // wait for them.
     let recovered_index = log.apply.recovered_index.min(log.consensus.last_index());
     log.applied_own_term()
         && log.apply.at() >= recovered_index
         && log.apply.at() >= registered_through(replica)
 }
 
-/// The index of the last entry with which this leader registered itself, or 0 on a follower. Reads
-/// wait for this index. An earlier state may lack the leader's node, so the first reads in a new
-/// cluster would find nothing.
+/// The index of the last log entry with which this leader added itself to the catalog, or 0 on a
+/// follower. Reads wait until this index is applied. Otherwise the first reads in a new cluster
+/// could find an empty catalog.
 pub(super) fn registered_through(replica: &ReplicaState) -> u64 {
     if replica.role.is_leader {
         replica.leadership.tasks.state.registered_through
@@ -77,11 +80,13 @@ pub(super) fn registered_through(replica: &ReplicaState) -> u64 {
     }
 }
 
-/// True while this server is elected, but must not yet confirm the reads of other servers.
+/// True while this server is elected, but must not yet answer the read index requests of other
+/// servers.
 ///
-/// Raft would confirm them while a new cluster forms, before the leader's first entries can put the
-/// cluster in standby. The leader makes its own reads wait for a later index, but cannot do that
-/// for a follower, which would treat the later index as committed.
+/// The first entries of a new cluster's leader may put the cluster in standby (a mode without
+/// writes), and reads must see those entries. Raft alone would confirm reads before they are
+/// committed. The leader cannot simply answer with the index of those entries, because the follower
+/// would take that index as committed.
 pub(super) fn holds_reads(replica: &ReplicaState) -> bool {
     let consensus = &replica.log.consensus;
     if replica.leads() {
@@ -94,7 +99,7 @@ pub(super) fn holds_reads(replica: &ReplicaState) -> bool {
 ///
 /// The tasks start once the elected server has applied an entry of its own term and `is_idle` is
 /// true, which means that Raft knows what has been applied. Until then, Raft reports a pending
-/// membership change, which would keep the level from rising.
+/// membership change, and that would keep the leader from enabling a newer data format.
 pub(super) fn update_leadership(
     replica: &mut ReplicaState,
     is_idle: bool,

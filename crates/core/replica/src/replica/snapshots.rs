@@ -23,9 +23,10 @@ pub(super) struct Snapshots {
     pub compaction: Compaction,
     /// The snapshot that is being written.
     ordered: Option<SnapshotSource>,
-    /// The Raft id of the leader whose snapshot is being fetched, and that leader's offer.
+    /// The Raft id of the leader whose snapshot is being fetched, and the Raft message in which the
+    /// leader announced the snapshot.
     offer: Option<(u64, RaftMessage)>,
-    /// A fetched snapshot that waits until the disk has written the last batch.
+    /// A fetched snapshot that cannot be installed until the current write to the log has finished.
     fetched: Option<Box<RestoredState>>,
 }
 
@@ -137,11 +138,12 @@ pub(super) fn fetched(log: &mut ReplicatedLog, restored: Option<Box<RestoredStat
     }
 }
 
-/// Replaces the state with a fetched snapshot. This waits until the disk is idle, because a batch
-/// from before the snapshot must not be written to the log after it.
+/// Replaces the state with a fetched snapshot. Does nothing while a write to the log is in
+/// progress, because entries older than the snapshot must not reach the log after the snapshot is
+/// installed.
 ///
 /// # Errors
-/// Fails if the `raft` crate refuses the members.
+/// Fails if the `raft` crate rejects the snapshot's list of members.
 pub(super) fn install(log: &mut ReplicatedLog, effects: &mut Vec<Effect>) -> Result<(), Fatal> {
     if log.snapshots.fetched.is_none() || log.consensus.is_writing() {
         return Ok(());

@@ -24,8 +24,8 @@ pub(crate) struct ReplicaState {
 }
 
 impl ReplicaState {
-    /// True if this server is still the leader. Unlike `role.is_leader`, this takes the messages of
-    /// the current step into account, which may have deposed it.
+    /// True if this server is still the leader. This asks Raft, because `role.is_leader` is updated
+    /// later and misses a loss of leadership in the messages that were just processed.
     pub(super) fn leads(&self) -> bool {
         self.role.is_leader
             && self.log.consensus.is_elected()

@@ -17,7 +17,8 @@ pub(super) struct ElectionRecord {
     pub own_reason: Option<HandOver>,
     /// The term of the leader that asked this server to take over, and that leader's reason.
     takeover_request: Option<(u64, Option<HandOver>)>,
-    /// The Raft id of the previous leader, the cause of this server's election, and its time.
+    /// The Raft id of the previous leader, why this server was elected, and when it started to
+    /// lead.
     elected: (u64, ElectionCause, Duration),
 }
 
@@ -43,7 +44,8 @@ impl ElectionRecord {
         }
     }
 
-    /// Remembers the current leader, if there is one. Call this whenever the role is published.
+    /// Remembers the current leader, if there is one. Call this whenever this server's `Role` is
+    /// recomputed.
     pub fn follow(&mut self, leader: u64) {
         if leader != 0 {
             self.last_leader = leader;

@@ -16,32 +16,36 @@ use crate::effect::{Effect, Notice};
 use crate::leader::disk_space::DiskSpace;
 use crate::request_types::{HandOver, SignalOutcome};
 
-/// A leader does not hand over because of a bad disk until it has led for this long.
+/// A leader must have led for this long before a bad disk can make it hand over the leadership.
 const BAD_DISK_AFTER: Duration = Duration::from_secs(10);
-/// While another server takes over from a leader with a full disk, writes wait for this time.
-/// The takeover usually needs only a few tenths of a second.
+/// The longest time that writes wait, instead of failing, while another server takes over from a
+/// leader with a full disk. The takeover usually needs only a few tenths of a second.
 const TAKEOVER_MAX: Duration = Duration::from_secs(3);
 /// The leader gives up an operator's transfer after this number of election timeouts.
 const ELECTION_TIMEOUTS_MAX: u32 = 3;
 /// A server is doing better than a leader with a slow disk if it stores entries more than this many
 /// times as fast. Equally slow disks vary up to twofold between writes, so this leaves a margin.
 const BETTER_FACTOR: u32 = 4;
-/// A server keeps up if it stores an entry in fewer ticks than this, which is two seconds.
+/// A server's disk is fast enough for a leader if it stores a log entry in fewer ticks than this.
+/// 20 ticks are two seconds.
 const DELAY_TICKS_MAX: u32 = 20;
-/// A delay limit that accepts every server.
+/// A value for the `ticks_max` of `quick_successor` that accepts every server, however slow its
+/// disk.
 const ANY_DELAY: u32 = u32::MAX;
-/// A leader whose disk is almost full, but still stores entries, measures the disks at most this
-/// often, because each probe takes some of the remaining space.
+/// The minimum time between the test entries with which a leader on an almost full disk measures
+/// the speed of the voters' disks. Each test entry uses up some of the remaining space.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Handles an operator's request to replace the leader of `term`, either by the server `to` or by
-/// any server. Returns `None` if the transfer has started, so the next leader must answer.
+/// any server. Returns `None` if the transfer has started. The request then stays unanswered until
+/// it is repeated to the next leader.
 pub(super) fn request(
     replica: &mut ReplicaState,
     term: u64,
     to: Option<u64>,
 ) -> Option<SignalOutcome> {
-    // The request is repeated until it is answered, so it also reaches the server that took over.
+    // The operator's transfer request is repeated until it is answered, so it also reaches the new
+    // leader. There, report that the transfer is done.
     let is_done = match to {
         Some(to) => to == replica.config.id,
         None => term < replica.role.term,
@@ -75,7 +79,8 @@ fn successor(replica: &ReplicaState, to: Option<u64>) -> Option<u64> {
     })
 }
 
-/// The successor of a leader with a bad disk, if one is doing better and can be elected.
+/// Picks a successor for a leader with a bad disk. Returns `None` unless a server with a better
+/// disk exists and can be elected.
 fn successor_for_bad_disk(replica: &ReplicaState, reason: HandOver) -> Option<u64> {
     let delays = &replica.leadership.transfer.delays;
     let own_ticks = delays.ticks(replica.config.id);
@@ -83,7 +88,8 @@ fn successor_for_bad_disk(replica: &ReplicaState, reason: HandOver) -> Option<u6
     let has_space = |id| has_disk_space(replica, id);
     match reason {
         HandOver::StalledDisk => quick_successor(replica, better_ticks, |_| true),
-        // A disk that is almost full is not slow, so the successor only has to keep up.
+        // The leader's disk is short of space but not slow. So the successor needs free space and a
+        // reasonably fast disk, but need not be faster than the leader.
         HandOver::FullDisk if !replica.disk_space().is_blocked() => {
             quick_successor(replica, DELAY_TICKS_MAX, has_space)
         }
@@ -122,8 +128,8 @@ fn best_of(replica: &ReplicaState, is_allowed: impl Fn(u64) -> bool) -> Option<u
         .or_else(|| replica.log.consensus.best_successor(&is_allowed))
 }
 
-/// Records the free disk space. Writes for which there is no space are refused, unless another
-/// server is about to take over.
+/// Records the free disk space. Writes for which there is no space are refused. If another server
+/// is about to take over the leadership, they are queued for a short time instead.
 pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
     let now = replica.clock.now();
     let expects_takeover = replica.role.is_leader
@@ -145,8 +151,9 @@ pub(super) fn set_disk_space(replica: &mut ReplicaState, space: DiskSpace) {
         .writes
         .set_disk_space(space, now, until);
 
-    // Writes that are already in the log keep waiting at first, because space may be freed soon.
-    // They are given up only on a single server, since other servers could commit them without it.
+    // Clients whose writes are already in the log keep waiting at first, because space may be freed
+    // soon. They get an error only if the cluster has a single server. In a larger cluster, the
+    // other servers could still commit the writes.
     let is_late = space == DiskSpace::Unwritable || replica.log.consensus.has_stalled_disk();
     if space.is_blocked() && is_late && !replica.log.consensus.has_peers() {
         replica.leadership.tasks.writes.release_logged();
@@ -171,8 +178,9 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
     let to = match reason {
         Some((HandOver::Requested | HandOver::Leaves, to)) => successor(replica, to),
         Some((disk_problem, _)) => successor_for_bad_disk(replica, disk_problem),
-        // The reason for the transfer has passed, but the lease cannot be renewed in this term any
-        // more, so the transfer goes ahead.
+        // A transfer began in this term, but its cause (such as a full disk) has gone away. Finish
+        // it anyway: this leader may not renew its read lease for the rest of the term, because the
+        // chosen successor could take over at any time.
         None if has_begun => {
             quick_successor(replica, DELAY_TICKS_MAX, |id| has_good_disk(replica, id))
         }
@@ -197,8 +205,9 @@ pub(super) fn tick(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<
     }
 }
 
-/// Disks are compared by how they store an entry, but a leader with a blocked disk admits no write.
-/// So it appends an entry itself, unless its disk is already stuck on one.
+/// Appends a no-op entry, so that the leader can time how long each voter takes to store it. This
+/// is needed when the leader refuses client writes for lack of disk space, and so has no entries to
+/// time. Does nothing while the leader's disk is still writing an earlier entry.
 fn probe_disks(replica: &mut ReplicaState) {
     let consensus = &replica.log.consensus;
     let has_stored_all = consensus.last_index_of(replica.config.id) == consensus.last_index();
@@ -208,8 +217,9 @@ fn probe_disks(replica: &mut ReplicaState) {
     }
 }
 
-/// A leader with little space admits few writes, so the delay of one slow write may count forever.
-/// The leader measures again if only the delays keep a server with more space from taking over.
+/// Measures the speed of the voters' disks again, if only slow measurements keep a server with free
+/// space from taking over. A leader that is short of disk space accepts few writes, so one slow
+/// measurement might otherwise never be replaced.
 fn refresh_delays(replica: &mut ReplicaState, now: Duration) {
     let has_candidate =
         quick_successor(replica, ANY_DELAY, |id| has_disk_space(replica, id)).is_some();

@@ -8,8 +8,8 @@ use tribune_sorted::SortedMap;
 
 use crate::consensus::Consensus;
 
-/// A delay is remembered for this number of ticks, ten seconds, because a bad disk finishes some
-/// writes quickly.
+/// A voter's longest time to store an entry is remembered for this number of ticks (ten seconds). A
+/// bad disk finishes some writes quickly, so the latest write alone could make it look healthy.
 const REMEMBERED_TICKS: u32 = 100;
 
 /// How long each voter takes to store an entry, by Raft id.
@@ -17,7 +17,8 @@ const REMEMBERED_TICKS: u32 = 100;
 pub(super) struct WriteDelays(SortedMap<u64, WriteDelay>);
 
 impl WriteDelays {
-    /// Advances the measurement for every voter. Call this at each tick of a leader.
+    /// Updates the measurement of how long each voter takes to store a log entry. Call this at each
+    /// tick of a leader.
     pub fn tick(&mut self, consensus: &Consensus) {
         let members = consensus.members();
         self.0.retain(|id, _| members.contains(*id));
@@ -30,23 +31,26 @@ impl WriteDelays {
         }
     }
 
-    /// The longest recent write delay of a voter, including the wait for an entry that it lacks.
+    /// The longest time, in ticks, that a voter has recently taken to store a log entry. An entry
+    /// that the voter has not stored yet counts with the time that has passed so far.
     pub fn ticks(&self, id: u64) -> u32 {
         self.0.get(&id).map_or(0, WriteDelay::ticks)
     }
 }
 
-/// Measures the write delay of one voter by timing one entry at a time.
+/// Measures how long one voter takes to store log entries, by timing one entry at a time.
 #[derive(Debug, Default)]
 struct WriteDelay {
-    /// The index of the entry that is being timed. The log may not contain that entry yet.
+    /// The index of the next entry that the voter is expected to store. The timer runs from when
+    /// the leader's log contains this entry until the voter has stored it.
     awaited_index: u64,
     waited_ticks: u32,
-    /// The delay of the entry that was timed before. Unlike the longest delay, it is kept until
-    /// another entry is stored, so that an idle log does not make a slow disk look recovered.
+    /// How long the voter took to store the last entry that was timed. Unlike `longest_ticks`, this
+    /// value does not expire, so a slow disk does not look healthy just because nothing is being
+    /// written.
     previous_ticks: u32,
     longest_ticks: u32,
-    /// The number of ticks since the longest delay was seen.
+    /// The number of ticks since `longest_ticks` was last set.
     longest_age_ticks: u32,
 }
 

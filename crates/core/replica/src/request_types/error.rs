@@ -58,8 +58,8 @@ pub enum ClusterError {
     #[error("rate limit exceeded: try again later, or ask another server")]
     RateLimited,
     /// The disk cannot be written, but the write is already in the Raft log and may be applied
-    /// later. Other agents get [`ClusterError::LeadershipLost`], because older versions do not know
-    /// this error.
+    /// later. Client agents get [`ClusterError::LeadershipLost`] instead, because older versions of
+    /// Tribune do not know this error.
     #[error(
         "the write is not stored, and may still be applied: the data directory cannot be written \
          (see the server's log)"
@@ -69,8 +69,9 @@ pub enum ClusterError {
     /// [`ClusterError::UnknownRequest`].
     #[error(transparent)]
     Denied(#[from] tribune_state::acl::Denial),
-    /// The cluster accepts no writes for now. Nothing was written. Client agents get
-    /// [`ClusterError::NoLeader`], since earlier versions do not know this error.
+    /// The cluster is in standby, a mode in which it accepts no writes except restores. Nothing was
+    /// written. Client agents get [`ClusterError::NoLeader`] instead, because older versions of
+    /// Tribune do not know this error.
     #[error(
         "No cluster leader: this cluster is in standby, and accepts no writes. Run `tribune \
          status` to see why"

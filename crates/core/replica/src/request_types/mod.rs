@@ -46,11 +46,10 @@ pub struct Write {
     /// The caller, whose permissions the leader checks. The log entry stores only the accessor id
     /// of the caller's token.
     pub caller: Caller,
-    /// The client's address, for the rate limits of the server that receives the write. The address
-    /// is not forwarded to other servers.
+    /// The client's IP address, used for rate limiting. It is not forwarded to other servers.
     pub client: Option<IpAddr>,
-    /// A note for the history of the written keys. Servers of older versions cannot decode a write
-    /// that has a note.
+    /// The writer's address and reason, to be recorded in the history of the written keys. Servers
+    /// that run older versions of Tribune cannot decode a write in which this is set.
     pub note: Option<Box<WriteNote>>,
 }
 
@@ -62,8 +61,8 @@ pub struct WriteNote {
 }
 
 impl Write {
-    /// Rebuilds the options of a write from the stamp of its log entry, so that it can be proposed
-    /// again.
+    /// Rebuilds the options of a write from the metadata in its log entry (`stamp`), so that the
+    /// write can be proposed again.
     pub(crate) fn of_stamp(stamp: Stamp, caller: Caller) -> Write {
         let (source, address) = match stamp.source {
             Source::Client(address) => (Source::Http, Some(address)),
@@ -155,12 +154,13 @@ pub struct Read {
     /// The caller, whose permissions are resolved by the server that answers.
     pub caller: Caller,
     pub consistency: Consistency,
-    /// True if a client agent may answer from its local copy, even if `consistency` is not `Stale`.
+    /// True if a client agent may answer from its own cache, even if `consistency` is not `Stale`.
     pub is_cached: bool,
     /// Makes this a blocking query.
     pub wait: Option<Wait>,
-    /// The component that makes the read. The agent's own reads are exempt from the configured
-    /// limits, because they are needed to keep services correct.
+    /// The component that makes the read. An agent's anti-entropy reads are exempt from the
+    /// configured limits, because the agent needs them to keep its services and checks up to date
+    /// in the catalog.
     pub source: Source,
     /// The client's address, for the rate limits of the server that receives the read.
     pub client: Option<IpAddr>,
@@ -202,6 +202,6 @@ pub enum Consistency {
     Default,
     /// Answered by any server, however old its state is.
     Stale,
-    /// Answered by the leader after a quorum has confirmed it.
+    /// Answered by the leader after a quorum has confirmed that it is still the leader.
     Consistent,
 }

@@ -20,8 +20,8 @@ pub enum Priority {
     Watch,
     Write,
     /// A request that keeps services and locks correct: renewing or destroying a session, an
-    /// agent's check updates and the reads behind them, or a deregistration. No queue refuses these
-    /// requests. Each client waits for its answer, so the connection limits bound their number.
+    /// agent's anti-entropy reads and writes, or a deregistration. No queue refuses these requests.
+    /// Each client waits for its answer, so the connection limits bound their number.
     Essential,
 }
 

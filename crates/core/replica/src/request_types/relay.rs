@@ -13,11 +13,13 @@ use tribune_state::{NodeName, ServiceName};
 /// One step in relaying a request through the leader to the agent of another node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Relay {
-    /// Stores this request, or returns its answer. The caller asks again until there is an answer.
+    /// Leaves a request with the leader until the target node's agent fetches it. The caller
+    /// repeats `Ask` until the leader returns that agent's answer.
     Ask(RelayedRequest),
     /// Returns the unanswered requests for this node.
     Fetch(NodeName),
-    /// Stores a node's answer to the request with this id.
+    /// Gives the leader an agent's answer to a request that it has fetched. `id` identifies the
+    /// request.
     Answer {
         node: NodeName,
         id: uuid::Uuid,
@@ -36,7 +38,7 @@ pub struct RelayedRequest {
     pub work: NodeWork,
 }
 
-/// What the agent of the other node is asked to do.
+/// What a relayed request asks the agent on the target node to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum NodeWork {
     Maintain {

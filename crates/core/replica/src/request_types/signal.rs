@@ -35,37 +35,42 @@ pub enum Signal {
     },
     /// Stores an agent's counts of the permissions that tokens have used.
     ReportUsage(Box<UsageReport>),
-    /// Returns the permission usage that all agents have counted for the token with this accessor.
+    /// Returns each agent's counts of how often the ACL token with this accessor id has used each
+    /// permission.
     Usage(String),
     /// One step in relaying a request to the agent of another node.
     Relay(Box<Relay>),
     /// Returns how and when the current leader was elected.
     Election,
-    /// Stores which version of some keys a node has applied. The outcome `NotFound` asks the node
-    /// to send the report again soon.
+    /// Stores a node's report of which version of the KV keys it has synced, for example to files.
+    /// The outcome `NotFound` asks the node to send the report again soon.
     Report(Box<NodeReport>),
-    /// Returns one page of the nodes' reports about a key prefix, starting after the node `after`.
+    /// Returns one page of the reports in which nodes state which version of the keys under
+    /// `prefix` they have synced. The page starts after the node `after`.
     Reports {
         prefix: Key,
         after: NodeName,
     },
     /// Returns the nodes' reports that contain an error.
     Failures,
-    /// Stores the fingerprints of the tokens that an agent uses, so that a restore can check them.
+    /// Stores the fingerprints of the ACL tokens that an agent uses, so that restoring a backup can
+    /// keep the tokens that are still in use.
     ReportTokens(NodeName, Vec<u64>),
-    /// Returns the token fingerprints that all agents have reported.
+    /// Returns the fingerprints of the ACL tokens that any agent has reported using.
     Tokens,
     /// Stores the calls that a proxy of this service has received since its last report, by source.
     ReportTraffic(String, Vec<(String, Calls)>),
     /// Returns which services call which other services.
     Traffic,
-    /// Marks the agents' token reports as out of date until each agent sends a new one. The server
-    /// that receives this signal asks all agents to do so.
+    /// Marks the leader's record of which ACL tokens each agent uses as out of date, until that
+    /// agent sends `ReportTokens` again. The server that receives this request asks all agents to
+    /// do so.
     AskForTokens,
-    /// Returns the reported tokens, and the agents that have not reported since `AskForTokens`.
+    /// Returns the fingerprints of the ACL tokens that agents have reported using, and the agents
+    /// that have not sent `ReportTokens` since the last `AskForTokens`.
     TokenReports,
-    /// Stores a proxy's calls like `ReportTraffic`, but also their latencies and the calls that
-    /// failed in the proxy.
+    /// Stores a mesh proxy's call statistics. In addition to the counts in `ReportTraffic`, they
+    /// include latencies and the calls that failed in the proxy.
     ReportCalls(Box<CallReport>),
     /// Returns the calls between services like `Traffic`, but also their latencies, their history,
     /// and which pairs of services are failing.
@@ -73,7 +78,8 @@ pub enum Signal {
 }
 
 impl Signal {
-    /// Returns the format level that the cluster must have reached before it accepts this signal.
+    /// Returns the data format version that the cluster must have enabled before it accepts this
+    /// request. Servers that only support older formats do not know the request.
     pub(crate) fn level(&self) -> Level {
         match self {
             Signal::SessionRenew(_)
@@ -90,11 +96,12 @@ impl Signal {
         }
     }
 
-    /// Returns the permission that this signal needs, if any. `node_of_session` is only used for a
-    /// session renewal, whose permission depends on the session's node.
+    /// Returns the ACL permission that this request needs, if any. `node_of_session` is only used
+    /// for a session renewal, whose permission depends on the session's node.
     pub fn need<'a>(&'a self, node_of_session: &'a NodeName) -> Option<Need<'a>> {
         Some(match self {
-            // These signals need no permission, because their answers are filtered instead.
+            // These requests need no permission. Instead, whatever the caller may not read is
+            // removed from their answers.
             Signal::Failures | Signal::Traffic => return None,
             Signal::Calls(PairSelection::All | PairSelection::Failing) => return None,
             Signal::Calls(PairSelection::Service(service)) => Resource::Service.read(service),
@@ -115,23 +122,27 @@ impl Signal {
     }
 }
 
-/// The outcome of a signal.
+/// The result of a `Signal`, which is a request that the leader handles in memory, without a log
+/// entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum SignalOutcome {
-    /// The leader has carried out the signal.
+    /// The request has succeeded, and has no data to return.
     Done,
-    /// The session does not exist, or no server can take over.
+    /// The session to renew does not exist, or no server can take over the leadership. In reply to
+    /// `Signal::Report`, this asks the node to report again soon.
     NotFound,
     /// The members of the cluster.
     Members(Vec<MemberStatus>),
-    /// The permission usage that each agent has counted for a token.
+    /// Each agent's counts of how often one ACL token has used each permission.
     Usage(Vec<UsageReport>),
     /// The answer of another agent to a relayed request, or `None` if it has not answered yet.
     Relayed(Option<RelayedAnswer>),
-    /// The requests for an agent, oldest first.
+    /// The relayed requests that the leader holds for the fetching agent to carry out, oldest
+    /// first.
     Fetched(Vec<RelayedRequest>),
     Election(Election),
-    /// One page of the nodes' reports and, if there are more, the node after which to continue.
+    /// One page of the reports in which nodes state which version of the KV keys they have synced.
+    /// If there are more pages, the second field is the node after which to continue.
     Reports(Vec<HeldReport>, Option<NodeName>),
     Tokens(Vec<u64>),
     /// The calls of the last minute, for each pair of a destination and a source service.
@@ -143,10 +154,10 @@ pub enum SignalOutcome {
 /// What the leader knows about the tokens of agents.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct TokenReports {
-    /// The fingerprints in the last report of each agent.
+    /// The fingerprints of the ACL tokens that the agents last reported using.
     pub tokens: Vec<u64>,
-    /// The agents that have not reported since they were asked. The flag is true if the agent has
-    /// reported at some earlier time.
+    /// The agents that have not reported their ACL tokens since the last `Signal::AskForTokens`.
+    /// The flag is true if the leader has an older report from that agent.
     pub missing: Vec<(NodeName, bool)>,
 }
 

@@ -46,7 +46,8 @@ pub struct CountedAnswer {
     bytes: AtomicUsize,
 }
 
-/// The bytes of all answers of a cache that are still in use.
+/// The total size of a cache's answers. An evicted answer still counts until the last request drops
+/// it.
 #[derive(Debug, Default)]
 pub struct CacheSize(AtomicUsize);
 
@@ -107,9 +108,9 @@ impl Drop for CountedAnswer {
     }
 }
 
-/// The cache of answers. `S` is the type in which the driver shares an answer between requests.
-/// Answers grow as requests encode them, so their total size is tracked separately from their
-/// count.
+/// The cache of query results. `S` wraps a result so that requests can share it, possibly along
+/// with its encoded forms. Adding an encoded form makes a result larger, so the total size is
+/// tracked separately from the number of results.
 #[derive(Debug)]
 pub struct AnswerCache<S> {
     pub(super) answers: Cache<(Query, PermissionsId), Arc<S>, ANSWERS_MAX>,
@@ -140,8 +141,8 @@ impl<S: From<CountedAnswer> + AsRef<CountedAnswer>> AnswerCache<S> {
             .find(key, |cached| is_current(cached).then(|| cached.clone()))
     }
 
-    /// Records a read of the list with this prefix. Returns true if the list is unchanged since the
-    /// previous read. A list that changes between any two reads is not worth caching.
+    /// Records a read of the key list with this prefix. Returns true if the list is unchanged since
+    /// the previous read. A list that is different on every read is not worth caching.
     fn is_repeated(&mut self, prefix: &Key, index: Index) -> bool {
         let last = self.lists.find(prefix, |last| Some(*last));
         self.lists
@@ -187,7 +188,8 @@ pub(super) fn answer<S: ServerAccess>(
     };
     let Some(index) = index else {
         let answer = computed.unwrap_or_else(|| view.answer(query, permissions));
-        // A group of blocking queries may keep this query, so free its compiled filter.
+        // Free the query's compiled filter, which can be large. Otherwise it would stay in memory
+        // for as long as a blocking query waits.
         query.unload();
         return Arc::new(S::Shared::from(answer.into()));
     };
@@ -201,7 +203,8 @@ pub(super) fn answer<S: ServerAccess>(
             .is_none_or(|computed| has_same_rows(body, &computed.body))
     };
     if let Some(cached) = found.filter(is_same) {
-        // The cache may now hold a clone of this query, so free the compiled filter.
+        // Free the query's compiled filter, which can be large. The cache may hold a clone of the
+        // query that shares the filter, and would keep it in memory.
         query.unload();
         return cached;
     }

@@ -8,12 +8,13 @@ use super::answer_cache::{AnswerCache, CountedAnswer};
 use super::waiters::Waiters;
 use super::{Resolver, Role, ServerAccess, View};
 
-/// The data of a server that requests use. `W` wakes a blocking query.
+/// A single-threaded store for the server data that request handlers need. `W` is the type of the
+/// handle that wakes a blocking query.
 #[derive(Debug)]
 pub struct LocalServer<W> {
-    /// The time since the start, set by the driver.
+    /// The time since the server started. The test or the simulator sets it.
     pub now: Cell<Duration>,
-    /// The role, set by the driver.
+    /// The server's current role in the Raft group. The test or the simulator sets it.
     pub role: Cell<Role>,
     pub answers: RefCell<AnswerCache<CountedAnswer>>,
     /// The waiting queries.
@@ -27,7 +28,7 @@ pub struct LocalServer<W> {
 pub const LEADER_WAIT: Duration = Duration::from_secs(7);
 
 impl<W> LocalServer<W> {
-    /// A server with this state.
+    /// Creates a server whose reads see the state `view`.
     pub fn new(view: View) -> LocalServer<W> {
         LocalServer {
             acl: Resolver::default(),

@@ -32,7 +32,8 @@ pub use crate::request_types::{ClusterError, Consistency, Priority, Read, Wait, 
 /// Gives requests access to a server's data. The `server` crate implements this trait with locks
 /// for many threads, and the simulator implements it for a single thread.
 pub trait ServerAccess {
-    /// The form in which requests share an answer.
+    /// The type that wraps a query result so that several requests can share it through an `Arc`.
+    /// It may also cache the encoded forms of the result.
     type Shared: From<CountedAnswer> + AsRef<CountedAnswer>;
     /// Wakes a blocking query.
     type Waker;
@@ -49,9 +50,9 @@ pub trait ServerAccess {
     fn role(&self) -> Role;
     /// The maximum time that a request waits for a leader.
     fn leader_wait(&self) -> Duration;
-    /// The newest published state.
+    /// Returns the newest state that is visible to reads.
     fn view(&self) -> Arc<View>;
-    /// Publishes a state.
+    /// Makes `view` the state that subsequent reads see.
     fn set_view(&self, view: View);
     /// Accesses the answer cache. `access` must be quick.
     fn with_answers<T>(&self, access: impl FnOnce(&mut AnswerCache<Self::Shared>) -> T) -> T;
@@ -64,10 +65,11 @@ pub trait ServerAccess {
 pub enum Wakeup<S> {
     /// The new answer.
     Answer(Arc<S>),
-    /// The answer has changed, and the query must compute the new answer itself.
+    /// The answer has changed, but has not been computed yet. The woken query must compute it.
     Change,
     /// This server has stopped applying entries, or the query's permissions have changed. The query
-    /// starts again without waiting, since this server's state may be older than the client's.
+    /// must be run again from the beginning as a non-blocking read, because this server's state may
+    /// be older than what the client has seen.
     Restart,
 }
 
@@ -118,7 +120,8 @@ pub fn answer_query<S: ServerAccess>(server: &S, query: RemoteQuery) -> ServerMe
     } = request;
     let answer = decode_query(&query).ok().and_then(|(query, caller)| {
         let view = server.view();
-        // A denied query gets no answer. The other server then denies it based on its own state.
+        // If the ACL check fails, respond without a result. The server that forwarded the query
+        // then denies it based on its own state.
         let permissions = authorize(server, &view, &caller, &query).ok()?;
         let shared = answer_cache::answer(server, &view, &query, &permissions);
         // A cached answer carries the log position of an earlier state with the same rows, so the
@@ -180,8 +183,9 @@ pub fn announce<S: ServerAccess>(
 
     if server.acl().settings.is_enabled && events.iter().any(changes_permissions) {
         let groups = server.with_waiters(|waiters| waiters.affected(&[Event::Reset]));
-        // Check against the newest state, because a group's permissions may come from a newer state
-        // than the one that produced the events.
+        // Check the permissions of the waiting queries against the newest state, not against
+        // `view`. A query may have started after `view` was current, with permissions from a later
+        // state.
         let newest = server.view();
         let has_changed = |permissions| {
             !server

@@ -39,7 +39,8 @@ pub enum RateVerdict {
 pub struct RateLimit {
     per_s: f64,
     burst: f64,
-    /// The number of requests that the bucket allows right now. Negative after borrowing.
+    /// The number of requests that the bucket allows right now. It becomes negative when a client
+    /// that has stayed within its fair share is admitted although the bucket is empty.
     available: f64,
     refilled_at: Duration,
 }
@@ -89,9 +90,11 @@ pub struct RequestSender {
     pub address: Option<IpAddr>,
 }
 
-/// An ACL token or an address loses its share of a limit after this long without a request.
+/// A rate limit is divided equally among the active ACL tokens, and among the active addresses.
+/// Each counts as active until it has sent no request for this long.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(2);
-/// The maximum number of ACL tokens, and separately of addresses, that have a share of a limit.
+/// The maximum number of ACL tokens among which a rate limit is divided. The same maximum applies
+/// separately to client addresses.
 const SHARES_MAX: usize = 1 << 14;
 
 /// Divides a limit into equal shares, one for each active holder (an ACL token or an address).
@@ -102,8 +105,8 @@ struct Shares<K> {
 }
 
 impl<K: Ord> Shares<K> {
-    /// Returns a holder's refilled share of the limit `whole`, or `None` if there are too many
-    /// holders.
+    /// Returns the token bucket for the part of the limit `whole` that belongs to `holder` (an ACL
+    /// token or an address), refilled up to `now`. Returns `None` if too many holders are active.
     fn of(&mut self, holder: K, whole: &RateLimit, now: Duration) -> Option<&mut RateLimit> {
         if now >= self.cleaned_at + IDLE_TIME_MAX {
             self.cleaned_at = now;
@@ -120,7 +123,8 @@ impl<K: Ord> Shares<K> {
         let new_share = RateLimit::new(per_s, per_s / 2.0)?;
         let burst = new_share.burst;
 
-        // An existing share is resized, because the number of holders may have changed.
+        // Update the rate of an existing bucket too, because the number of clients that divide the
+        // limit may have changed.
         let share = self.by_holder.entry(holder).or_insert(new_share);
         share.per_s = per_s;
         share.burst = burst;
@@ -133,7 +137,8 @@ impl<K: Ord> Shares<K> {
 #[derive(Clone, Debug, PartialEq)]
 struct FairLimit {
     whole: RateLimit,
-    /// The shares by ACL token. A request without a known token is keyed by its address instead.
+    /// Each ACL token's equal part of `whole`. A request without a known token is counted under its
+    /// address instead.
     tokens: Shares<(Option<String>, Option<IpAddr>)>,
     addresses: Shares<Option<IpAddr>>,
 }
@@ -181,7 +186,9 @@ impl FairLimit {
     }
 }
 
-/// True if a sender may overdraw the limit `whole`, because it has stayed within its own shares.
+/// True if a client may exceed the overall limit `whole`, because other clients have used it up.
+/// The client must still be within the parts of the limit that are allotted to its ACL token and to
+/// its address.
 fn may_borrow(whole: &RateLimit, token_share: &RateLimit, address_share: &RateLimit) -> bool {
     let shares_with_other_tokens = token_share.per_s < whole.per_s;
     let shares_with_other_addresses = address_share.per_s < whole.per_s;
@@ -191,7 +198,8 @@ fn may_borrow(whole: &RateLimit, token_share: &RateLimit, address_share: &RateLi
     if shares_with_other_addresses && address_share.available < 1.0 {
         return false;
     }
-    // A sender that has the whole limit to itself has nobody to borrow from.
+    // If no other token or address is active, this client has used up the limit by itself, and may
+    // not exceed it.
     shares_with_other_tokens || shares_with_other_addresses
 }
 

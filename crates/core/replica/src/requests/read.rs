@@ -33,9 +33,11 @@ pub struct ReadRequest {
     read: Read,
     /// The caller's permissions, in the last state that was checked.
     permissions: Permissions,
-    /// True once the leader has been asked to confirm this read, or when it cannot be asked.
+    /// True if this read must not ask the leader again about an unknown ACL token. It is set once
+    /// the leader has been asked to confirm the read, or if the leader may be too old to decode the
+    /// query.
     is_confirmed: bool,
-    /// The log position of the newest state that this read has checked.
+    /// The log position of the newest state in which this read has looked for its answer.
     seen_at: LogIndex,
     ticket: Option<Ticket>,
 }
@@ -48,17 +50,19 @@ pub enum ReadStep<S> {
     /// Wait until [`Role::caught_up`] is true, but no longer than until this time. Then call
     /// [`ReadRequest::caught_up`].
     AwaitCaughtUp(Duration),
-    /// Send [`crate::Input::Read`] with this query to the replica, then call
+    /// The read needs the leader to confirm that this server's state is current. Send
+    /// [`crate::Input::Read`] with this encoded query to the replica, then pass the result to
     /// [`ReadRequest::confirmed`].
     Confirm(Bytes),
-    /// Call [`ReadRequest::park`].
+    /// The blocking query has no new answer yet. Call [`ReadRequest::park`] to register it, so that
+    /// a change wakes it.
     Park,
     /// Wait for the waker until this time at most, then call [`ReadRequest::woken`].
     Wait(Duration),
 }
 
 impl ReadRequest {
-    /// A read that arrives now.
+    /// Creates a read of `query` with the options in `read`. Call `begin` to start it.
     pub fn new(query: Query, read: Read) -> ReadRequest {
         ReadRequest {
             query,
@@ -70,16 +74,19 @@ impl ReadRequest {
         }
     }
 
-    /// Returns the first step.
+    /// Starts the read. The returned `ReadStep` holds the result, or tells the caller what to do
+    /// next.
     pub fn begin<S: ServerAccess>(&mut self, server: &S) -> ReadStep<S::Shared> {
-        // Read the role first: it changes only after its state was published, so `view` is at least
-        // as new as `role`.
+        // Read `role` before `view`. The replica updates them in the opposite order, so `view` is
+        // then at least as new as `role`.
         let role = server.role();
         let view = server.view();
-        // With a slow disk, the other servers can show entries that this one has not applied yet.
+        // Holding the lease is not enough. If this leader's disk is slow, followers may already
+        // have shown clients committed entries that the leader has not applied yet.
         let is_current = holds_lease(&role, server.now()) && view.at().0 >= role.committed;
-        // An older leader could not decode this query. No matching rows can exist yet, so this
-        // server answers by itself.
+        // The cluster has not yet enabled the data format that this query belongs to, so the leader
+        // may be too old to decode the query. No data in that format can exist yet either, so
+        // answer locally.
         if needs_higher_level(&self.query, &view) && role.caught_up {
             self.is_confirmed = true;
             return self.check(server, &view);
@@ -96,8 +103,9 @@ impl ReadRequest {
                 self.check(server, &view)
             }
             Consistency::Stale => ReadStep::AwaitCaughtUp(server.now() + server.leader_wait()),
-            // The query is included even on the leader. If it hands over because of a bad disk, the
-            // next leader has to answer.
+            // `confirm` attaches the encoded query even if this server is the leader. If a bad disk
+            // makes this server give up the leadership, the query can then be sent to the next
+            // leader.
             _ => self.confirm(server, &view),
         }
     }
@@ -109,8 +117,8 @@ impl ReadRequest {
         ReadStep::Confirm(encode_query(&self.query, &caller))
     }
 
-    /// Continues after [`ReadStep::AwaitCaughtUp`]. The read uses the current state, even if the
-    /// wait has timed out.
+    /// Resumes the read after [`ReadStep::AwaitCaughtUp`], the wait for a restarted server to catch
+    /// up with the log. The read uses the current state, even if that wait has timed out.
     pub fn caught_up<S: ServerAccess>(&mut self, server: &S) -> ReadStep<S::Shared> {
         self.check(server, &server.view())
     }
@@ -123,7 +131,8 @@ impl ReadRequest {
     ) -> ReadStep<S::Shared> {
         let is_stale = self.read.consistency == Consistency::Stale;
         let answer = match result {
-            // The replica published the confirmed entry before it sent this answer.
+            // By the time the replica confirms a read, `server.view()` already includes every entry
+            // that the read must see.
             Ok(ConfirmedRead::State(_)) => return self.check(server, &server.view()),
             Ok(ConfirmedRead::Answer(bytes)) => decode_answer(&bytes).ok(),
             Ok(ConfirmedRead::NoAnswer) => None,
@@ -131,8 +140,9 @@ impl ReadRequest {
             Err(error) => return ReadStep::Done(Err(error)),
         };
         match answer {
-            // The leader has no change for this blocking query yet, so it waits on this server.
-            // This server is far behind, so the query sees changes late, but it misses none.
+            // The leader's answer has nothing new for this blocking query, so the query waits for a
+            // change on this server. This server is far behind, so the query sees changes late, but
+            // it misses none.
             Some(answer) if self.wait().is_some_and(|wait| answer.index <= wait.index) => {
                 match authorize(server, &server.view(), &self.read.caller, &self.query) {
                     Ok(permissions) => self.permissions = permissions,
@@ -149,8 +159,9 @@ impl ReadRequest {
                     authorize(server, &server.view(), &self.read.caller, &self.query).err();
                 ReadStep::Done(Err(denial.map_or(ClusterError::AnswerTooLong, Into::into)))
             }
-            // The leader sent no answer. Confirm again without the query, which waits until this
-            // server's own state is new enough to answer.
+            // The leader sent no result for the query. Ask the replica again, this time with an
+            // empty query. The replica then replies only once this server's own state is new enough
+            // to answer the read.
             None => ReadStep::Confirm(Bytes::new()),
         }
     }
@@ -178,8 +189,9 @@ impl ReadRequest {
         }
     }
 
-    /// Returns the log position of the newest state that this read has checked. An answer that came
-    /// with a wakeup may belong to a newer state.
+    /// Returns the log position of the newest state in which this read has looked for its answer.
+    /// If a blocking query was handed its answer in `Wakeup::Answer`, that answer may come from a
+    /// newer state.
     pub fn seen_at(&self) -> LogIndex {
         self.seen_at
     }
@@ -195,8 +207,9 @@ impl ReadRequest {
         answer_cache::answer(server, view, &self.query, &self.permissions)
     }
 
-    /// Returns the answer if its index is above the one that the query waits for. The answer is not
-    /// computed if the state can tell without it that nothing has changed.
+    /// Returns the answer if its index is above the one that the blocking query waits for. If the
+    /// state's indexes already show that nothing has changed, returns `None` without computing the
+    /// answer.
     fn answer_past<S: ServerAccess>(
         &self,
         server: &S,
@@ -214,8 +227,9 @@ impl ReadRequest {
         is_past.then_some(answer)
     }
 
-    /// Registers the query and then checks the state again, so that it misses no change in between.
-    /// `random` determines the additional time to wait.
+    /// Registers this blocking query so that changes wake it, and then checks the state again so
+    /// that no change in between is missed. `random` determines the jitter that is added to the
+    /// query's timeout.
     pub fn park<S: ServerAccess>(
         &mut self,
         server: &S,
@@ -301,7 +315,8 @@ pub fn current_view<S: ServerAccess>(server: &S) -> Option<Arc<View>> {
     Some(view)
 }
 
-/// True if the query was introduced with a format level that the cluster has not reached yet.
+/// True if the query reads data in a format that the cluster has not enabled yet. A format is
+/// enabled only once every server supports it.
 fn needs_higher_level(query: &Query, view: &View) -> bool {
     match query {
         Query::Prepared(_) => view.system().level < LEVEL_QUERIES,
@@ -320,8 +335,8 @@ fn holds_lease(role: &Role, now: Duration) -> bool {
     role.is_leader && now < role.lease_until
 }
 
-/// The time that a blocking query waits if its client asks for `wait`. `random` determines the
-/// additional time.
+/// Returns the timeout of a blocking query: the `wait` that its client asked for, plus a jitter
+/// that `random` determines.
 pub fn wait_time(wait: Duration, random: u64) -> Duration {
     let jitter_us_max = u64::try_from((wait / JITTER_FRACTION).as_micros()).unwrap_or(u64::MAX);
     wait + Duration::from_micros(random.checked_rem(jitter_us_max).unwrap_or(0))

@@ -13,25 +13,30 @@ use crate::apply::EVENTS_MAX;
 use crate::effect::StateUpdate;
 use crate::requests::answer_cache::query_bytes;
 
-/// The groups of waiting queries, indexed by topic.
+/// The blocking queries that are waiting for a change. Identical queries with the same ACL token
+/// form a group. Groups are indexed by topic, which is the data that their answer depends on.
 #[derive(Debug)]
 pub struct Waiters<W> {
     groups: BTreeMap<u64, Group<W>>,
-    /// Finds the group for a query. The key includes the token's accessor id, because two tokens
-    /// with equal permissions can lose them at different times.
+    /// Maps a query to the number of the group in which identical queries wait together. The key
+    /// includes the token's accessor id, because two tokens with equal permissions can lose them at
+    /// different times.
     by_query: BTreeMap<((Query, Permissions), String), u64>,
     by_topic: BTreeMap<Topic, BTreeSet<u64>>,
-    /// The number of groups that wait for a key prefix of each length. When a key changes, only its
-    /// prefixes of these lengths are looked up.
+    /// For each prefix length, the number of distinct queries that wait on a key prefix of that
+    /// length. When a key changes, only its prefixes of these lengths are looked up.
     prefix_lengths: BTreeMap<usize, usize>,
-    /// The last number that was assigned to a group or to a waiting query.
+    /// The last id that was assigned. Waiting queries and the entries of `groups` share this
+    /// counter.
     last_number: u64,
     waiting: usize,
-    /// The size of the queries of all groups.
+    /// The total size of the waiting queries. Identical queries with the same ACL token count once.
     query_bytes: usize,
-    /// The published changes that were not announced yet.
+    /// The changes that reads can already see, but for which the waiting queries have not been
+    /// woken yet.
     unannounced: Option<StateUpdate>,
-    /// True while changes are being announced, during which the topics of a group may change.
+    /// True while waiting queries are being woken for a batch of changes. During that time,
+    /// `by_topic` may be out of date.
     is_announcing: bool,
 }
 
@@ -39,11 +44,12 @@ pub struct Waiters<W> {
 /// them, since a connection carries one request at a time.
 pub const WAITING_MAX: usize = 65_536;
 
-/// The maximum size of the queries of all groups, including their names and filters.
+/// The maximum total size of the waiting queries, including their names and filters. Identical
+/// queries with the same ACL token count once.
 pub const WAITING_BYTES_MAX: usize = 64 << 20;
 
-/// The maximum number of events for which `published` checks whether any query is interested. The
-/// replica waits during that check, so a longer list is announced without it.
+/// The maximum number of events for which `published` checks whether any waiting query is affected.
+/// That check blocks the replica, so a longer list is simply assumed to affect some query.
 const CHECKED_EVENTS_MAX: usize = 256;
 
 #[derive(Debug)]
@@ -52,18 +58,20 @@ struct Group<W> {
     query: Query,
     permissions: Permissions,
     topics: Vec<Topic>,
-    /// The log position of the state from which `topics` was computed.
+    /// The log position of the state that was used to compute `topics`, the data that `query`
+    /// depends on.
     topics_at: LogIndex,
     waiting: BTreeMap<u64, (Index, W)>,
 }
 
-/// A group whose answer may have changed. The caller computes the answer without a lock on the
-/// waiters.
+/// A group of identical blocking queries whose answer may have changed. It holds a copy of the
+/// query, so that the caller can compute the answer without keeping `Waiters` locked.
 #[derive(Clone, Debug)]
 pub struct AffectedGroup {
     group: u64,
     pub query: Query,
-    /// The permissions of the group's clients, which decide the rows that they may see.
+    /// The ACL permissions of the clients that sent `query`, which decide the rows that they may
+    /// see.
     pub permissions: Permissions,
 }
 
@@ -96,7 +104,8 @@ impl<W> Waiters<W> {
         self.waiting
     }
 
-    /// The size of the queries of all groups, in bytes.
+    /// The total size of the waiting queries, in bytes. Identical queries with the same ACL token
+    /// count once.
     pub fn query_bytes(&self) -> usize {
         self.query_bytes
     }
@@ -166,12 +175,13 @@ impl<W> Waiters<W> {
         waiting.into_values().map(|(_, waiter)| waiter).collect()
     }
 
-    /// Records a published state. Returns true if it is the first one to be announced since the
-    /// last call of [`Waiters::take_unannounced`]. The caller must then schedule another such call.
+    /// Queues a state change, so that the blocking queries that it affects can be woken later.
+    /// Returns true if this made the queue non-empty. The caller must then schedule a call of
+    /// [`Waiters::take_unannounced`].
     pub fn published(&mut self, published: StateUpdate) -> bool {
         if published.events.is_empty() || self.waiting == 0 || self.ignores(&published.events) {
-            // No waiting query is affected, and queries that register later use this state or a
-            // newer one.
+            // There is nobody to wake. No waiting query is affected, and a query that registers
+            // later will already see this change.
             return false;
         }
         let Some(unannounced) = &mut self.unannounced else {
@@ -192,7 +202,8 @@ impl<W> Waiters<W> {
         self.unannounced.take()
     }
 
-    /// Must be called once the changes from [`Waiters::take_unannounced`] have been announced.
+    /// Must be called once the queries affected by the changes from [`Waiters::take_unannounced`]
+    /// have been woken.
     pub fn announced(&mut self) {
         self.is_announcing = false;
     }
@@ -212,7 +223,8 @@ impl<W> Waiters<W> {
         !is_awaited
     }
 
-    /// The groups whose answers the events may have changed.
+    /// Returns the groups of identical waiting queries whose answer may have changed because of
+    /// `events`.
     pub fn affected(&mut self, events: &[Event]) -> Vec<AffectedGroup> {
         let mut affected = Vec::new();
         for number in self.affected_numbers(events) {
@@ -230,8 +242,9 @@ impl<W> Waiters<W> {
         affected
     }
 
-    /// Removes the group's queries that wait for an index below `index`, and returns their wakers.
-    /// The other queries keep waiting, with their topics recomputed from `view`.
+    /// Removes the queries in `affected` that wait for an index below `index`, and returns their
+    /// wakers. The other queries keep waiting, and the set of data that they depend on is
+    /// recomputed from `view`.
     pub fn take_due(&mut self, view: &View, affected: &AffectedGroup, index: Index) -> Vec<W> {
         let Some(group) = self.groups.get_mut(&affected.group) else {
             return Vec::new();
@@ -246,7 +259,8 @@ impl<W> Waiters<W> {
             self.drop_group(affected.group);
             return due;
         }
-        // If a query registered with a newer state, keep the topics of that state.
+        // Keep `group.topics` if it was computed from a state newer than `view`. That happens when
+        // the queries started to wait after `view` was current.
         if view.at() < group.topics_at {
             return due;
         }
@@ -269,7 +283,8 @@ impl<W> Waiters<W> {
         found
     }
 
-    /// Visits the groups of each topic that the events touch.
+    /// For each piece of data that `events` have changed, calls `visit` with the ids of the query
+    /// groups that wait on that data.
     fn visit_groups(&self, events: &[Event], mut visit: impl FnMut(&BTreeSet<u64>)) {
         let mut touch = |topic: Topic| {
             if let Some(groups) = self.by_topic.get(&topic) {

@@ -21,21 +21,23 @@ use crate::config::ReplicaConfig;
 use crate::consensus::members::Members;
 use crate::effect::SnapshotOrder;
 
-/// The data of a server that survived.
+/// The data of one remaining server, from which a cluster that has lost its quorum can be
+/// recovered.
 pub struct Survivor {
     replica: Replica,
     /// The term and the commit index on the disk.
     hard_state: HardState,
     /// The index of the last entry in the newest snapshot; 0 if there is none.
     pub snapshot_index: u64,
-    /// The index of the last entry. Among survivors with the same `last_term`, the one with the
-    /// highest index has the most data.
+    /// The index of the last log entry. If several remaining servers have the same `last_term`, the
+    /// one with the highest index has the most data.
     pub last_index: u64,
-    /// The term of the last entry. The survivor with the highest term has the most data.
+    /// The term of the last log entry. If several servers remain, the one with the highest term has
+    /// the most data.
     pub last_term: u64,
 }
 
-/// A member of the lost cluster.
+/// A member of the cluster that is being recovered, from before it lost its quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FormerMember {
     pub raft_id: u64,
@@ -45,7 +47,7 @@ pub struct FormerMember {
     pub is_voter: bool,
 }
 
-/// Why a server cannot continue alone.
+/// Why a cluster cannot be recovered from one server's data.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
     /// The server never belonged to a cluster, or has no data yet.
@@ -57,10 +59,12 @@ pub enum RecoveryError {
     /// The server is the only member of its cluster, so it has a majority without any recovery.
     #[error("this server is the only one in its cluster: start it, and it will become the leader")]
     Alone,
-    /// After another recovery, the indexes would be too large for JSON numbers.
+    /// Each recovery makes the indexes jump far ahead, past any that clients may have seen. One
+    /// more jump would make them too large for JSON numbers.
     #[error("the cluster was recovered too often, and has no indexes left: start a new cluster")]
     NoIndex,
-    /// The new state cannot be written. The old one is unchanged.
+    /// The snapshot with the recovered state cannot be written. The server's existing data is
+    /// unchanged.
     #[error(transparent)]
     Write(#[from] SnapshotError),
 }
@@ -159,8 +163,9 @@ impl Survivor {
     /// random.
     ///
     /// # Errors
-    /// Fails if [`Survivor::check`] fails, if no indexes are left, or if the new state cannot be
-    /// written. The old state then remains.
+    /// Fails if [`Survivor::check`] fails, or if the new state cannot be written. Also fails if the
+    /// indexes, which jump ahead in each recovery, would become too large. The old state then
+    /// remains.
     pub fn recover(
         self,
         disk: &mut dyn Disk,
