@@ -75,7 +75,8 @@ pub enum ConsulQuorum {
 }
 
 impl ConsulQuorum {
-    /// Assesses the Consul servers among `programs`, which has one item for each live member.
+    /// Determines whether the Consul servers among `programs` could elect a leader. `programs` has
+    /// one item for each live member of the gossip pool.
     pub(crate) fn among(programs: impl Iterator<Item = Program>) -> ConsulQuorum {
         programs.fold(ConsulQuorum::None, ConsulQuorum::with)
     }
@@ -143,10 +144,13 @@ impl PoolCensus {
     }
 }
 
-/// Decides whether a cluster accepts writes, answers reads, and serves Consul's agents.
+/// Decides whether a cluster accepts writes, answers reads, and handles requests from Consul's
+/// agents. This depends on whether the cluster is in standby, and on the Consul servers in its
+/// gossip pool.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ServingPolicy {
-    /// The mode of the cluster, or `None` if it has always served and never had a mode set.
+    /// Whether the cluster was told to serve normally or to stand by and refuse writes. `None` if
+    /// it was never told either, in which case it serves normally.
     pub mode: Option<Mode>,
     pub consul_quorum: ConsulQuorum,
 }
@@ -157,32 +161,34 @@ impl ServingPolicy {
             && self.consul_quorum != ConsulQuorum::Electable
     }
 
-    /// True if Consul's servers may have newer data, and may give this cluster's locks to others.
+    /// True if Consul's servers may be in charge instead of this cluster. They may then have newer
+    /// data, and may grant locks that this cluster still shows as held.
     pub fn is_superseded(self) -> bool {
         self.mode == Some(Mode::Withdrawn) || self.consul_quorum == ConsulQuorum::Electable
     }
 
-    /// True after a migration from Consul. Any Consul servers at the old addresses must now stay
-    /// out of the pool.
+    /// True once this cluster has taken over from Consul in a migration. Consul servers that are
+    /// started again on their former machines must then be kept out of the gossip pool.
     pub fn has_replaced_consul(self) -> bool {
         matches!(self.mode, Some(Mode::Serving | Mode::Standby))
     }
 
-    /// True if this cluster may serve Consul's agents. False if they have Consul servers to use, or
-    /// are about to.
+    /// True if this cluster may handle requests from Consul's agents. False if those agents should
+    /// use Consul's own servers, which are either running or about to take over.
     pub fn answers_consul_agents(self) -> bool {
         match self.mode {
             None => self.consul_quorum == ConsulQuorum::None,
-            // After a migration, one old Consul server that comes back without a quorum must not
-            // leave all agents without servers.
+            // After a migration, keep answering if a single old Consul server comes back. It has no
+            // quorum, so the agents would otherwise have no working server at all.
             Some(Mode::Serving | Mode::Standby) => self.consul_quorum != ConsulQuorum::Electable,
             Some(Mode::Withdrawn) => false,
         }
     }
 }
 
-/// True for a withdrawn cluster that has received no data. If it served, its agents would find all
-/// keys, locks and services gone.
+/// True for an empty cluster that hides from Consul's agents (`Mode::Withdrawn`) and has not had a
+/// backup restored yet. If it began to serve, the agents would find all keys, locks and services
+/// gone.
 pub fn awaits_data(view: &View) -> bool {
     view.mode_row()
         .is_some_and(|row| row.mode == Mode::Withdrawn && row.restored_backup.is_none())
@@ -193,8 +199,9 @@ pub fn awaits_data(view: &View) -> bool {
             .all(|service| service.id.as_str() == SERVER_SERVICE)
 }
 
-/// True for a user's read of current data, which a cluster refuses once Consul has superseded it.
-/// Reads of tokens, snapshots and cluster state stay allowed, because a migration needs them.
+/// True if a user reads data such as keys or services, and does not accept a stale answer. The
+/// cluster refuses these reads while Consul's servers may have newer data. Reads of tokens,
+/// snapshots and cluster state stay allowed, because a migration needs them.
 pub fn needs_current_data(query: &Query, read: &Read) -> bool {
     let is_user_data = match query {
         Query::Catalog(query) => query.what != Catalog::Census,
@@ -209,17 +216,21 @@ pub fn needs_current_data(query: &Query, read: &Read) -> bool {
     is_user_data && !is_internal && read.consistency != Consistency::Stale
 }
 
-/// The state from which a server decides whether to offer itself to Consul's agents.
+/// The facts from which a server decides whether to set the gossip tag `role=consul`, which makes
+/// Consul's agents send it their requests.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate {
     pub mode: Option<Mode>,
-    /// True once a leader has confirmed this server's state. Until then, `mode` may be out of date.
+    /// True once this server has caught up with a leader. Until then, the cluster may have entered
+    /// or left standby without `mode` showing it.
     pub is_current: bool,
     pub serves_consul_agents: bool,
 }
 
 impl Candidate {
-    /// True if this server should have the tag `role=consul`. The census must cover the whole pool.
+    /// True if this server should have the gossip tag `role=consul`, by which Consul's agents and
+    /// older versions of Tribune recognise a server. `census` must describe every member of the
+    /// gossip pool.
     pub fn offers_itself(self, census: &PoolCensus) -> bool {
         let policy = ServingPolicy {
             mode: self.mode,
@@ -234,15 +245,18 @@ impl Candidate {
             return self.is_current && is_needed;
         }
 
-        // Failed Consul servers count too: they may come back until an operator removes them.
+        // This list includes failed Consul servers, because they may come back until an operator
+        // removes them.
         let has_no_consul_servers = census.consul_servers.is_empty();
         if has_earlier_agents {
-            // Servers of older Tribune versions need the tag to elect a leader with this server.
+            // Servers of older Tribune versions recognise this server only by `role=consul`, and
+            // may need its vote to elect a leader.
             return has_no_consul_servers || self.is_current;
         }
 
-        // A Consul server can join at any time, and would see the tag before this server sees that
-        // server. So a cluster that has never met one sets the tag only when an agent needs it.
+        // A Consul server can join at any time, and could add this server to its own Raft cluster
+        // before `role=consul` is removed. So a cluster that has never seen a Consul server sets
+        // that tag only while a Consul client agent needs it.
         let is_needed = self.serves_consul_agents && !census.consul_clients.is_empty();
         is_needed && has_no_consul_servers && self.is_current
     }

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use tribune_gossip::Member;
 
-/// The tag of a server with a bad disk.
+/// The name of the gossip tag with which a server announces that its disk is full, stalled or
+/// unwritable.
 pub const DISK: &str = "disk";
 
-/// A disk counts as better only after this time without trouble, so that clients do not change
-/// their server again and again.
+/// A disk problem is still reported for this long after it has ended. Client agents avoid a server
+/// with a bad disk, and would otherwise switch servers again and again.
 const BETTER_AFTER: Duration = Duration::from_secs(10);
 
 /// The health of a server's disk. The variants are ordered from best to worst.

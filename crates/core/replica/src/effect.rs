@@ -40,13 +40,13 @@ pub enum Effect {
     Append(Batch),
     /// Make this state visible to readers, then wake the blocking queries that its events concern.
     Publish(StateUpdate),
-    /// Answer a write. The state that contains the write has already been published.
+    /// Answer a write. By this time, reads on this server already see the write.
     Reply {
         request: RequestId,
         /// The outcome of the command.
         result: Result<Outcome, ClusterError>,
     },
-    /// Answer a request for a confirmed read.
+    /// Finish a consistent read, which has waited for a quorum to confirm the leader.
     ReadReady {
         request: RequestId,
         /// Where the answer to the read comes from.
@@ -55,7 +55,7 @@ pub enum Effect {
     /// Answer the query of another server with [`crate::requests::answer_query`], on another
     /// thread, and send the message that it returns.
     AnswerQuery(RemoteQuery),
-    /// Answer a signal.
+    /// Answer a request about data that the leader holds only in memory, such as a session renewal.
     Signalled {
         request: RequestId,
         result: Result<SignalOutcome, ClusterError>,
@@ -66,7 +66,7 @@ pub enum Effect {
     /// Fetch the snapshot file of another server, load it with [`crate::boot::load_snapshot`], and
     /// pass in [`crate::Input::SnapshotFetched`].
     FetchSnapshot {
-        /// The Raft id of that server.
+        /// The Raft id of the server that has the snapshot.
         from: u64,
         /// The index of the snapshot's last entry.
         index: u64,
@@ -78,17 +78,19 @@ pub enum Effect {
         /// The last index to drop.
         through: u64,
     },
-    /// Make this role visible to requests. It also changes when the lease is extended.
+    /// Tell request handlers this server's new Raft status. This is returned not only after an
+    /// election, but also for smaller changes such as an extended leader lease.
     Role(Role),
     /// Stop the process: to continue could lose or corrupt data.
     Stop(Fatal),
 }
 
-/// The source of the answer to a confirmed read.
+/// Tells how to answer a consistent read after a quorum has confirmed the leader: from this
+/// server's own state, or with the leader's answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfirmedRead {
-    /// Any state that contains the entry at this index can answer the read. This server has already
-    /// published such a state.
+    /// Answer from this server's own state, which must include the log entry at this index. That
+    /// entry is already visible to readers.
     State(u64),
     /// The answer of the leader, as [`tribune_state::codec::encode_answer`] writes it.
     Answer(Bytes),
@@ -177,9 +179,9 @@ pub struct Role {
     pub is_leader: bool,
     /// True if this server is a member of the cluster.
     pub is_member: bool,
-    /// True after the server has applied an entry of the current term, and every entry that it may
-    /// have applied before its start. Until then even a stale read must wait, because the state may
-    /// be older than what this server showed before its restart.
+    /// True once the server has applied an entry of the current term, and has got at least as far
+    /// in the log as before its last restart. Until then even a stale read must wait, because it
+    /// could return older data than this server returned before the restart.
     pub caught_up: bool,
     /// The current term.
     pub term: u64,
@@ -197,7 +199,7 @@ pub struct Role {
     pub disk: DiskHealth,
     /// The highest log index of a write that this server answered before it had applied the write.
     pub answered_at: u64,
-    /// The highest format level that the leader is known to support.
+    /// The newest data format that the leader's version of Tribune is known to support.
     pub leader_level: Level,
 }
 
@@ -209,7 +211,8 @@ impl Role {
     }
 
     /// True if the change since `before` must be pushed to client agents, instead of waiting for
-    /// their next status request. A server may learn the leader's address only when it catches up.
+    /// their next status request. Besides a new leader, this includes a change of `caught_up`,
+    /// because a server that lags behind may not know the leader's address yet.
     pub fn is_news_for_agents(&self, before: &Role) -> bool {
         self.leader != before.leader || self.caught_up != before.caught_up
     }

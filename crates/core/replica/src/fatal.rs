@@ -22,9 +22,10 @@ pub enum Fatal {
     /// A committed entry needs a newer version of the program.
     #[error("committed entry {index} raises the level: {why}: run the later version that wrote it")]
     Level {
-        /// The index of the entry.
+        /// The log index of the entry that switches the cluster to a newer data format.
         index: u64,
-        /// The format level that the entry sets, and the highest level that this program knows.
+        /// The version of the data format that the entry requires, and the newest one that this
+        /// program supports.
         why: UnknownLevel,
     },
     /// The cluster was recovered from another server's data, so this server's data is obsolete.
@@ -41,7 +42,7 @@ pub enum Fatal {
          server has to restart and join the other cluster"
     )]
     GivesWay {
-        /// A server of the other cluster.
+        /// The name of a server in the established cluster that this server must join.
         name: NodeName,
         cluster: ClusterId,
     },

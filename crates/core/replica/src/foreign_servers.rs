@@ -31,7 +31,8 @@ pub enum Refusal {
     Cluster {
         /// The number of servers in the cluster of the server that refuses.
         own: usize,
-        /// The number of known servers in the cluster of the refused server.
+        /// The number of known servers in the foreign cluster, to which the rejected server
+        /// belongs.
         other: usize,
     },
     /// The cluster was recovered from one server's data, and the refused server has older data.
@@ -40,8 +41,8 @@ pub enum Refusal {
          will rejoin"
     )]
     Recovered,
-    /// The refused server's log is older than when it last ran, so entries that it acknowledged may
-    /// be missing.
+    /// The refused server was started with an outdated copy of its data directory, so it may lack
+    /// log entries that it once acknowledged.
     #[error(
         "it runs with an older copy of its data directory, which lacks writes that it \
          acknowledged: delete the directory, and it will rejoin"
@@ -53,7 +54,7 @@ pub enum Refusal {
          them, delete its directory, and give it a name of its own"
     )]
     Copied {
-        /// The address of the accepted server.
+        /// The address of the other server with the same data, which is allowed to keep running.
         address: String,
     },
     /// A running server has the same name, node ID or address as the refused server.
@@ -62,7 +63,7 @@ pub enum Refusal {
          another {what}, or stop the running server to replace it"
     )]
     InUse {
-        /// What the two servers have in common: "name", "address" or "node ID".
+        /// What the new server has in common with the running one: "name", "address" or "node ID".
         what: String,
         /// The name of the running server.
         name: String,
@@ -83,8 +84,8 @@ pub enum Refusal {
          which one has the data that you want, and delete the data directories of the other"
     )]
     Divided,
-    /// The refused server is not a member, and its log dates from before any cluster had formed.
-    /// That log may be unrelated to this cluster's log.
+    /// The server that asks to join has a log from an attempt to form a cluster that was never
+    /// completed. That log may be unrelated to this cluster's log.
     #[error(
         "it failed while the cluster was forming, and has no user data: unless it rejoins by \
          itself, delete its data directory"
@@ -115,14 +116,16 @@ impl Refusal {
     }
 }
 
-/// The result of comparing the introductions of this server and of another.
+/// The result of comparing this server's datacenter and cluster with those that another server
+/// announces in its `Hello` message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Comparison {
     /// The two servers may belong to the same cluster.
     Same,
-    /// The other server does not belong here.
+    /// The other server must not take part in this cluster, for the given reason.
     Refused(Refusal),
-    /// This server has old data, and must stop unless its own cluster works.
+    /// The other server's cluster was recovered after an outage, and this server still has the data
+    /// from before. This server must stop, unless it still has a leader.
     Outdated(Fatal),
 }
 
@@ -145,7 +148,8 @@ pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> 
             other: other_servers,
         });
     }
-    // A server that is not a member has no data, so it cannot have data from before a recovery.
+    // The lists of disaster recoveries show which server has outdated data. They do not matter if
+    // either server has not joined a cluster yet, because that server has no data.
     if own_hello.recoveries == other.recoveries || !own_hello.is_member || !other.is_member {
         Comparison::Same
     } else if own_hello.recoveries.starts_with(&other.recoveries) {
@@ -157,8 +161,8 @@ pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> 
     }
 }
 
-/// Decides which of two processes that run with copies of one data directory may continue. The one
-/// that has a leader wins, and otherwise the one whose directory was started less often.
+/// Decides which of two processes may continue if both run with copies of one data directory. A
+/// process that knows of a leader wins. If that does not decide, the lower `boot_count` wins.
 ///
 /// # Errors
 /// Returns [`Fatal::Copied`] if the other process wins, so that this one must stop.

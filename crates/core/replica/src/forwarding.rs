@@ -22,9 +22,11 @@ use crate::request_types::{ClusterError, LeaderWork, Priority, RequestId, Signal
 /// A request is sent again after this time without an answer: the network may have lost it.
 const RESEND_AFTER: Duration = Duration::from_secs(2);
 
-/// The first resend interval while this server cannot apply entries. It is short because the leader
-/// reports the outcome of a write only when it receives the write again. The interval doubles with
-/// each attempt, since a write may be large.
+/// How soon a forwarded write is first resent to the leader while this server cannot apply entries.
+///
+/// A follower normally learns the result of a write by applying it. Failing that, it has to resend
+/// the write, and the leader then replies with the result. So the interval starts short. It doubles
+/// with each attempt, since a write may be large.
 const RESEND_AFTER_IF_STUCK: Duration = Duration::from_millis(200);
 
 /// After the leader has reported the outcome of a write, the answer to the client waits at most
@@ -166,14 +168,15 @@ impl Forwarding {
         self.process
     }
 
-    /// Assigns an origin to a new request, which counts as unanswered from now on.
+    /// Returns a unique id for a new request, by which the cluster recognises retries. The request
+    /// counts as unanswered until its client gets a response.
     pub fn begin(&mut self) -> Origin {
         self.last_number += 1;
         self.unanswered.insert(self.last_number);
         self.origin(self.last_number)
     }
 
-    /// Records that the client of the write with this origin has received its answer.
+    /// Records that the client has received its answer to the write that `origin` identifies.
     pub fn end(&mut self, origin: Origin) {
         if origin.process == self.process {
             self.unanswered.remove(&origin.sequence);
@@ -219,8 +222,8 @@ impl Forwarding {
         self.insert(origin, waiting)
     }
 
-    /// Takes back a request that the next leader must answer, such as a write that this server had
-    /// in its log when it lost its leadership.
+    /// Queues a request for the next leader after this server, as the leader, could not finish it.
+    /// An example is a write that was still in the log when this server lost its leadership.
     pub fn take_back(
         &mut self,
         origin: Origin,
@@ -231,8 +234,9 @@ impl Forwarding {
         self.insert(origin, WaitingRequest::new(request, work, deadline, true))
     }
 
-    /// Queues a request. If an earlier copy is still waiting, its client agent has lost its
-    /// connection. The new copy then replaces it, and the error answer for the old one is returned.
+    /// Queues a request. A client agent that loses its connection sends its request again, so the
+    /// same request may already be waiting. In that case the new request replaces the old one, and
+    /// an error answer for the old one is returned.
     fn insert(&mut self, origin: Origin, mut waiting: WaitingRequest) -> Option<ClientAnswer> {
         waiting.answered = origin.answered;
         self.waiting_bytes += waiting.bytes;
@@ -335,8 +339,8 @@ impl Forwarding {
             .map(|waiting| waiting.request)
     }
 
-    /// Processes an answer of the leader. Returns it for the client, unless the client must wait
-    /// until this server has applied the write.
+    /// Processes the leader's response to a forwarded request, and returns the answer for the
+    /// client. The answer to a write is held back if this server has not applied that write yet.
     pub fn receive(
         &mut self,
         now: Duration,
@@ -357,8 +361,8 @@ impl Forwarding {
             (LeaderWork::Signal(_), Ok(LeaderAnswer::Signal(outcome))) => {
                 ClientAnswer::Signal(request, Ok(outcome))
             }
-            // An error is only certain if the request was sent once. A leader that got it twice may
-            // have refused one copy and written the other.
+            // The leader's error is passed on only if the request was sent once. A leader that got
+            // it twice may have refused one copy and written the other.
             (work, Err(error)) if waiting.attempts <= 1 => {
                 ClientAnswer::failed(request, work, error)
             }
@@ -389,9 +393,12 @@ impl Forwarding {
         answers
     }
 
-    /// Removes and returns the answers to writes that this server has not applied in time. The
-    /// caller must publish [`Forwarding::answered_at`] before it sends them. If `is_stuck` is true,
-    /// this server cannot apply entries at present, so all answers are due at once.
+    /// Removes and returns the answers that have waited too long for this server to apply their
+    /// writes. If `is_stuck` is true, this server cannot apply entries at present, so all answers
+    /// are returned at once.
+    ///
+    /// The caller must make [`Forwarding::answered_at`] visible to readers before it sends the
+    /// answers. Otherwise a client's next read could miss its own write.
     pub fn overdue(&mut self, now: Duration, is_stuck: bool) -> Vec<ClientAnswer> {
         if self.outcomes.is_empty() {
             return Vec::new();

@@ -19,9 +19,10 @@ pub const INPUTS_PER_STEP_MAX: usize = 4_096;
 pub enum Input {
     /// A message from another server.
     Message(ServerMessage),
-    /// Write this command.
+    /// Append a write to the Raft log, and answer it once it has been applied.
     Propose(Proposal),
-    /// Confirm with a quorum which server leads, and return the source of the answer to a read.
+    /// Prepare a consistent read by confirming the leader with a quorum. The reply either allows
+    /// reading this server's own state, or contains the leader's answer to the query.
     Read {
         /// The id that the answer will carry.
         request: RequestId,
@@ -29,7 +30,8 @@ pub enum Input {
         /// this server must answer the query itself.
         query: Bytes,
     },
-    /// Change the data that only the leader holds in memory.
+    /// Read or change data that is kept in the leader's memory instead of the log, such as the
+    /// deadline of a session.
     Signal {
         /// The id that the answer will carry.
         request: RequestId,
@@ -37,7 +39,7 @@ pub enum Input {
     },
     /// Let another server lead, because this one is about to stop.
     HandOver,
-    /// The agents in the gossip pool, after each change.
+    /// The current members of the gossip pool. This input arrives whenever they change.
     Pool {
         /// The agents that this server knows of.
         agents: PoolMembers,
@@ -82,9 +84,9 @@ pub struct RestoredState {
     pub term: u64,
     /// The members of the cluster after the snapshot's last entry.
     pub members: Members,
-    /// The length of the snapshot's file, in bytes.
+    /// The size of the snapshot file on disk, in bytes.
     pub snapshot_bytes: u64,
-    /// The format of the snapshot's records. Only a snapshot in the current format is sent to other
-    /// servers, because the previous version of Tribune may be unable to read an older format.
+    /// The data format in which the snapshot was written. A snapshot in an outdated format is never
+    /// sent to other servers, because their version of Tribune may be unable to read it.
     pub format: DataFormat,
 }

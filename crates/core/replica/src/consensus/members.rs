@@ -5,8 +5,8 @@ use serde::Serialize;
 use tribune_positional::DeserializePositional;
 use tribune_state::codec::DataFormat;
 
-/// The members of the cluster. While its voters change, a decision needs a majority of the old
-/// voters and one of the new.
+/// The members of the cluster. While the set of voters changes, a decision needs both a majority of
+/// the old voters and a majority of the new voters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Members {
     pub voters: Vec<u64>,

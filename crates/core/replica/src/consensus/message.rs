@@ -36,21 +36,24 @@ pub struct RaftMessage {
     pub reject_hint: u64,
     /// The entries to append.
     pub entries: Vec<LogEntry>,
-    /// The number of a read to confirm, or the reason of an election.
+    /// Extra data whose meaning depends on `kind`: the id of a read that waits for confirmation,
+    /// the reason why an election was started, or the members in a snapshot offer.
     pub context: Bytes,
     /// The state hash that the servers compare to detect diverging states. Only heartbeats and
     /// heartbeat responses carry one.
     pub state: Option<StateHash>,
 }
 
-/// Identifies a state: all servers have the same chain hash after the same entry.
+/// A hash that servers compare to detect diverging states. All servers must have the same hash
+/// after they have applied the same log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct StateHash {
-    /// The index of the last entry applied.
+    /// The index of the last applied log entry that the hash covers.
     pub index: u64,
-    /// The chain hash after the entry at `index`.
+    /// A running hash of the bytes and the results of all log entries up to `index`.
     pub chain: u64,
-    /// True if this hash is settled as the right one, so a server with a different hash must stop.
+    /// True once the leader has declared `chain` correct, because a majority agrees or the time for
+    /// objections is over. A server that has computed a different hash must then stop.
     pub is_decided: bool,
 }
 
@@ -90,7 +93,7 @@ impl MessageKind {
         matches!(self, MessageKind::Vote | MessageKind::PreVote)
     }
 
-    /// True if the sender answers entries, a snapshot or a heartbeat of a leader.
+    /// True for a follower's response to an append, a snapshot offer or a heartbeat.
     pub fn is_answer_to_leader(self) -> bool {
         matches!(
             self,
@@ -98,7 +101,8 @@ impl MessageKind {
         )
     }
 
-    /// True if the message of a follower says nothing about its log.
+    /// True for the messages of a follower that make no claim about its log. They can be sent
+    /// without waiting for log entries to reach the disk.
     pub fn needs_no_log(self) -> bool {
         matches!(
             self,
@@ -224,13 +228,14 @@ impl RaftMessage {
 pub(super) struct SentEntries {
     /// The recipient, term, preceding index and number of entries of each append that was sent.
     appends: BTreeSet<(u64, u64, u64, usize)>,
-    /// The term and index that this follower last acknowledged. Raft would repeat the
-    /// acknowledgement each time the leader announces a commit.
+    /// The term and index that this follower last acknowledged. They are used to drop the duplicate
+    /// acknowledgement that Raft produces each time the leader announces a commit.
     acknowledged: Option<(u64, u64)>,
 }
 
 impl SentEntries {
-    /// Forgets what was sent, so that it may be sent again. Call this at each tick.
+    /// Forgets which appends and acknowledgements were sent, so that they are not dropped as
+    /// duplicates if Raft sends them again. Call this at each tick.
     pub fn tick(&mut self) {
         *self = SentEntries::default();
     }
@@ -254,7 +259,8 @@ impl SentEntries {
         });
         messages.reverse();
 
-        // Appends without entries are not remembered, since a later one may announce a new commit.
+        // Record the appends, so that duplicates are dropped until the next tick. Empty appends are
+        // left out, because one that looks like a duplicate may carry a newer commit index.
         self.appends
             .extend(sending.into_iter().filter(|(.., count)| *count > 0));
         messages

@@ -45,7 +45,8 @@ const MESSAGES_INFLIGHT_MAX: usize = 2;
 /// After this number of ticks, a snapshot is offered again to a follower that has not loaded it.
 const OFFER_TICKS: u32 = 2 * ELECTION_TICKS;
 
-/// A disk counts as stalled once one batch has taken this many ticks (two seconds).
+/// A disk counts as stalled once writing one batch of log entries has taken this many ticks (two
+/// seconds).
 const STALLED_TICKS: u32 = 4 * ELECTION_TICKS;
 
 /// The state from which consensus starts.
@@ -208,8 +209,8 @@ impl Consensus {
         self.sent_entries.tick();
         self.node.tick();
         if self.is_writing() && self.leader() == 0 {
-            // Vote requests and votes are sent only after the sync, so the election timer must
-            // not run while the disk is writing.
+            // Vote requests and votes are sent only once the disk write has finished. Hold the
+            // election timer until then, or an election could time out before they are sent.
             self.node.raft.election_elapsed = 0;
         }
         let is_election_due = self
@@ -232,7 +233,8 @@ impl Consensus {
         }
     }
 
-    /// Notes whether any follower is waiting for a snapshot, and repeats offers from time to time.
+    /// Records whether any follower is waiting for a snapshot, and periodically tells those
+    /// followers again which snapshot to fetch.
     fn tick_snapshot_offers(&mut self) {
         let waiting: Vec<u64> = self
             .node
@@ -244,8 +246,9 @@ impl Consensus {
             .collect();
         self.node.mut_store().is_sending_snapshot = !waiting.is_empty();
         if self.ticks.is_multiple_of(OFFER_TICKS) {
-            // The offer may have been lost, or the snapshot may be gone. Reporting a failure
-            // makes Raft send a new offer when the follower next answers a heartbeat.
+            // The message that offered the snapshot may have been lost, or the snapshot may be
+            // gone. Reporting a failure makes Raft offer a snapshot again when the follower next
+            // answers a heartbeat.
             for id in waiting {
                 self.node.report_snapshot(id, SnapshotStatus::Failure);
             }
@@ -275,8 +278,8 @@ impl Consensus {
         self.in_flight.is_some()
     }
 
-    /// True if the disk has been writing one batch for half a second. Until it is durable, this
-    /// server applies no entries.
+    /// True if the disk has been writing one batch of log entries for half a second. This server
+    /// applies no entries until that write has finished.
     pub fn has_slow_disk(&self) -> bool {
         self.writing_ticks >= ELECTION_TICKS
     }
@@ -315,7 +318,7 @@ impl Consensus {
         self.node.raft.become_follower(self.term(), 0);
     }
 
-    /// Restarts Raft from a snapshot that was received from the leader and replaces the log.
+    /// Discards the log and restarts Raft from a snapshot that was received from the leader.
     ///
     /// # Errors
     /// Fails if the `raft` crate refuses the members.
@@ -392,9 +395,11 @@ impl Consensus {
     }
 
     /// Appends an entry to the log and returns its index and term, or `None` if this server cannot
-    /// accept entries as the leader. The next poll sends all new entries together.
-    /// `RawNode::propose` would instead use up a follower's [`MESSAGES_INFLIGHT_MAX`] messages with
-    /// one entry each, and leave the other entries waiting.
+    /// accept entries as the leader.
+    ///
+    /// The next call of `poll` sends all new entries together. `RawNode::propose` is avoided
+    /// because it sends each entry in its own message. Only [`MESSAGES_INFLIGHT_MAX`] messages to a
+    /// follower may be unacknowledged, so all further entries would have to wait.
     pub fn propose(&mut self, data: Vec<u8>) -> Option<(u64, u64)> {
         let is_member = self.node.raft.prs().get(self.node.raft.id).is_some();
         if !self.is_elected() || !is_member || self.is_handing_over() {
@@ -582,9 +587,9 @@ fn failed(error: raft::Error) -> Fatal {
     Fatal::Consensus(error.to_string())
 }
 
-/// Writes the commit index to the disk now instead of with the next entries. A server that restarts
-/// with an older commit index relies on the members from before the last membership change, and
-/// some of those may be gone.
+/// Writes the commit index to the disk without waiting for the next entries. Call this after a
+/// membership change. A server that restarted with an older commit index would use the old list of
+/// members, and could wait for votes from servers that are gone.
 pub(crate) fn persist_commit(consensus: &mut Consensus) {
     consensus.pending.hard_state = Some(consensus.node.store().durable_hard_state());
 }

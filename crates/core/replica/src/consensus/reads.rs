@@ -15,19 +15,22 @@ use crate::effect::{ConfirmedRead, Effect};
 use crate::message::{QueryRequest, QueryResponse};
 use crate::request_types::{ClusterError, RequestId};
 
-/// Reads are sent again after this time without an answer: the network may have lost it.
+/// If the leadership check for a group of reads gets no answer within this time, it is requested
+/// again, because the network may have lost a message.
 const RESEND_AFTER: Duration = Duration::from_millis(500);
 
-/// How long a confirmed read waits for this server's state to catch up before its query is also
-/// sent to the leader. A server that keeps up needs only a few milliseconds.
+/// How long a read waits for this server's state to catch up, once a quorum has confirmed the
+/// leader. After this time, the query is also sent to the leader. A server that keeps up needs only
+/// a few milliseconds.
 const OWN_STATE_WAIT: Duration = Duration::from_millis(250);
 
-/// How long the leader has to answer a query before the query is sent again. A confirmed read also
-/// waits at least this long before it fails.
+/// How long the leader has to answer a query before the query is sent again. Once a quorum has
+/// confirmed the leader for a read, the read also waits at least this long before it fails.
 const QUERY_WAIT: Duration = Duration::from_secs(2);
 
-/// The maximum total size of the queries that are kept for sending to the leader. A read beyond
-/// this limit can only wait for this server's own state to catch up.
+/// The maximum total size of the queries that are kept in case this server lags and the leader has
+/// to answer them. A read beyond this limit is never sent to the leader, and waits until this
+/// server has caught up.
 const QUERIES_BYTES_MAX: usize = 16 << 20;
 
 /// The reads that wait for a quorum to confirm the leader, or for the state to catch up.
@@ -112,8 +115,9 @@ impl Reads {
         Some(number)
     }
 
-    /// Records that Raft has confirmed the request with this number at a commit index. `is_stuck`
-    /// is true if this server's state is not expected to catch up, so the leader is asked at once.
+    /// Records that Raft has confirmed the reads of request `number`, which can be answered once
+    /// the entry at `committed` is applied. `is_stuck` is true if this server is not expected to
+    /// get that far. The queries are then sent to the leader without delay.
     pub fn confirm(&mut self, now: Duration, number: u64, committed: u64, is_stuck: bool) {
         let ask_at = if is_stuck { now } else { now + OWN_STATE_WAIT };
         let Some((_, reads)) = self.unconfirmed.remove(&number) else {
@@ -197,8 +201,8 @@ impl Reads {
         self.new.extend(unconfirmed.flat_map(|(_, reads)| reads));
     }
 
-    /// Fails the reads whose deadline has passed, and queues the reads that Raft has not confirmed
-    /// in time to be submitted again.
+    /// Fails the reads whose deadline has passed. If Raft has taken too long to confirm a read,
+    /// queues that read for another attempt.
     pub fn tick(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let lost = self
             .unconfirmed
@@ -209,7 +213,8 @@ impl Reads {
             .new
             .extract_if(.., |read| read.deadline <= now)
             .map(|read| (read.request, read.query));
-        // Confirmed reads can expire too, because a server with a stalled disk applies nothing.
+        // A read that Raft has confirmed still waits for this server to apply entries. With a
+        // stalled disk that may never happen, so these reads expire too.
         let expired_confirmed = self
             .confirmed
             .extract_if(.., |_, read| read.deadline <= now)

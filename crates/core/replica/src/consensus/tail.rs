@@ -24,7 +24,8 @@ const TAIL_BYTES_MAX: usize = 32 << 20;
 const CATCH_UP_BYTES_MAX: usize = 256 << 20;
 /// The memory of an entry without its data.
 const ENTRY_BYTES: usize = size_of::<Entry>();
-/// The maximum capacity of an empty tail, in entries.
+/// When the in-memory buffer of log entries becomes empty, its capacity shrinks to at most this
+/// many entries.
 const TAIL_CAPACITY_MAX: usize = 1024;
 
 /// The end of the log.

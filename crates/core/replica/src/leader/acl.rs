@@ -17,8 +17,8 @@ use crate::message::ANSWER_BYTES_MAX;
 /// The minimum time between two removals of expired tokens. An expired token is refused at once,
 /// so deleting its row is not urgent.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
-/// The memory for the usage reports of all agents. An agent whose report is evicted is listed as
-/// not having reported.
+/// The memory limit for the reports in which agents count the ACL rules that each token has used.
+/// An agent whose report is evicted is listed as not having reported.
 const REPORTS_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Debug, Default)]
@@ -43,9 +43,10 @@ impl AclTasks {
         if !self.has_built_ins {
             self.has_built_ins = true;
             let mut settings = settings.clone();
-            // A secondary datacenter that has shared the primary's ACL rows ignores its configured
-            // initial management token. Otherwise a promotion would turn a forgotten secret into a
-            // token for all datacenters.
+            // A secondary datacenter ignores its configured initial management token if it has
+            // replicated ACLs or was once the primary. The secret may be a leftover in an old
+            // configuration file. If this datacenter later became the primary, that secret would
+            // grant full access in all datacenters.
             let is_copy = view.copies().streams().contains_key(&CopyScope::Access);
             let was_primary = view
                 .copies()
@@ -68,7 +69,8 @@ impl AclTasks {
         commands.into_iter().map(Command::Acl).collect()
     }
 
-    /// Stores an agent's usage report in place of its previous one.
+    /// Stores an agent's counts of the ACL rules that each token has used, in place of its previous
+    /// counts.
     pub fn keep(&mut self, report: &UsageReport) {
         let bytes =
             size_of_val(report) + size_of_val(report.uses.as_slice()) + encoded_bytes(report);
@@ -76,8 +78,9 @@ impl AclTasks {
             .insert(report.node.folded(), report.clone(), bytes);
     }
 
-    /// Returns each agent's usage counts for one token. Once the response has reached half of its
-    /// size limit, only uses of rules that it does not mention yet are added.
+    /// Returns, for each agent, how often the token with this accessor has used each ACL rule. Once
+    /// the response reaches half of its size limit, counts are added only for rules that are not in
+    /// the response yet.
     pub fn usage(&self, accessor: &str) -> Vec<UsageReport> {
         let mut bytes = 0;
         let mut rules = SortedSet::new();

@@ -25,16 +25,18 @@ use crate::leader::writes::PendingWrite;
 use crate::leader::{LeaderState, leave, standby};
 use crate::request_types::{ClusterError, Write};
 
-/// Adds ids and the time to commands.
+/// Prepares commands for the log. It checks permissions, and adds the wall time and the random
+/// UUIDs of new sessions and service instances.
 #[derive(Debug)]
 pub(crate) struct Admission {
     entropy: ChaCha12Rng,
-    /// The wall time of this step.
+    /// The wall time in milliseconds since 1970, which is recorded in new log entries.
     pub wall_ms: u64,
     acl: Arc<Resolver>,
 }
 
-/// The data that admission depends on. `now` is the time of the replica's clock.
+/// What the leader needs to know to decide whether a write may enter the log. `now` is the time of
+/// the replica's clock.
 pub(crate) struct AdmissionContext<'a> {
     pub now: Duration,
     pub leader_state: &'a LeaderState,
@@ -44,14 +46,15 @@ pub(crate) struct AdmissionContext<'a> {
 }
 
 impl AdmissionContext<'_> {
-    /// Returns the reason why the leader must refuse a lock that the state alone would allow.
+    /// Returns an error message if the leader must refuse a lock before it enters the log. Applying
+    /// the entry would not catch these cases, such as a running lock delay.
     fn refuses_lock(&self, key: &Key, session: &str) -> Option<String> {
         if self.apply.lock_delays.contains(self.now, key) {
             return Some(lock_delay_text(key));
         }
-        // The log may already contain the end of the session that holds the lock, but the state
-        // does not yet. A lock after that entry would be granted, because the lock delay begins
-        // only when the entry is applied.
+        // An entry that ends the holder's session may be in the log but not applied yet, so its
+        // lock delay has not begun. A lock request appended now would find the key free and bypass
+        // that delay.
         let holder = self
             .apply
             .view()
@@ -70,7 +73,7 @@ impl AdmissionContext<'_> {
 pub(crate) enum AdmissionResult {
     /// Append this entry to the log.
     Entry(Stamp, Box<Command>),
-    /// Answer at once, without an entry.
+    /// Answer the write with this result at once, and append nothing to the log.
     Answer(Outcome),
     Failed(ClusterError),
 }
@@ -84,10 +87,12 @@ impl Admission {
         }
     }
 
-    /// Checks that a write is allowed, and adds its ids and its stamp.
+    /// Checks that a write is allowed and prepares its log entry, adding any random UUIDs as well
+    /// as the author, time and reason.
     pub fn admit(&mut self, leader: &AdmissionContext<'_>, write: PendingWrite) -> AdmissionResult {
-        // Standby is checked before the token, because a cluster that waits for its restore knows
-        // none of the clients' tokens yet.
+        // Check whether the cluster accepts writes before checking the token. A new cluster that
+        // waits for a backup to be restored knows no client's token yet, and would give a
+        // misleading ACL error.
         if write.requester.is_some()
             && !leader.policy.accepts_writes()
             && !standby::admits(leader.apply.view(), &write.command, write.options.source)
@@ -213,8 +218,9 @@ impl Admission {
         }
     }
 
-    /// Returns the first write of a new leader. It starts a new epoch, which lets other
-    /// datacenters notice that writes were lost.
+    /// Returns the first write of a new leader, which labels the log from here on with a random id
+    /// (an epoch). An election can lose writes and reuse their indexes. The id lets other
+    /// datacenters tell the lost writes from the new ones.
     pub fn begin_epoch(&mut self, view: &View) -> Option<Command> {
         copies::begin_epoch(view, self.entropy.next_u64())
     }
@@ -229,7 +235,7 @@ impl Admission {
 
 /// The error message for a lock that is requested during the key's lock delay.
 ///
-/// Source: transcript txn/more.
+/// Source: transcript txn/more, a recording of Consul's responses.
 fn lock_delay_text(key: &Key) -> String {
     format!(
         "failed to lock key {:?}, lock is in lock-delay",

@@ -6,11 +6,12 @@ use std::time::Duration;
 use tribune_state::system::SystemCommand;
 use tribune_state::{Command, View};
 
-/// An idle leader writes an entry after this time, so an election or a restart loses at most an
-/// hour of running time.
+/// An idle leader writes an entry after this time. The cluster's total running time is counted only
+/// up to the last log entry, so an election or a restart then leaves at most an hour uncounted.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
-/// How long an idle leader waits when the age clock needs an entry soon. The wait lets an ordinary
-/// write serve that purpose instead.
+/// How long an idle leader waits before it writes a no-op entry that is needed soon, for example to
+/// clear an expired lock delay. Any entry will do, so the wait gives an ordinary write the chance
+/// to come first.
 const URGENT_ENTRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Tracks how long the log has gone without a new entry.
@@ -21,8 +22,9 @@ pub(crate) struct IdleLog {
 }
 
 impl IdleLog {
-    /// Returns an entry that only advances the age clock, if one is due. `last_index` is the end of
-    /// the log.
+    /// Returns a no-op command if the log has been idle for too long. The cluster measures the age
+    /// of data by its total running time, which advances only with log entries. `last_index` is the
+    /// end of the log.
     pub fn tick(
         &mut self,
         now: Duration,
@@ -38,10 +40,11 @@ impl IdleLog {
         }
         let age_clock = view.system().age_clock.as_ref()?;
         let is_urgent = match age_clock.running_ms_at(wall_ms) {
-            // Only an entry removes an expired lock delay from the state. Until then, a server
-            // that restarts would enforce the delay again.
+            // An expired lock delay stays in the state until the next log entry is applied. Write
+            // one soon, or a server that restarts would enforce the delay again.
             Some(running_ms) => view.sessions().lock_delays.has_any_ended(running_ms),
-            // The clock is paused after an election, and only an entry restarts it.
+            // The count of the cluster's running time pauses at an election, and resumes only when
+            // the next command is written to the log.
             None => true,
         };
         let idle_max = if is_urgent {

@@ -16,14 +16,16 @@ use crate::request_types::TokenReports;
 /// The memory for the token reports of all agents. An agent whose report is evicted is listed as
 /// missing.
 const TOKEN_REPORTS_BYTES_MAX: usize = 64 << 20;
-/// The part of a response that may be used for agents' names. The rest is for token fingerprints.
+/// The space for agents' names in a `TokenReports` response. The rest of the response is for the
+/// hashes of the tokens that agents use.
 const NAMES_BYTES_MAX: usize = ANSWER_BYTES_MAX / 4;
 
 /// The fingerprints of the tokens that each agent has last reported to this leader.
 #[derive(Debug, Default)]
 pub(crate) struct ReportedTokens {
-    /// How many times this leader has asked the agents to report again. A new leader starts
-    /// without reports, so it does not need to ask.
+    /// How many times this leader has asked all agents to report again which ACL tokens they use.
+    /// Agents report to each new leader without being asked, so those first reports belong to round
+    /// 0.
     round: u64,
     reports: Cache<NodeName, TokenReport, TOKEN_REPORTS_BYTES_MAX>,
 }
@@ -32,7 +34,8 @@ pub(crate) struct ReportedTokens {
 struct TokenReport {
     /// The name of the agent's node, in lower case.
     node: NodeName,
-    /// The value of `ReportedTokens::round` when this report arrived.
+    /// How many times the leader had asked for fresh reports when this one arrived. The report is
+    /// outdated if the leader has asked again since.
     round: u64,
     fingerprints: Vec<u64>,
 }
@@ -51,12 +54,14 @@ impl ReportedTokens {
         self.reports.insert(node, report, bytes);
     }
 
-    /// Starts a new round of reports. Every agent counts as missing until its next report arrives.
+    /// Marks all stored reports of agents' ACL tokens as outdated. Each agent is then listed as not
+    /// having reported, until it sends its tokens again.
     pub fn ask(&mut self) {
         self.round += 1;
     }
 
-    /// Returns the distinct fingerprints of all reported tokens, as many as fit in one message.
+    /// Returns the distinct hashes of the ACL tokens that agents say they use, as many as fit in
+    /// one message.
     pub fn fingerprints(&self) -> Vec<u64> {
         let all = self
             .reports
@@ -67,7 +72,8 @@ impl ReportedTokens {
         all.collect_set().into_iter().take(count_max).collect()
     }
 
-    /// Returns the reported tokens, and which of `agents` have not reported in the current round.
+    /// Returns the hashes of the ACL tokens that agents use, and lists those of `agents` that have
+    /// not reported their tokens since the leader last asked.
     pub fn reports(&self, agents: Vec<KnownAgent>) -> TokenReports {
         let rounds: SortedMap<_, _> = self
             .reports
@@ -79,7 +85,8 @@ impl ReportedTokens {
         let mut bytes = 0;
         for agent in agents {
             let has_reported_before = match rounds.get(&agent.name.folded()) {
-                // An agent that has left uses no new tokens, so any of its reports is current.
+                // An agent that has left cannot start to use other tokens, so even an old list of
+                // its tokens is still valid.
                 Some(round) if *round == self.round || agent.has_left => continue,
                 Some(_) => true,
                 None => false,

@@ -7,7 +7,8 @@ use tribune_sorted::SortedMap;
 use tribune_state::NodeName;
 use tribune_state::coordinate::CoordinateRow;
 
-/// The interval between two batches. Consul's is five seconds; one entry per second costs little.
+/// How often the collected coordinate updates are written to the log. Consul waits five seconds,
+/// but one log entry per second costs little.
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// The maximum number of nodes in a batch. Updates of further nodes are dropped.
@@ -17,8 +18,8 @@ const PENDING_MAX: usize = 4096;
 /// names, so this many stay below the size limit of an entry.
 const BATCH_MAX: usize = 1024;
 
-/// The maximum length of the names of a node and its segment together. Updates with longer names
-/// are dropped. Nodes with coordinates have DNS names, which are shorter.
+/// The maximum combined length of a node's name and its segment's name. Updates with longer names
+/// are dropped. This does not affect real nodes, whose names are DNS names and so are shorter.
 const NAMES_BYTES_MAX: usize = 512;
 
 /// The latest coordinate update of each node since the last batch was written.
@@ -40,7 +41,8 @@ impl Coordinates {
         }
     }
 
-    /// Returns the updates to write if the next batch is due, as one list for each entry.
+    /// Returns the collected coordinate updates if it is time to write them. Each inner list
+    /// becomes one log entry.
     pub fn tick(&mut self, now: Duration) -> Vec<Vec<CoordinateRow>> {
         if self.pending.is_empty() || now < self.written_at + PERIOD {
             return Vec::new();

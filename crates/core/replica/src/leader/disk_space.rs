@@ -16,11 +16,11 @@ use tribune_storage::{LogEvent, Obstacle};
 use crate::request_types::ClusterError;
 use crate::request_types::priority::only_deregisters;
 
-/// The free space on the disk, as the log last reported it.
+/// How much space is left on the disk, according to the latest event from the log storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DiskSpace {
     Ample,
-    /// The leader admits only commands that free space.
+    /// Little space is left. The leader accepts only commands that free space.
     Low,
     /// Not even the current batch fits. The leader admits no command.
     Exhausted,
@@ -74,8 +74,8 @@ pub(crate) struct DeletedKeys {
 }
 
 impl DeletedKeys {
-    /// Returns a command that purges the keys deleted since the last tick, if space is low and
-    /// any key has changed.
+    /// Returns a command that erases the history of the keys that were deleted since the last tick.
+    /// Returns `None` unless disk space is low and some key has changed.
     pub fn tick(&mut self, space: DiskSpace, view: &View) -> Option<Command> {
         let after = self.last_index.replace(view.index())?;
         if space != DiskSpace::Low || view.kv().newest_index() <= after {
@@ -108,8 +108,8 @@ fn frees_space(command: &Command) -> bool {
                 .changes
                 .iter()
                 .any(|change| matches!(change, RowChange::Put(..) | RowChange::Merge(..))),
-            // A primary datacenter with a full disk must still be able to hand over its role,
-            // and to delete an intention.
+            // A primary datacenter with a full disk must still be able to make another datacenter
+            // the primary, and to delete an intention.
             command => matches!(
                 command,
                 CopyCommand::SetOwnership(_) | CopyCommand::DeleteIntention(_)

@@ -107,8 +107,8 @@ impl Leader {
         self.propose_own(context, commands);
     }
 
-    /// Returns the facts that decide whether the cluster accepts writes: its mode, and whether
-    /// Consul servers in the gossip pool could elect a leader of their own.
+    /// Returns the facts that decide whether the cluster accepts writes. It refuses them in
+    /// standby, and also while Consul servers in the gossip pool could elect a rival leader.
     pub fn serving_policy(&self) -> ServingPolicy {
         ServingPolicy {
             mode: self.state.mode,
@@ -129,7 +129,8 @@ impl Leader {
         self.state.sessions.forget_beginnings(context.apply.at());
         let disk_space = self.writes.disk_space();
         if disk_space.is_blocked() {
-            // The tasks will propose their commands again later.
+            // The log cannot be written. Skip the periodic work below, which a later tick catches
+            // up on.
             return;
         }
 
@@ -187,8 +188,8 @@ impl Leader {
         self.propose_own(context, commands);
     }
 
-    /// Resumes the leader's tasks after a standby. Every session gets its full TTL again, and the
-    /// catalog is reconciled with the gossip pool.
+    /// Resumes the leader's tasks when the cluster accepts writes again after refusing them. Every
+    /// session gets its full TTL again, and the catalog is reconciled with the gossip pool.
     fn resume(&mut self, now: Duration, view: &View) {
         for row in view.sessions().iter() {
             if !self.state.sessions.is_ending(row.id) {
@@ -214,7 +215,8 @@ impl Leader {
         writes.propose(&mut context, write);
     }
 
-    /// Moves queued writes to the log as far as its limit allows.
+    /// Moves queued writes to the log, until the limit on entries that are not yet synced to disk
+    /// is reached.
     pub fn propose_queued(&mut self, context: LeaderContext<'_>) {
         let (writes, mut context) = self.write_context(context);
         writes.propose_queued(&mut context);
@@ -262,16 +264,19 @@ impl Leader {
 pub(crate) struct LeaderState {
     /// The deadlines of sessions.
     pub sessions: SessionTtl,
-    /// Network coordinates that are not written yet.
+    /// The nodes' network coordinates that wait to be written to the log.
     pub coordinates: Coordinates,
-    /// The level that this leader has proposed for the cluster. The entry may not be applied yet.
+    /// The version of the data format to which this leader has proposed to upgrade the cluster. The
+    /// log entry for the upgrade may not be applied yet.
     pub level: Level,
-    /// The cluster's mode after the last entry in the log, which may not be applied yet.
+    /// Whether the cluster serves or stands by and refuses writes, as of the last entry in the log.
+    /// That entry may not be applied yet.
     pub mode: Option<Mode>,
     /// The Raft ids of the members that are running, including this server. The set is empty until
     /// the leader's first tick.
     pub running: BTreeSet<u64>,
-    /// The index of the last entry with which this leader registered itself.
+    /// The index of the last entry that this leader wrote on taking office, including its own
+    /// registration in the catalog.
     pub registered_through: u64,
     /// The index of the last entry with which this leader finished a restore.
     pub restored_through: u64,
@@ -285,8 +290,8 @@ pub(crate) struct LeaderState {
 }
 
 impl LeaderState {
-    /// The level at which the next entry will be applied. An entry that raises the level may
-    /// already be in the log without having been applied.
+    /// Returns the newest data format that the next log entry may use. This takes into account a
+    /// format upgrade that is in the log but not applied yet.
     pub fn next_level(&self, view: &View) -> Level {
         view.system().level.max(self.level)
     }
@@ -325,7 +330,8 @@ impl LeaderState {
                 self.sessions.arm(now, id, row.ttl_ms);
                 SignalOutcome::Done
             }
-            // A new session's time to live starts when this server applies it.
+            // The entry that creates this session is not applied yet. The renewal succeeds with
+            // nothing to do, because the TTL starts only when that entry is applied.
             None if self.sessions.is_beginning(id, view.at().0) => SignalOutcome::Done,
             _ => SignalOutcome::NotFound,
         }

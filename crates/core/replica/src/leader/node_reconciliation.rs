@@ -48,11 +48,12 @@ pub struct PoolMember {
     /// The day on which one of the agent's certificates expires, if that is soon.
     pub certificate_end: Option<String>,
     pub program: Program,
-    /// True if the agent has the tag [`crate::agents::MET_SERVERS`]: it is a server that met
-    /// another cluster's servers in the pool while it was new.
+    /// True if the agent has the tag [`crate::agents::MET_SERVERS`]. A server sets it if it sees
+    /// another cluster's servers in the gossip pool while its own cluster is just being formed.
     pub has_met_servers: bool,
-    /// True if the agent has the tag [`crate::agents::ASKS_FOR_STANDBY`]: it is a server that was
-    /// started with `start_in_standby`.
+    /// True if the agent has the tag [`crate::agents::ASKS_FOR_STANDBY`]. A server that was started
+    /// with `start_in_standby` sets it, to ask that its new cluster refuse writes for the time
+    /// being.
     pub asks_for_standby: bool,
 }
 
@@ -89,46 +90,57 @@ pub(crate) struct KnownAgent {
     pub has_left: bool,
 }
 
-/// The members of the gossip pool, and the nodes that the leader still has to compare with them.
+/// The members of the gossip pool, and the leader's progress in keeping the catalog's nodes in step
+/// with them.
 #[derive(Debug, Default)]
 pub(crate) struct PoolNodes {
-    /// Consul's servers, and Tribune's servers whose tags ask for standby. There are few of them,
-    /// so the leader can look at them for each write.
+    /// The members that can make this cluster refuse writes: Consul's servers, and Tribune servers
+    /// that request it with a gossip tag. The leader consults them on every write, so they have
+    /// this short list of their own.
     standby_causes: Vec<PoolMember>,
     members: PoolMembers,
     /// True once `members` is known to contain every member of the pool.
     pub is_complete: bool,
     /// The lower-case names of the nodes to compare with the catalog.
     queue: BTreeSet<NodeName>,
-    /// The time of the next full comparison, which puts all nodes in the queue.
+    /// The next time at which all nodes are added to `queue`, so that the whole catalog is compared
+    /// with the gossip pool.
     compare_at: Duration,
-    /// True from a start after a long downtime until this server first leads. The catalog may then
-    /// be as old as that downtime.
+    /// True if this server was started after a long downtime and has not been the leader since. The
+    /// catalog may then still show the nodes as they were before the downtime.
     pub may_have_stale_catalog: bool,
-    /// The time of an additional comparison before `compare_at`, if the catalog may be stale.
+    /// The time of an extra, early comparison of the catalog with the gossip pool. It is set only
+    /// after a long downtime, when the catalog may be stale.
     early_compare_at: Option<Duration>,
-    /// The index of the leader's last own proposal. Comparisons wait until it has been applied.
+    /// The log index of the leader's last own proposal. The catalog is not compared with the gossip
+    /// pool again until that entry has been applied.
     written_through: u64,
-    /// Nodes whose comparison is postponed, each with its due time, which the next tick sets. They
-    /// were registered after their agent had left, or with an id that differs from their server's.
-    /// The agent may be back or may have been replaced, which gossip shows only a moment later.
+    /// Nodes that will be compared with the gossip pool after a short delay, each with its due time
+    /// (`None` until the next tick).
+    ///
+    /// These nodes were registered although gossip shows their agent as having left, or shows a
+    /// server of that name with another node id. The agent may have just returned or been replaced,
+    /// and gossip needs a moment to notice.
     returning: SortedMap<NodeName, Option<Duration>>,
     /// True once no node in the catalog carries an earlier name of this datacenter.
     is_datacenter_current: bool,
 }
 
-/// How often all nodes are compared: clients may have changed them, and agents may have left while
-/// no server was running.
+/// How often all nodes in the catalog are compared with the gossip pool. Clients may have changed
+/// the nodes, and agents may have left while no server was running.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The time that gossip is given to notice that an agent is back.
+/// How long the leader waits for gossip to notice a restarted agent, before it treats the agent as
+/// gone.
 const RETURN_TIME: Duration = Duration::from_secs(5);
 
-/// The maximum number of nodes that one tick compares and one entry changes.
+/// The maximum number of catalog nodes that are compared with the gossip pool in one tick. This
+/// also bounds the log entry with the resulting changes.
 const NODES_PER_TICK_MAX: usize = 256;
 
 impl PoolNodes {
-    /// Replaces the members of the pool. A leader queues those that are new, changed or gone.
+    /// Replaces the members of the gossip pool. On the leader, members that are new, changed or
+    /// gone are queued so that their nodes in the catalog get updated.
     pub fn set_members(&mut self, members: PoolMembers, is_leader: bool) {
         let causes_standby =
             |member: &&PoolMember| member.knows_other_servers() || member.asks_for_standby;
@@ -153,12 +165,15 @@ impl PoolNodes {
     /// a backup has replaced the catalog.
     pub fn begin(&mut self, now: Duration) {
         self.queue = self.members.keys().cloned().collect_set();
-        // Other agents may still have to find this server. After a long downtime they get only a
-        // moment, because their machines may have lost power too.
+        // Agents may still have to find this server, so nodes that are missing from the gossip pool
+        // normally get a full interval before they are marked as failed. After a long downtime, the
+        // first check comes sooner: their machines may have lost power too, while the catalog still
+        // shows them as healthy.
         self.early_compare_at = self.may_have_stale_catalog.then_some(now + RETURN_TIME);
         self.may_have_stale_catalog = false;
         self.compare_at = now + COMPARE_INTERVAL;
-        // The log may have lost what this server wrote as an earlier leader.
+        // Do not wait for entries that this server proposed in an earlier term, because the log may
+        // have lost them.
         self.written_through = 0;
         self.is_datacenter_current = false;
     }
@@ -168,7 +183,7 @@ impl PoolNodes {
         let Some(member) = self.members.get(&server.name.folded()) else {
             return DiskHealth::Good;
         };
-        // Formatting the id allocates, so the ids are compared only if the result depends on it.
+        // Check the disk first, because comparing the node ids allocates a string.
         if member.disk != DiskHealth::Good && member.node_id == server.node_id.to_string() {
             return member.disk;
         }
@@ -190,8 +205,8 @@ impl PoolNodes {
         &self.members
     }
 
-    /// True if the pool lists a Consul server, or if a server of this cluster has met the servers
-    /// of another cluster.
+    /// True if the gossip pool lists a Consul server, or if a server of this cluster announces that
+    /// it has seen another cluster's servers in the pool.
     pub fn has_met_servers(&self, cluster: uuid::Uuid) -> bool {
         self.standby_causes
             .iter()
@@ -251,8 +266,9 @@ impl PoolNodes {
         member.may_be_of(view.system().cluster_id).then_some(member)
     }
 
-    /// Schedules a comparison for each node that a write has left out of step with the pool. For
-    /// example, an agent that is about to stop may register its node again after it has left.
+    /// Finds the catalog nodes that a write has made disagree with the gossip pool, and schedules
+    /// them for correction. For example, a stopping agent may register its node once more after it
+    /// has already left the pool.
     pub fn apply_events(&mut self, view: &View, events: &[Event]) {
         for event in events {
             let Event::Node {
@@ -300,7 +316,8 @@ impl PoolNodes {
                 break;
             };
             match self.member(view, &name) {
-                // This server leaves the pool before it stops, and must not remove its own node.
+                // Before it stops, this server announces in gossip that it has left. Unlike with
+                // other agents, that must not deregister its node.
                 Some(member)
                     if member.status == PoolStatus::Left && name == own_node.node.folded() => {}
                 Some(member) => {
@@ -315,12 +332,13 @@ impl PoolNodes {
         Some(Command::Catalog(CatalogCommand::Batch(commands)))
     }
 
-    /// Adds the nodes whose comparison is due to the queue.
+    /// Queues the nodes that should now be compared with the gossip pool.
     fn queue_due_nodes(&mut self, now: Duration, view: &View) {
         if self.early_compare_at.is_some_and(|at| at <= now) {
             self.early_compare_at = None;
             self.queue.extend(nodes_to_fail_early(view));
-            // A node that fails now has a whole interval to return before it is removed.
+            // Postpone the next full comparison, which removes failed nodes. A node that this early
+            // check marks as failed then has `COMPARE_INTERVAL` to return.
             self.compare_at = now + COMPARE_INTERVAL;
         }
         if now >= self.compare_at {
@@ -338,15 +356,17 @@ impl PoolNodes {
         self.queue.extend(due.map(|(name, _)| name));
     }
 
-    /// Records that the leader has proposed commands of its own, none of them after `index`.
+    /// Records the index of the last log entry that the leader itself has proposed. Reconciliation
+    /// pauses until that entry is applied.
     pub fn written(&mut self, index: u64) {
         self.written_through = index;
     }
 }
 
-/// Returns the lower-case names of the nodes for which a premature comparison does no lasting harm:
-/// those that are passing and have no sessions. Marking a node as failed would end its sessions,
-/// and a node that has already failed would be removed.
+/// Returns the lower-case names of the nodes that can safely be checked against the gossip pool
+/// before their agents have had much time to rejoin. These are the passing nodes without sessions,
+/// for which being marked as failed does no lasting harm. Other nodes would lose their sessions, or
+/// be removed if they had already failed.
 fn nodes_to_fail_early(view: &View) -> Vec<NodeName> {
     let with_sessions = view
         .sessions()
@@ -391,8 +411,9 @@ fn rename_datacenter(view: &View, datacenter: &str) -> Vec<CatalogCommand> {
 fn commands_for_member(view: &View, member: &PoolMember, datacenter: &str) -> Vec<CatalogCommand> {
     let node = view.catalog().node(&member.name);
     let is_same = |node: &NodeRow| may_be_node_of(node, member);
-    // Consul's servers are treated as having left. A restored catalog lists them with the `consul`
-    // service, through which clients would find them as servers of this cluster.
+    // Treat Consul's servers as having left, so that they are deregistered. After a snapshot from
+    // Consul is restored, the catalog lists them under the `consul` service, and clients would
+    // mistake them for servers of this cluster.
     let status = if member.program.is_consul_server() {
         PoolStatus::Left
     } else {
@@ -414,8 +435,9 @@ fn commands_for_member(view: &View, member: &PoolMember, datacenter: &str) -> Ve
                 node: member.name.clone(),
                 address: member.address.to_string(),
                 datacenter: datacenter.to_owned(),
-                // A replaced node gets empty metadata. Without any metadata it would look like a
-                // new name, which a token that several agents share may claim.
+                // A node with `meta: None` counts as new, and any holder of a token that several
+                // agents share may claim it as its own. A node that replaces an earlier one must
+                // not count as new, so it gets an empty map.
                 meta: previous.map(|_| Default::default()),
                 ..NodeRow::default()
             };
@@ -439,9 +461,12 @@ fn may_be_node_of(node: &NodeRow, member: &PoolMember) -> bool {
     node.id.is_empty() || member.node_id.is_empty() || node.id.eq_ignore_ascii_case(&member.node_id)
 }
 
-/// Returns the commands for a node that is not in the pool. After the servers were down, its agent
-/// may still come back, so a node that was alive is only marked as failed at first. A server's node
-/// is left alone, because a server is a member of the cluster even if gossip has not found it.
+/// Returns the commands for a catalog node that is not in the gossip pool. Its agent may just not
+/// have rejoined yet after an outage of the servers. So a healthy node is marked as failed, and
+/// only a node that has already failed is removed.
+///
+/// A server's node is left alone, because a server is a member of the cluster even if gossip has
+/// not found it.
 fn commands_for_absent_node(view: &View, name: &NodeName) -> Vec<CatalogCommand> {
     if view.servers().any(|row| row.name.folded() == *name) {
         return Vec::new();
@@ -494,7 +519,8 @@ fn set_health(
 /// stays passing, because a warning would take all services of the node out of use.
 const CERTIFICATE_NOTE: &str = "; a certificate expires on ";
 
-/// Registers a new node, or only the check of an existing one.
+/// Returns the command that writes a node's `serfHealth` check. It also creates the node if that
+/// does not exist.
 fn register(node: NodeRow, is_alive: bool, certificate_end: Option<&str>) -> CatalogCommand {
     let mut check = serf_health(node.node.clone(), is_alive);
     if let Some(day) = certificate_end {

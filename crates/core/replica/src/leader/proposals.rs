@@ -13,9 +13,12 @@ use crate::request_types::{ClusterError, Priority};
 /// The maximum size of an entry. It bounds the messages to a follower and the log in memory.
 pub const ENTRY_BYTES_MAX: usize = 1 << 20;
 
-/// The maximum bytes of entries in the log that are not durable yet. Such entries cannot be
-/// withdrawn, so on a full disk they must fit into the space that deleting the ballast file frees,
-/// and still leave room for deletes. Writes beyond this limit are queued, and can still be refused.
+/// The maximum total size of the log entries that are not synced to disk yet. Writes beyond this
+/// limit wait in a queue, where they can still be refused.
+///
+/// An entry in the log cannot be taken back, even if the disk turns out to be full. The server then
+/// frees space by deleting a reserve file (the ballast). That space must hold all unsynced entries,
+/// and also the later commands that delete data.
 pub const UNSYNCED_BYTES_MAX: usize = 2 << 20;
 
 /// The maximum bytes of writes that wait, in the log and in the queue. Further writes are refused.
@@ -89,8 +92,8 @@ impl Proposals {
         self.in_log.insert(index, write);
     }
 
-    /// Detaches the requesters from the writes in the log and returns them. The caller must answer
-    /// them, because they will not be answered when the writes are applied.
+    /// Removes and returns the requesters that wait for writes in the log. The caller must answer
+    /// these requesters, because applying the writes will not notify them.
     pub fn take_requesters(&mut self) -> Vec<(Requester, Option<Origin>)> {
         let mut requesters = Vec::new();
         for write in self.in_log.values_mut() {
@@ -114,7 +117,8 @@ impl Proposals {
         Some(write)
     }
 
-    /// Removes and returns all writes: those in the log, and those in the queue.
+    /// Stops tracking all pending writes and returns them: first those that were appended to the
+    /// log, then those that were still queued.
     pub fn drain(&mut self) -> (Vec<LoggedWrite>, Vec<PendingWrite>) {
         self.in_log_bytes = 0;
         self.queue_bytes = 0;

@@ -18,32 +18,41 @@ use tribune_state::push::{
 };
 use tribune_state::{Command, Index, Key, NodeName, Permissions, View};
 
-/// How often an agent repeats its report. The leader forgets a report after three such intervals.
+/// How often an agent reports to the leader which versions of keys it has applied. The leader
+/// forgets a report after three intervals without a new one.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-/// The maximum size of one node's report. An agent limits what it reports about its `sync` blocks
-/// and listeners to less than this.
+/// The maximum size of a node's report of the keys that it syncs to files and of the clients that
+/// watch keys. Agents keep their reports below this size.
 const REPORT_BYTES_MAX: usize = 512 << 10;
-/// The memory for all reports. As it fills up, the leader first drops the listeners from new
-/// reports, and then the details of what the nodes have applied.
+/// The memory limit for the reports in which nodes say which versions of keys they have applied. As
+/// it fills up, the leader shortens new reports. It first omits the clients that watch keys, and
+/// then everything except the key prefixes.
 const REPORTS_BYTES_MAX: usize = 64 << 20;
-/// The size after which a page of reports, or a log entry with the prefixes of nodes, is cut off.
+/// The size at which a list with data of many nodes is cut off. It applies to a page of the nodes'
+/// sync statuses, and to a log entry that records which key prefixes each node syncs.
 const PAGE_BYTES: usize = 256 << 10;
-/// A command that has had no effect is proposed again after this time.
+/// If the leader's command to advance or stop a staged rollout has not taken effect after this
+/// time, the leader proposes it again.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
-/// In a rollout with up to this many witness nodes, the nodes report twice a second. In a larger
-/// rollout, each step waits for their regular reports instead.
+/// While a staged rollout of new key values has reached at most this many nodes, those nodes report
+/// their status twice a second. Beyond that, the rollout waits for their regular, less frequent
+/// reports.
 const QUICK_NODES_MAX: usize = 500;
 
-/// What the leader holds in memory about pushes: the nodes' reports and the timers of rollouts.
+/// The leader's in-memory data about distributing key changes to nodes: which versions each node
+/// has applied, and the timers of changes that are rolled out in stages.
 #[derive(Debug, Default)]
 pub struct Pushes {
-    /// The latest report of each node, by the node's name in lower case.
+    /// Each node's latest report of which versions of keys it has applied, by the node's name in
+    /// lower case.
     reports: SortedMap<NodeName, StoredReport>,
     bytes: usize,
-    /// The nodes that report a different set of prefixes than the state records for them.
+    /// The nodes that have started or stopped syncing a key prefix, where the change still has to
+    /// be written to the log.
     changed: BTreeSet<NodeName>,
-    /// The timers of each running rollout, by the rollout's id and the number of its current step.
+    /// The timers of each running rollout (a change of keys that reaches the nodes in stages), by
+    /// the rollout's id and the number of its current stage.
     steps: SortedMap<(Index, usize), StepTimes>,
 }
 
@@ -52,22 +61,28 @@ struct StoredReport {
     report: Arc<NodeReport>,
     bytes: usize,
     received_at: Duration,
-    /// The time at which the `syncs` of the node's report last changed.
+    /// When the node last reported a change in the status of the keys that it syncs
+    /// (`report.syncs`).
     changed_at: Duration,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct StepTimes {
     began_at: Duration,
-    /// The time at which all nodes of the step first reported that they had applied it.
+    /// When all nodes in this stage of the rollout had first reported that they applied the new
+    /// values.
     reported_at: Option<Duration>,
-    /// The time at which the leader last proposed to pass the step or to stop the rollout.
+    /// When the leader last proposed either to finish this stage or to abort the staged change of
+    /// keys.
     decided_at: Option<Duration>,
 }
 
 impl Pushes {
-    /// Stores a node's report. Returns false if the node should report again soon, because the
-    /// state does not record its prefixes yet, or a rollout needs to know that it is still running.
+    /// Stores a node's report of which versions of keys it has applied.
+    ///
+    /// Returns false if the node should report again soon. That is the case if the report could not
+    /// be stored, if the state does not list the node's key prefixes yet, or if a staged rollout
+    /// needs proof that the node is alive.
     pub fn keep(&mut self, now: Duration, view: &View, report: &NodeReport) -> bool {
         let node = report.node.folded();
         let mut kept = report.clone();
@@ -77,7 +92,8 @@ impl Pushes {
             kept.listeners.clear();
         }
         if self.bytes > REPORTS_BYTES_MAX / 4 * 3 {
-            // Keep only the prefixes, which still show that the node has something to report.
+            // Memory is nearly used up. Drop the details of each sync and keep only its key prefix,
+            // so that the leader still knows which keys the node syncs.
             let bare = |sync: &SyncStatus| SyncStatus {
                 prefix: sync.prefix.clone(),
                 ..Default::default()
@@ -113,8 +129,9 @@ impl Pushes {
         is_known && !is_witness
     }
 
-    /// Returns one page of the reports about `prefix`, starting after the node `after`. If the page
-    /// is full, the second value is the node after which the next page starts.
+    /// Returns one page of the nodes' reports on how they sync or watch the keys under `prefix`.
+    /// The page starts after the node `after`. If it is full, the second value is the `after` for
+    /// the next page.
     pub fn page(
         &self,
         now: Duration,
@@ -136,7 +153,8 @@ impl Pushes {
         (found, None)
     }
 
-    /// Returns the reports that contain a failed sync, reduced to the failures, up to a size limit.
+    /// Returns the reports of the nodes that failed to apply keys to a file or a program. Each
+    /// report contains only its failures, and the list is cut off at a size limit.
     pub fn failures(&self, now: Duration) -> Vec<HeldReport> {
         let mut failures = Vec::new();
         let mut bytes = 0;
@@ -169,8 +187,9 @@ impl Pushes {
         failures
     }
 
-    /// Forgets outdated reports, and returns the commands that record the nodes' prefixes and that
-    /// advance or stop rollouts.
+    /// Forgets the status of nodes that have stopped reporting, and returns the commands that are
+    /// due. These record which key prefixes each node syncs, and advance or stop staged rollouts of
+    /// key changes.
     pub fn tick(&mut self, now: Duration, view: &View) -> Vec<Command> {
         let is_idle = self.reports.is_empty() && self.changed.is_empty() && self.steps.is_empty();
         if is_idle && view.pushes().running().next().is_none() {
@@ -219,8 +238,8 @@ impl Pushes {
         commands.into_iter().map(Command::Push).collect()
     }
 
-    /// Returns one command that records the prefixes of the nodes that have started or stopped
-    /// syncing a prefix.
+    /// Returns one command that updates the stored list of key prefixes that each node keeps in
+    /// sync. It covers only nodes whose list has changed.
     fn follow_command(&mut self) -> Option<PushCommand> {
         let mut nodes = Vec::new();
         let mut bytes = 0;
@@ -239,8 +258,9 @@ impl Pushes {
         Some(PushCommand::Follow(nodes))
     }
 
-    /// Decides the current step of a rollout. Returns `Ok` if the step has passed, `Err` with the
-    /// reason if the rollout must stop, and `None` while it is too early to tell.
+    /// Decides whether a staged rollout of key changes may go on to its next stage. Returns `Ok` if
+    /// it may, `Err` with the reason if the rollout must stop, and `None` while it is too early to
+    /// tell.
     fn judge(
         &self,
         now: Duration,
@@ -255,7 +275,8 @@ impl Pushes {
             return Some(Err(reason));
         }
 
-        // Every node of the step must apply the change before the timeout.
+        // Every node in the current stage of the rollout must apply the new key values before the
+        // timeout.
         let goal = rollout
             .written()
             .map_or(TargetVersion::Rollout(rollout.id), TargetVersion::Index);
@@ -296,8 +317,9 @@ impl Pushes {
             None => {}
         }
 
-        // Once all nodes have applied the change, the step is held for a while. After the hold, no
-        // check may have turned critical, and no service may have disappeared.
+        // Once all nodes have applied the new values, wait for the `hold` time to see whether they
+        // do harm. Then stop the rollout if a health check has turned critical or a service has
+        // disappeared.
         let hold_end = *times.reported_at.get_or_insert(now) + hold;
         if now < hold_end {
             return None;
@@ -310,8 +332,8 @@ impl Pushes {
             return Some(Err(reason));
         }
 
-        // Gossip needs several seconds to notice a dead node, so each witness must show that it is
-        // alive by reporting after the end of the hold.
+        // Gossip needs several seconds to notice a dead node. So every node that received the new
+        // values must prove that it is alive, by reporting after `hold_end`.
         let mut witnesses = rollout.witnesses.keys();
         let Some(silent) = witnesses.find(|node| !self.has_reported_since(node, hold_end)) else {
             return Some(Ok(()));
@@ -335,7 +357,8 @@ impl Pushes {
 }
 
 impl StoredReport {
-    /// Returns the report together with its age at the time `now`.
+    /// Returns the node's stored sync status, together with the time since that status last
+    /// changed.
     fn at(&self, now: Duration) -> HeldReport {
         let age_ms = now.saturating_sub(self.changed_at).as_millis();
         HeldReport {

@@ -10,8 +10,8 @@ use tribune_state::catalog::{CatalogCommand, CheckRow, Deregister, NodeRow, Regi
 use tribune_state::system::{LeaveReason, ServerRow, SystemCommand};
 use tribune_state::{Command, View};
 
-/// How often the leader checks that its registration still exists. Agents compare their own
-/// services about as often.
+/// How often the leader checks that its own node and `consul` service are still in the catalog.
+/// Agents check their own services against the catalog about as often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The registration of this server, and when the leader last checked that it exists.
@@ -115,8 +115,9 @@ pub(crate) fn own_registration(view: &View, registration: &Register) -> Vec<Comm
     vec![register(bare), register(full)]
 }
 
-/// The commands that remove a former server, which stays listed as one that has left. Its node
-/// stays in the catalog if another agent has taken its name.
+/// Returns the commands that remove a former server from the cluster and record it in the list of
+/// servers that have left. Its node is deregistered from the catalog, unless another agent has
+/// taken its name.
 pub(crate) fn removal(view: &View, row: &ServerRow) -> Vec<Command> {
     let raft_id = row.raft_id;
     let mut commands = Vec::new();

@@ -9,16 +9,19 @@ use tribune_state::codec::encoded_bytes;
 use crate::request_types::SignalOutcome;
 use crate::request_types::relay::{RELAYED_BYTES_MAX, Relay, RelayedAnswer, RelayedRequest};
 
-/// A request expires this long after its caller last asked, so that nothing happens long after the
-/// caller has given up.
+/// A client repeats a request for another node's agent until it gets the answer. The leader drops
+/// the request this long after the last repeat, so that the agent does not run it long after the
+/// client has given up.
 const UNASKED_TIME_MAX: Duration = Duration::from_secs(2);
-/// The maximum number of waiting reads, and separately of waiting writes. A further request is not
-/// stored until its caller repeats it at a time when there is space.
+/// The maximum number of reads that the leader holds for relaying to agents. Writes have a separate
+/// limit of the same size. Further requests are ignored, which is harmless because their callers
+/// keep retrying.
 const REQUESTS_MAX: usize = 32;
 /// The maximum size of a relayed request, which contains only a few names and a reason.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 
-/// The relayed requests whose callers are still waiting.
+/// The requests that the leader passes on from clients to the agents of other nodes, for as long as
+/// the clients wait for the answers.
 #[derive(Debug, Default)]
 pub(crate) struct Relays(Vec<PendingRelay>);
 
@@ -64,8 +67,8 @@ impl Relays {
 
     fn ask(&mut self, now: Duration, request: &RelayedRequest) -> Option<RelayedAnswer> {
         let expires_at = now + UNASKED_TIME_MAX;
-        // Compare the whole request and not only its id, because the caller's permission was
-        // checked for this exact request.
+        // Check whether this is a retry of a stored request. The whole request must match and not
+        // only its id, because the caller's permission was checked for this exact request.
         if let Some(pending) = self
             .0
             .iter_mut()

@@ -22,7 +22,8 @@ pub(crate) struct SessionTtl {
     ending: SortedSet<SessionId>,
     /// Sessions that a write in the log may end, with the index of that write.
     at_risk: SortedMap<SessionId, u64>,
-    /// Sessions that a write in the log creates, with the index of that write.
+    /// Sessions whose creation is in the log but may not be applied yet, each with the index of
+    /// that log entry.
     beginning: SortedMap<SessionId, u64>,
 }
 
@@ -59,8 +60,10 @@ impl SessionTtl {
     /// Records that the log contains a write that may end sessions.
     pub fn note_risk(&mut self, risk: SessionRisk, index: u64, applied: u64) {
         if risk.has_unknown_node_id {
-            // A write with an unknown node id may rename the node of any write that is not applied
-            // yet, so the sessions that those writes put at risk stay at risk until this one.
+            // This write has a node id that is not in the catalog. An unapplied earlier write may
+            // give that id to a node, which this write would then rename, ending its sessions. So
+            // any session that those earlier writes may end stays in `at_risk` until this write is
+            // applied.
             self.at_risk.retain(|_, earlier| *earlier > applied);
             for earlier in self.at_risk.values_mut() {
                 *earlier = index;
@@ -75,20 +78,22 @@ impl SessionTtl {
         self.beginning.insert(id, index);
     }
 
-    /// Records that the log also contains the end of a session whose creation is not applied yet.
+    /// Stops treating a session as about to be created, because a later log entry already destroys
+    /// it.
     pub fn cancel_beginning(&mut self, id: SessionId) {
         self.beginning.remove(&id);
     }
 
-    /// True if a write that is not applied yet creates this session. The client may already know
-    /// the session, because followers with faster disks can commit that write and answer it.
+    /// True if the log entry that creates this session is not applied on this leader yet. The
+    /// client may already know the session, because a follower with a faster disk can apply the
+    /// entry first and answer the client.
     pub fn is_beginning(&self, id: SessionId, applied: u64) -> bool {
         self.beginning
             .get(&id)
             .is_some_and(|index| *index > applied)
     }
 
-    /// Forgets the pending creations that have been applied.
+    /// Stops tracking the new sessions whose creating log entries have been applied.
     pub fn forget_beginnings(&mut self, applied: u64) {
         self.beginning.retain(|_, index| *index > applied);
     }

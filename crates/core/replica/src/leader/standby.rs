@@ -7,8 +7,8 @@ use tribune_state::catalog::CatalogCommand;
 use tribune_state::system::SystemCommand;
 use tribune_state::{Command, Source, View};
 
-/// True if a command is allowed in standby: it is part of a restore, prepares one, or maintains the
-/// cluster's own servers.
+/// True if a command is allowed even while the cluster refuses ordinary writes (standby). Such a
+/// command is part of a restore, prepares one, or maintains the cluster's own servers.
 pub(crate) fn admits(view: &View, command: &Command, source: Source) -> bool {
     match command {
         Command::System(SystemCommand::Autopilot(_) | SystemCommand::FeatureGates(_)) => false,

@@ -25,8 +25,9 @@ pub(crate) struct Tombstones {
 pub(crate) const TOMBSTONES_PER_ENTRY_MAX: u32 = 1024;
 
 impl Tombstones {
-    /// Samples the current index. If the `oldest` tombstone is due for removal, returns the index
-    /// up to which tombstones may be removed.
+    /// Periodically records the `current` index with the time, which later tells how old a
+    /// tombstone is. If the `oldest` tombstone is due for removal, returns the index up to which
+    /// tombstones may be removed.
     pub fn tick(&mut self, now: Duration, current: Index, oldest: Option<Index>) -> Option<Index> {
         let needs_sample = match self.samples.back() {
             Some((at, index)) => now >= *at + STEP && *index != current,

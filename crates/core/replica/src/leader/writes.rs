@@ -24,7 +24,8 @@ use crate::leader::disk_space::DiskSpace;
 use crate::leader::proposals::{ENTRY_BYTES_MAX, Proposals, UNSYNCED_BYTES_MAX};
 use crate::request_types::{ClusterError, Priority, RequestId, Write};
 
-/// The queue of answers keeps this capacity between steps. Most steps have fewer answers.
+/// When the queue of answers to writes becomes empty, it shrinks to this capacity. That is enough
+/// for most batches of writes.
 const ANSWERS_IDLE_CAPACITY: usize = 64;
 
 /// A command for the leader to write.
@@ -88,7 +89,8 @@ pub(crate) struct Writes {
     reason = "nearly all are of the large variant"
 )]
 pub(crate) enum LostWrite {
-    /// The write has an origin, so it can safely be sent to the next leader.
+    /// The write has a unique id (`Origin`) by which the cluster detects duplicates, so it can
+    /// safely be sent to the next leader.
     Repeatable(RequestId, Origin, Command, Write),
     Failed(RequestId, ClusterError),
 }
@@ -125,7 +127,8 @@ impl Writes {
         Some(answer)
     }
 
-    /// Admits a write, or queues it until the log may accept more.
+    /// Checks a write and appends it to the log. If the log cannot take it yet, for example because
+    /// too many entries wait for the disk, the write is queued.
     pub fn propose(&mut self, context: &mut WriteContext<'_>, write: PendingWrite) {
         let requester = write.requester;
         let origin = write.origin;
@@ -155,7 +158,8 @@ impl Writes {
     ) -> Result<(), ClusterError> {
         let space_check = self.disk_space.admits(&write.command);
         let has_space = space_check.is_ok();
-        // While another server is about to take over, a write without space is queued instead.
+        // A write for which the disk has no space is normally refused. While another server is
+        // about to become the leader, it is queued for that server instead.
         if context.now >= self.takeover_until {
             space_check?;
         }
@@ -171,7 +175,8 @@ impl Writes {
         Ok(())
     }
 
-    /// Moves queued writes to the log as far as its limit allows.
+    /// Moves queued writes to the log, until the limit on entries that are not yet synced to disk
+    /// is reached.
     pub fn propose_queued(&mut self, context: &mut WriteContext<'_>) {
         while let Some((bytes, command)) = self.proposals.peek() {
             if self.disk_space.admits(command).is_err() || !log_accepts(context, bytes) {
@@ -272,8 +277,9 @@ impl Writes {
         caller: Caller,
     ) -> Result<(), ClusterError> {
         if self.has_clock_jumped_ahead {
-            // The age clock does not count the time across an empty entry, so appending one keeps
-            // the jump of the wall clock from ageing any row.
+            // The cluster measures the age of data by adding up the time between log entries, but
+            // skips any gap that contains an empty entry. Append one, so that the jump of the wall
+            // clock does not make data expire early.
             context
                 .consensus
                 .propose(Vec::new())
@@ -283,7 +289,8 @@ impl Writes {
         let bytes = entry.len();
         let position = context.consensus.propose(entry.into());
         let (index, term) = position.ok_or(ClusterError::NoLeader)?;
-        // Only a write with an origin can be repeated after a loss of leadership.
+        // Keep the entry so that it can be resent to the next leader if this one is replaced. That
+        // is safe only if the write has an `origin`, the id by which duplicates are detected.
         let data = if origin.is_some() {
             context.consensus.last_entry().map(|entry| (entry, caller))
         } else {
@@ -335,8 +342,9 @@ impl Writes {
         });
     }
 
-    /// Records the free disk space, and refuses the queued writes that do not fit. If another
-    /// server is about to take over, those writes stay queued until `takeover_until`.
+    /// Records the free disk space, and refuses the queued writes that do not fit. Before
+    /// `takeover_until`, they stay queued instead, because another server is about to become the
+    /// leader and may have room for them.
     pub fn set_disk_space(
         &mut self,
         disk_space: DiskSpace,
@@ -379,8 +387,9 @@ impl Writes {
         }
     }
 
-    /// Removes all writes when leadership is lost. Returns the writes of this server's clients.
-    /// Other servers send theirs to the next leader.
+    /// Gives up all pending writes when this server loses its leadership, and returns those of its
+    /// own clients. Forwarded writes are dropped, because the servers that forwarded them resend
+    /// them to the next leader.
     pub fn lose(&mut self) -> Vec<LostWrite> {
         self.forwarded.clear();
         let (logged, queued) = self.proposals.drain();
@@ -425,7 +434,8 @@ pub(crate) struct LoggedWrite {
     pub requester: Option<Requester>,
     pub origin: Option<Origin>,
     pub bytes: usize,
-    /// The entry and its caller, if the write can be repeated.
+    /// The encoded log entry and the identity of its author, kept for resending the write to the
+    /// next leader. `None` if the write cannot safely be resent.
     pub data: Option<(Bytes, Caller)>,
 }
 
@@ -438,9 +448,9 @@ fn log_accepts(context: &WriteContext<'_>, bytes: usize) -> bool {
         restored_through,
         ..
     } = *context.leader_state;
-    // A new leader applies its own first entries before it admits a write, because they may create
-    // the token of the write's author. It also waits for the end of a restore, which may start the
-    // lock delay of a key even though the session that held the lock still exists.
+    // Writes wait until two kinds of entries have been applied. The entries that a leader writes on
+    // taking office may create the token that a write needs. The last entry of a restore may start
+    // a lock delay on a key, even if the session that held the lock still exists.
     let awaits_own_entries = context.apply.at() < registered_through.max(restored_through);
     if consensus.is_handing_over() || awaits_own_entries {
         return false;

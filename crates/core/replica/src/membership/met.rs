@@ -11,33 +11,36 @@ use uuid::Uuid;
 use super::GONE_AFTER;
 use crate::message::Hello;
 
-/// The maximum number of servers to remember. Beyond this limit, the server with the oldest
-/// introduction is forgotten.
+/// The maximum number of servers to remember. Beyond this limit, the server whose last `Hello`
+/// message is the oldest is forgotten.
 const MET_MAX: usize = 256;
 
-/// A server that has been ignored for this long is asked for a new introduction. The delay exists
-/// because either server may be just about to learn the id of their new cluster.
+/// If a server's messages have been ignored for this long because it seems to belong to another
+/// cluster, it is asked to state its cluster again. The delay helps while a cluster forms, when
+/// either side may be just about to learn the cluster's id.
 const ASK_AFTER: Duration = Duration::from_millis(200);
 
-/// All servers that ever introduced themselves.
+/// The servers from which this one has received a `Hello` message, including servers of other
+/// clusters.
 #[derive(Debug, Default)]
 pub(crate) struct MetServers {
     by_id: SortedMap<u64, MetServer>,
 }
 
-/// A server that has introduced itself.
+/// Another server, as it has described itself in a `Hello` message.
 #[derive(Debug)]
 struct MetServer {
-    /// The introduction that arrived last. The server may have sent a later one.
+    /// The most recently received message in which the server describes itself. It may be out of
+    /// date.
     hello: Hello,
     received_at: Duration,
-    /// When a message of this server was first ignored, since the last request for a new
-    /// introduction.
+    /// Since when the remote server's messages have been ignored. This is reset each time that
+    /// server is asked to send a new `Hello`.
     ignored_at: Option<Duration>,
 }
 
 impl MetServers {
-    /// Records a server that has introduced itself.
+    /// Stores the `Hello` message in which another server describes itself.
     pub fn meet(&mut self, hello: &Hello, now: Duration) {
         let id = hello.server.raft_id;
         let ignored_at = self.by_id.get(&id).and_then(|met| met.ignored_at);
@@ -57,7 +60,7 @@ impl MetServers {
         }
     }
 
-    /// True if a server with this name has ever introduced itself.
+    /// True if a `Hello` message has been received from a server with this name.
     pub fn has_met(&self, name: &NodeName) -> bool {
         let name = name.folded();
         self.by_id
@@ -65,18 +68,21 @@ impl MetServers {
             .any(|met| met.hello.server.name.folded() == name)
     }
 
-    /// Returns the highest format level that a server supports, according to its last introduction.
+    /// Returns the newest data format that a server supports, according to its last `Hello`
+    /// message.
     pub fn level_of(&self, id: u64) -> Option<Level> {
         self.by_id.get(&id).map(|met| met.hello.server.level)
     }
 
-    /// Returns the cluster id from a server's last introduction, which is nil if it had no cluster.
+    /// Returns the cluster id that a server stated in its last `Hello` message. The id is nil if
+    /// the server had no cluster.
     pub fn named_cluster(&self, id: u64) -> Option<Uuid> {
         self.by_id.get(&id).map(|met| met.hello.cluster_id)
     }
 
-    /// Returns the cluster of which these servers report to be members. If they disagree, a recent
-    /// introduction wins, and then one from a server that has a leader.
+    /// Returns the id of the cluster to which the given servers say they belong. If they disagree,
+    /// servers with a recent `Hello` message are preferred, and among those a server that has a
+    /// leader.
     pub fn cluster_named_by(&self, ids: impl Iterator<Item = u64>, now: Duration) -> Option<Uuid> {
         let best = ids
             .filter_map(|id| self.by_id.get(&id))
@@ -88,8 +94,9 @@ impl MetServers {
         Some(best.hello.cluster_id)
     }
 
-    /// Records that a server is ignored. Returns its last introduction if it is time to ask for a
-    /// new one.
+    /// Records that a message from a server was dropped, because the server seems to belong to
+    /// another cluster. If it is time to ask the server to describe itself again, returns its last
+    /// `Hello` message.
     pub fn ignore(&mut self, id: u64, now: Duration) -> Option<&Hello> {
         let met = self.by_id.get_mut(&id)?;
         let ignored_at = *met.ignored_at.get_or_insert(now);

@@ -28,30 +28,34 @@ use crate::processes::Processes;
 /// A server counts as gone if no message from it has arrived for this long.
 pub(crate) const GONE_AFTER: Duration = Duration::from_secs(3);
 
-/// The maximum number of servers that are known without being members.
+/// The maximum number of other servers, such as those that ask to join the cluster, whose recent
+/// `Hello` messages are kept.
 const OTHERS_MAX: usize = 64;
 
-/// If a server is still heard this long after another one with its name introduced itself, both are
-/// running. The last messages of a process that has exited arrive sooner.
+/// When a new server announces the name of an existing one, the old process may have just exited.
+/// If the old one still sends messages this long afterwards, both must be running.
 const BOTH_RUN_AFTER: Duration = Duration::from_secs(1);
 
-/// The servers that this one knows.
+/// What this server knows about other servers: the members of its cluster, and those that want to
+/// join.
 #[derive(Debug, Default)]
 pub(crate) struct Membership {
-    /// The introduction of this server, or `None` in tests with fixed members.
+    /// The message in which this server describes itself to other servers. `None` in tests whose
+    /// list of members is fixed.
     own_hello: Option<Hello>,
-    /// The last introduction of each server that is not a member.
+    /// The `Hello` messages in which other servers have recently described themselves, by Raft id.
     others: SortedMap<u64, Introduction>,
     pub refused: RefusedServers,
     pub met: MetServers,
-    /// The process that is accepted as the sender for each Raft id.
+    /// Tracks which process may send messages under each Raft id. Two processes use the same id if
+    /// a data directory was copied.
     pub processes: Processes,
     /// Why the cluster does not accept this server, as far as it was reported.
     pub refused_by: Option<Refusal>,
     /// When the cluster last reported that it refuses this server.
     pub refused_at: Duration,
     pub published: DriverState,
-    /// When this server last introduced itself.
+    /// When this server last sent its `Hello` message, which describes it to the other servers.
     pub introduced_at: Duration,
     /// When this server last checked that its registration in the catalog is up to date.
     pub registered_at: Option<Duration>,
@@ -65,7 +69,8 @@ pub(crate) struct Membership {
 struct Introduction {
     hello: Hello,
     received_at: Duration,
-    /// When the first introduction from the same process arrived.
+    /// When the first `Hello` message arrived from the process that sent `hello`. A restart of that
+    /// server resets this time.
     first_received_at: Duration,
 }
 
@@ -77,14 +82,16 @@ impl Membership {
         }
     }
 
-    /// Records a message from another server. Returns false if the message must be ignored. With
-    /// fixed members, servers do not introduce themselves, so every message is accepted.
+    /// Records a message from another server. Returns false if the message must be ignored, because
+    /// its sender is not the process that is accepted for that Raft id. Tests that run without
+    /// `Hello` messages accept every sender.
     pub fn hear(&mut self, message: &ServerMessage, now: Duration) -> bool {
         let is_accepted = self.processes.hear(message.from, message.process, now);
         is_accepted || self.own_hello.is_none()
     }
 
-    /// True if the last introduction of a server shows that it does not belong to this cluster.
+    /// True if the last `Hello` message of the server `id` shows that it does not belong to this
+    /// cluster.
     pub fn is_foreign(&self, id: u64, view: &View, members: &Members) -> bool {
         // Members are checked too, because a leader may have added a server before learning that it
         // belongs to another cluster.
@@ -97,21 +104,25 @@ impl Membership {
         self.is_outsider(id, view, members)
     }
 
-    /// Records that a message from a foreign server is ignored. Returns the introductions to send
-    /// to that server now: this server's, and its own, which asks it for a new one.
+    /// Records that a message was dropped because its sender seems to belong to another cluster.
+    /// From time to time, returns two `Hello` messages to send back: this server's own, and the
+    /// sender's last one. A server that receives its own `Hello` replies with a current one.
     ///
     /// The exchange is needed because either side may be wrong about the other. A server without
     /// data takes its cluster id from gossip, and that cluster may be gone. A member that has a
-    /// leader does not repeat its introduction.
+    /// leader does not resend its `Hello` unless it is asked.
     pub fn ignore(&mut self, id: u64, now: Duration) -> Option<[Hello; 2]> {
         let own_hello = self.own_hello.as_ref()?;
         let their_hello = self.met.ignore(id, now)?;
         Some([own_hello.clone(), their_hello.clone()])
     }
 
-    /// True if this server has a cluster, and the server `id` is not a member and announces no
-    /// cluster. Any log on that server is from a cluster that never formed. Raft could not tell the
-    /// two logs apart, because both start in the first term.
+    /// True if this server's cluster has an id, while the server `id` is not a member and has
+    /// announced no cluster id.
+    ///
+    /// The Raft messages of that server must be ignored, since any log that it has is left over
+    /// from a failed attempt to form a cluster. Raft could mistake that log for this cluster's,
+    /// because both start in the first term.
     fn is_outsider(&self, id: u64, view: &View, members: &Members) -> bool {
         !members.contains(id)
             && !view.system().cluster_id.is_nil()
@@ -121,8 +132,8 @@ impl Membership {
                 .is_some_and(|cluster| cluster.is_nil())
     }
 
-    /// Returns the introduction of a server whose cluster has already formed with the size that
-    /// this server expects, and has a leader.
+    /// Returns the `Hello` message of another server that already belongs to a formed cluster with
+    /// a leader, and that has the same `bootstrap_expect` as this server.
     pub fn formed_elsewhere(&self) -> Option<&Hello> {
         let expected = self.own_hello.as_ref()?.bootstrap_expect;
         self.introduced().find(|other| {
@@ -131,7 +142,7 @@ impl Membership {
         })
     }
 
-    /// Returns the cluster that this server announces in its introduction, if it announces one.
+    /// Returns the cluster id that this server announces to other servers, if it announces one.
     fn own_cluster(&self) -> Option<Uuid> {
         self.own_hello
             .as_ref()
@@ -139,15 +150,16 @@ impl Membership {
             .filter(|id| !id.is_nil())
     }
 
-    /// Returns the cluster that another server announced in its last introduction, if any.
+    /// Returns the cluster id that another server announced in its last `Hello` message, if any.
     fn known_cluster(&self, id: u64) -> Option<Uuid> {
         self.met
             .named_cluster(id)
             .filter(|cluster| !cluster.is_nil())
     }
 
-    /// Returns the cluster id that this server announces while its state has none: that of its
-    /// leader, or else the one that it announced before.
+    /// Returns the cluster id to announce while this server's state does not contain one yet. This
+    /// is the leader's cluster id if that is known, and otherwise the id that this server announced
+    /// before.
     ///
     /// The earlier id may be a wrong guess from gossip, which would make this server ignore the
     /// next leader. So while the leader is silent, only an id that the leader or a voter confirms
@@ -161,14 +173,16 @@ impl Membership {
         self.met.cluster_named_by(voters_and_leader, now)
     }
 
-    /// True if a member runs alongside a new server that shares its name, address or id. Otherwise
-    /// the new one may be the member itself, which has just returned without its data.
+    /// True if `member` is still running although the server `new` has appeared with the same name,
+    /// address or node id. If this is false, `new` may be the same server, restarted without its
+    /// data.
     pub fn runs_beside(&self, member: u64, new: u64) -> bool {
         let since = self
             .others
             .get(&new)
             .map_or(Duration::ZERO, |other| other.first_received_at);
-        // A member that was never heard counts as running, because it may be this server itself.
+        // If no message has ever arrived from the member, it may be this server itself, which sends
+        // no messages to itself. So it counts as running.
         self.heard_at(member)
             .is_none_or(|at| at >= since + BOTH_RUN_AFTER)
     }
@@ -183,7 +197,8 @@ impl Membership {
         self.heard_at(id).is_some_and(|at| now < at + GONE_AFTER)
     }
 
-    /// Records the introduction of a server that belongs here.
+    /// Stores the `Hello` message of a server that has passed the checks for taking part in this
+    /// cluster.
     pub fn accept(&mut self, hello: Hello, now: Duration) {
         let id = hello.server.raft_id;
         let is_self = self
@@ -206,9 +221,9 @@ impl Membership {
         self.others.insert(id, introduction);
     }
 
-    /// Forgets servers that are gone, and updates this server's introduction. Returns the
-    /// introduction if it has changed. `wanted` is the cluster that this server wants to join while
-    /// it has no data.
+    /// Forgets servers that have gone silent, and updates the `Hello` message in which this server
+    /// describes itself. Returns that message if it has changed. `wanted` is the cluster that this
+    /// server wants to join while it has no data.
     pub fn tick(
         &mut self,
         now: Duration,
@@ -259,32 +274,34 @@ impl Membership {
         Some(own_hello)
     }
 
-    /// Forgets the introductions and refusals that have not been repeated recently.
+    /// Forgets the `Hello` messages that other servers have not repeated recently. Refusals to let
+    /// a server join the cluster expire in the same way.
     fn expire(&mut self, now: Duration, view: &View, members: &Members) {
-        // The introduction of a member that has moved is kept, because it is the only source of the
-        // new address until the state contains that.
+        // Keep the `Hello` message of a member whose address has changed. It is the only source of
+        // the new address until that address is written to the replicated state.
         self.others.retain(|id, peer| {
             now < peer.received_at + GONE_AFTER
                 || is_newer_than_state(*id, &peer.hello, view, members)
         });
         self.refused.expire(now);
 
-        // A leader repeats an `InUse` refusal as long as the conflict lasts. If the repeats stop,
-        // the other server may just have been an earlier process of this server.
+        // The leader keeps refusing this server with `InUse` while a running server has the same
+        // name, address or node id. Forget the refusal once it is not repeated, since the conflict
+        // may just have been with this server's own previous process.
         let is_in_use = matches!(self.refused_by, Some(Refusal::InUse { .. }));
         if is_in_use && now >= self.refused_at + GONE_AFTER * 2 {
             self.refused_by = None;
         }
     }
 
-    /// The introduction of this server.
+    /// Returns the message in which this server describes itself to other servers.
     pub fn hello(&self) -> Option<&Hello> {
         self.own_hello.as_ref()
     }
 
-    /// True if this server is the one to start the cluster: all expected servers are present, each
-    /// knows the same servers, and this one has the smallest Raft id. The caller must also check
-    /// that [`crate::bootstrap`] finds no obstacle.
+    /// True if this server should start the cluster: it knows at least `bootstrap_expect` servers,
+    /// all of them know the same servers, and it has the smallest Raft id. The caller must also ask
+    /// [`crate::bootstrap`] whether a cluster may already exist.
     pub fn starts_cluster(&self) -> bool {
         let Some(own_hello) = &self.own_hello else {
             return false;
@@ -313,17 +330,17 @@ impl Membership {
         !view.system().cluster_id.is_nil() || members.voters.len() >= expected as usize
     }
 
-    /// The Raft ids of the servers that introduced themselves a short time ago.
+    /// Returns the Raft ids of the servers from which a `Hello` message has arrived recently.
     pub fn known(&self) -> impl Iterator<Item = u64> {
         self.others.keys().copied()
     }
 
-    /// Returns the introductions that other servers have sent recently.
+    /// Returns the `Hello` messages in which other servers have recently described themselves.
     pub fn introduced(&self) -> impl Iterator<Item = &Hello> + Clone {
         self.others.values().map(|peer| &peer.hello)
     }
 
-    /// The introductions of servers that are not members.
+    /// Returns the recent `Hello` messages of the servers that are not members of the cluster yet.
     pub fn newcomers<'a>(&'a self, members: &'a Members) -> impl Iterator<Item = &'a Hello> {
         self.introduced()
             .filter(|hello| !members.contains(hello.server.raft_id))
@@ -382,11 +399,12 @@ impl Membership {
         addresses
     }
 
-    /// True if it is time to try a silent member's address from the state, instead of the address
-    /// from its introduction. The two addresses alternate while there is no leader.
+    /// True if it is time to try a silent member at its address in the replicated state, instead of
+    /// the address that it last announced. The two addresses alternate while there is no leader.
     ///
-    /// Followers do not hear from each other, so a follower can mistake a process with a copy of a
-    /// member's data for a move of that member. The copy then stops, and its address is dead.
+    /// The announced address may be wrong. Followers do not hear from each other, so if someone
+    /// starts a second process with a copy of a member's data, a follower can conclude that the
+    /// member has moved. That second process later stops, and nothing answers at its address.
     fn tries_former_address(&self, id: u64, now: Duration) -> bool {
         let silence = self
             .heard_at(id)
@@ -401,8 +419,9 @@ impl Membership {
     }
 }
 
-/// True if `hello` comes from a member, and describes it differently than its row in the state,
-/// without being from an earlier start.
+/// True if the `Hello` message of a member has newer details, such as an address, than the
+/// replicated state has for that member. A message from an earlier run of the member does not count
+/// as newer.
 fn is_newer_than_state(id: u64, hello: &Hello, view: &View, members: &Members) -> bool {
     let Some(row) = view.server(id) else {
         return false;

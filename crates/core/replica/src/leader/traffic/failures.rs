@@ -19,13 +19,14 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(super) struct Failures {
     last_error: Duration,
-    /// The counts that the source and the destination have reported since the last successful call.
-    /// `Counts::errors` counts an error that both have reported only once.
+    /// The calls since the last successful one, as counted by the proxies of the calling and the
+    /// called service. If both proxies report the same failed call, `Counts::errors` counts it as
+    /// one error.
     streak: Counts,
     outage: Option<Outage>,
 }
 
-/// A period during which the calls of a pair count as failing.
+/// A period during which the calls from one service to another count as failing.
 #[derive(Debug)]
 struct Outage {
     failing: Failing,
@@ -36,13 +37,15 @@ struct Outage {
 pub(super) struct Observation {
     pub counts: Counts,
     pub cause: FailureCause,
-    /// The time within which the reporting proxy will report again if the errors continue.
+    /// The time within which the proxy that sent these counts will report again if calls keep
+    /// failing.
     pub repeats_within: Duration,
 }
 
 impl Failures {
-    /// Starts, extends or shortens the outage of this pair after a report. `recent` is the sum of
-    /// what all proxies have reported in the last seconds, including this report.
+    /// Updates the outage between two services with a proxy's report. Errors can start or extend an
+    /// outage, and successful calls can end it sooner. `recent` is the sum of what all proxies have
+    /// reported in the last seconds, including this report.
     pub fn observe(&mut self, at: ClockReading, observation: &Observation, recent: Counts) {
         if self.is_over(at.now) {
             self.streak = Counts::default();
@@ -64,7 +67,8 @@ impl Failures {
             return;
         }
 
-        // If the source calls only rarely, the outage must last until its next call is due.
+        // If the calling service makes only rare calls, keep the outage open for twice the time
+        // between its errors. Otherwise it would seem to recover between two failed calls.
         let in_a_row = self.streak.errors();
         let is_rare = errors < BAD_CALLS_MIN && in_a_row > errors;
         let wait = if is_rare {
@@ -73,8 +77,8 @@ impl Failures {
             Duration::ZERO
         };
         let mut until = at.now + wait.max(observation.repeats_within);
-        // Both proxies may report the same failed call. The second report must not shorten the
-        // wait for the next call.
+        // The proxies of the caller and of the called service may both report the same failed call.
+        // The second report adds no new error, and must not make the outage end sooner.
         if in_a_row == earlier_in_a_row
             && let Some(outage) = &self.outage
         {
@@ -92,12 +96,13 @@ impl Failures {
         });
     }
 
-    /// Adds a report to the streak of errors. Returns true if the report shows a successful call,
-    /// which ends the streak.
+    /// Adds a proxy's call counts to the current run of consecutive errors. Returns true if the
+    /// counts show a successful call, which ends the run.
     fn extend_streak(&mut self, reported: Counts) -> bool {
         let has_success = |counts: Counts| counts.requests() > counts.errors();
-        // A destination sees no error in a call that the source has given up on, so its apparent
-        // success proves nothing. Such a source reports its successes itself.
+        // If the caller gives up on a call, the called service's proxy may still count it as a
+        // success. So while calls go unanswered, only a success that the caller's own proxy reports
+        // ends the run of errors.
         let is_inconclusive =
             reported.sent == 0 && reported.errors() == 0 && self.streak.unanswered > 0;
         if has_success(reported) && !is_inconclusive {
@@ -120,7 +125,8 @@ impl Failures {
         has_many_recent_errors || has_long_streak
     }
 
-    /// Returns since when and why the calls are failing, if they are failing at the time `now`.
+    /// Returns since when and why the calls between the two services are failing, or `None` if they
+    /// are not failing at the time `now`.
     pub fn current(&self, now: Duration) -> Option<Failing> {
         self.outage
             .as_ref()
@@ -128,7 +134,7 @@ impl Failures {
             .map(|outage| outage.failing)
     }
 
-    /// True if the last error is so old that this pair's errors no longer matter.
+    /// True if the last failed call is so long ago that the recorded errors can be forgotten.
     pub fn is_over(&self, now: Duration) -> bool {
         now > self.last_error + PAUSE_MAX
     }

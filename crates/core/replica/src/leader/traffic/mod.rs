@@ -24,16 +24,18 @@ use self::series::{Counts, Series, Tally};
 /// The memory for the call history, which is enough for an hour of about 1,500 busy pairs of
 /// services. Beyond this limit, the oldest minutes are dropped.
 const CALL_HISTORY_BYTES_MAX: usize = 32 << 20;
-/// Once the statistics of the last minute use this much memory, no more latencies are added to
-/// them. Their counts need no such limit, because the number of pairs is limited.
+/// Once the call statistics of the last minute use this much memory, no more latencies are added to
+/// them. Call counts are still added, since their size is bounded by the limit on pairs of calling
+/// and called services.
 const MINUTE_BYTES_MAX: usize = 16 << 20;
-/// The most pairs for which a response has one data point per minute. With more pairs, each point
-/// covers several minutes.
+/// A call history has one data point per minute if it covers at most this many pairs of calling and
+/// called services. With more pairs, each point covers several minutes.
 const PAIRS_BY_MINUTE_MAX: u64 = 250;
-/// The time within which a proxy reports again while errors continue. It does so every two seconds.
+/// The time within which a proxy is expected to report again while calls keep failing. It reports
+/// every two seconds, so this leaves a margin for delays.
 const ERRORS_REPEAT_WITHIN: Duration = Duration::from_secs(5);
-/// The time within which a proxy of an earlier version reports continuing errors again. Such a
-/// proxy reports every ten seconds.
+/// Like `ERRORS_REPEAT_WITHIN`, but for proxies of older Tribune versions, which report failed
+/// calls only every ten seconds.
 const EARLIER_ERRORS_REPEAT_WITHIN: Duration = Duration::from_secs(12);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -42,15 +44,17 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct Traffic {
     pairs: Pairs,
     failures: SortedMap<Arc<Pair>, Failures>,
-    /// The counts of the last eleven seconds, within which every busy proxy reports at least once.
+    /// The call counts of the last eleven seconds. That is long enough to include a report from
+    /// every proxy that has traffic.
     recent: Series<1, 11>,
     minute: Series<10, 6>,
-    /// The counts of the last hour. Only this series follows the wall clock, because its times are
-    /// shown to users.
+    /// The call counts of the last hour. Unlike `recent` and `minute`, this series uses wall-clock
+    /// time, because its times are shown to users.
     hour: Series<60, 60>,
     /// The time at which this server became the leader.
     began: Duration,
-    /// The wall time up to which the history was dropped because of its memory limit.
+    /// The wall time up to which old call counts were dropped from `hour` to stay within the memory
+    /// limit.
     dropped_until_s: u64,
     next_cleanup: Duration,
 }
@@ -74,7 +78,7 @@ impl Traffic {
         self.add_report(at, report, ERRORS_REPEAT_WITHIN);
     }
 
-    /// Adds a report that a proxy sent in the format of earlier versions.
+    /// Adds the call counts that a proxy has sent in the format of older Tribune versions.
     pub fn add_counts(&mut self, at: ClockReading, destination: &str, sources: &[(String, Calls)]) {
         let report = CallReport::of_counts(destination, sources);
         self.add_report(at, &report, EARLIER_ERRORS_REPEAT_WITHIN);
@@ -158,8 +162,8 @@ impl Traffic {
             return;
         }
         let recent = self.recent.total(&pair).counts;
-        // Ignore a source that only echoes error responses which the destination reports too,
-        // because the destination knows their cause better.
+        // Skip a report from the caller's proxy if its only errors are error responses, and the
+        // called service's proxy has reported those too. That proxy knows their cause better.
         let is_echo = counts.returned_errors == counts.errors()
             && counts.returned_errors > 0
             && recent.error_responses > 0;
@@ -243,8 +247,8 @@ impl Traffic {
         }
     }
 
-    /// Lists each local destination and source with the calls of the last minute, in the format
-    /// that earlier versions understand.
+    /// Returns the calls of the last minute to services in this datacenter, as (called service,
+    /// calling service, counts). Older versions of Tribune expect this format.
     pub fn list_counts(&mut self, at: ClockReading) -> Vec<(String, String, Calls)> {
         let mut counts = Vec::new();
         for pair in self.list(at, &PairSelection::All).pairs {

@@ -12,14 +12,17 @@ use std::time::Duration;
 use tribune_sorted::SortedMap;
 use tribune_state::config_entry::WILDCARD;
 
-/// The limit on the pairs that destinations report: twenty callers for each of a thousand services.
+/// The maximum number of (caller, called service) pairs that are tracked from the reports of called
+/// services. It allows twenty callers for each of a thousand services.
 const PAIRS_MAX: usize = 20_000;
-/// Limits the callers of one destination, so that a single service cannot use up `PAIRS_MAX`.
+/// The maximum number of callers that are tracked for one service, so that a single service cannot
+/// use up `PAIRS_MAX`.
 pub(super) const CALLERS_MAX: usize = 2000;
-/// The limit on the pairs that only their source has reported.
+/// The maximum number of (caller, called service) pairs that are tracked although only the caller's
+/// proxy has reported them.
 const UNCONFIRMED_PAIRS_MAX: usize = 5000;
-/// Limits the unconfirmed destinations of one source, so that a single service cannot use up
-/// `UNCONFIRMED_PAIRS_MAX`.
+/// The maximum number of called services that are tracked for one caller on the word of its own
+/// proxy alone. This keeps a single service from using up `UNCONFIRMED_PAIRS_MAX`.
 pub(super) const DESTINATIONS_MAX: usize = 1000;
 pub(super) const NAME_BYTES_MAX: usize = 256;
 /// A pair of services is forgotten if no proxy has reported it for this long.
@@ -38,7 +41,8 @@ pub(super) struct Pair {
 }
 
 impl Pair {
-    /// A pair whose destination is in this datacenter.
+    /// Creates the key for calls from the service `source` to the service `destination` in this
+    /// datacenter.
     pub fn local(destination: &str, source: &str) -> Pair {
         let destination = destination.to_owned();
         let source = source.to_owned();
@@ -49,8 +53,8 @@ impl Pair {
         }
     }
 
-    /// True if the local `service` is the source or the destination of this pair. A destination
-    /// with the same name in another datacenter is a different service.
+    /// True if `service`, a service of this datacenter, is the caller or the one being called. A
+    /// called service with the same name in another datacenter does not match.
     pub fn involves(&self, service: &str) -> bool {
         if self.source.eq_ignore_ascii_case(service) {
             return true;
@@ -66,8 +70,9 @@ impl Pair {
             <= NAME_BYTES_MAX
     }
 
-    /// The pair `*` to `*`, which collects the calls of pairs that exceed a limit. Its presence
-    /// tells readers that the list of pairs is incomplete.
+    /// Returns the placeholder for calls from `*` to `*`. Calls are counted under it when there is
+    /// no room to track their services by name. It also shows users that the statistics are
+    /// incomplete.
     fn of_wildcards() -> Pair {
         Pair::local(WILDCARD, WILDCARD)
     }
@@ -75,11 +80,12 @@ impl Pair {
 
 #[derive(Debug, Default)]
 pub(super) struct Pairs {
-    /// The pairs that the destination's proxy has reported.
+    /// The (caller, called service) pairs that the called service's proxy has reported.
     received: Sightings,
-    /// The pairs that the source's proxy has reported first, by the name of the source.
+    /// The (caller, called service) pairs that the caller's proxy reported while they were not in
+    /// `received`, grouped by the caller's name.
     unconfirmed: SortedMap<String, Sightings>,
-    /// The number of pairs in `unconfirmed`, over all sources.
+    /// The total number of entries in all inner maps of `unconfirmed`.
     unconfirmed_count: usize,
 }
 
@@ -93,14 +99,16 @@ pub(super) struct Sighting {
 }
 
 impl Sighting {
-    /// True if a proxy of the destination still reports the pair.
+    /// True if a proxy of the called service has recently listed this caller in a report.
     pub fn is_reported(self, now: Duration) -> bool {
         self.is_received && now < self.last + REMINDER_PAUSE_MAX
     }
 }
 
 impl Pairs {
-    /// Returns the total number of pairs up to which `destination` may add new callers.
+    /// Returns the size to which the `received` map may grow while callers of the service
+    /// `destination` are added. This enforces both the overall limit and the limit on the callers
+    /// of one service.
     pub fn room_for(&self, destination: &str) -> usize {
         let first = Pair::local(destination, "");
         let from_first = self.received.iter_from::<Pair>(Included(&first));
@@ -110,9 +118,11 @@ impl Pairs {
         PAIRS_MAX.min(self.received.len() - caller_count + CALLERS_MAX)
     }
 
-    /// Records a pair that its destination reports, and returns the pair under which the calls are
-    /// counted. If `pairs_max` is reached, a wildcard replaces the source, and as a last resort the
-    /// destination too.
+    /// Records a (caller, called service) pair that the called service's proxy has reported.
+    /// Returns the key under which to count the calls.
+    ///
+    /// If `pairs_max` pairs are already tracked, the key has `*` as the caller. As a last resort,
+    /// it has `*` as the called service too.
     pub fn receive(
         &mut self,
         now: Duration,
@@ -139,8 +149,9 @@ impl Pairs {
         self.received.len() < pairs_max || self.received.contains_key(pair)
     }
 
-    /// Records a pair that its source reports, and returns the pair under which the calls are
-    /// counted. If a limit is reached, that is the pair of wildcards.
+    /// Records a (caller, called service) pair that the caller's proxy has reported. Returns the
+    /// key under which to count the calls. If there is no room for another pair, both names in that
+    /// key are `*`.
     pub fn send(&mut self, now: Duration, pair: Pair) -> Arc<Pair> {
         if let Some((known, _)) = self.received.get_key_value(&pair) {
             return known.clone();
@@ -174,10 +185,12 @@ impl Pairs {
         self.unconfirmed_count = self.unconfirmed.values().map(SortedMap::len).sum();
     }
 
-    /// Returns the pairs that `is_wanted` accepts, each with its latest sighting.
+    /// Returns the (caller, called service) pairs that `is_wanted` accepts, each with the record of
+    /// when a proxy last reported it.
     pub fn select(&self, is_wanted: impl Fn(&Pair) -> bool) -> SortedMap<&Pair, Sighting> {
         let mut found = SortedMap::new();
-        // The destinations' sightings come last, so that they replace those of the sources.
+        // `received` comes last, so that a report from the called service's proxy overrides one
+        // from the caller's proxy.
         for (pair, sighting) in self.unconfirmed.values().flatten().chain(&self.received) {
             if is_wanted(pair) {
                 found.insert(&**pair, *sighting);
@@ -187,8 +200,9 @@ impl Pairs {
     }
 }
 
-/// Records that a pair was seen at `now`. Returns the map's own key for the pair, so that all
-/// series share one copy of its names.
+/// Records that a proxy reported calls between the two services of `pair` at the time `now`.
+/// Returns the map's own `Arc` of the pair, so that all statistics share one copy of the service
+/// names.
 fn record_sighting(
     sightings: &mut Sightings,
     pair: Pair,

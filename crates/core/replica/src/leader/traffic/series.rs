@@ -20,11 +20,13 @@ struct Step {
     bytes: usize,
 }
 
-/// The estimated memory of one entry in `Step::tallies`, if the map's chunks are two thirds full.
+/// The estimated memory of one entry in `Step::tallies`. The factor assumes that the map's
+/// allocations are two thirds full.
 const TALLY_BYTES: usize = size_of::<(Arc<Pair>, Tally)>() * 3 / 2;
 
 impl<const STEP_S: u64, const STEPS: u64> Series<STEP_S, STEPS> {
-    /// Drops the steps that are too old, and those in the future after the clock was set back.
+    /// Drops the time intervals that are too old. Also drops those that lie in the future because
+    /// the clock was set back.
     pub fn advance(&mut self, now_s: u64) {
         self.0
             .retain(|step| (step.start_s..step.start_s + STEPS * STEP_S).contains(&now_s));
@@ -64,7 +66,8 @@ impl<const STEP_S: u64, const STEPS: u64> Series<STEP_S, STEPS> {
         self.0.iter().map(|step| step.bytes).sum()
     }
 
-    /// Drops the oldest step and returns its end time. The newest step is always kept.
+    /// Drops the counts of the oldest time interval and returns its end time. The newest interval
+    /// is always kept.
     pub fn drop_oldest(&mut self) -> Option<u64> {
         if self.0.len() <= 1 {
             return None;
@@ -73,7 +76,8 @@ impl<const STEP_S: u64, const STEPS: u64> Series<STEP_S, STEPS> {
         Some(oldest.start_s + STEP_S)
     }
 
-    /// Returns the start time and tally of each step in which `pair` had calls, oldest first.
+    /// Returns the start time and the call statistics of each time interval that has calls between
+    /// the two services of `pair`, oldest first.
     pub fn steps(&self, pair: &Pair) -> impl Iterator<Item = (u64, &Tally)> {
         self.0
             .iter()
@@ -112,15 +116,17 @@ impl Tally {
     }
 }
 
-/// The calls from one service to another, as the proxies at both ends have counted them. The
-/// source's proxy reports only around the time of its failures.
+/// The calls from one service (the source) to another (the destination), as the proxies at both
+/// ends have counted them. The source's proxy sends its counts only while calls are failing or have
+/// recently failed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Counts {
     /// The calls that the destination received.
     pub received: u64,
-    /// The calls that the destination counted as errors.
+    /// The calls that the called service's proxy counted as errors.
     pub error_responses: u64,
-    /// The destination's errors that the source also counts as unanswered.
+    /// The part of `error_responses` that the caller's proxy also counts in `unanswered`, because
+    /// it had already given up on the call or saw the response break off.
     pub late_errors: u64,
     /// The calls that the destination denied.
     pub denied: u64,
@@ -128,9 +134,9 @@ pub(super) struct Counts {
     pub sent: u64,
     /// The error responses that the source received.
     pub returned_errors: u64,
-    /// The source's calls that never arrived at the destination.
+    /// The calls that the caller attempted, but that never arrived at the called service.
     pub unreached: u64,
-    /// The source's calls that were sent but got no complete response.
+    /// The calls that the caller sent, but for which it got no complete response.
     pub unanswered: u64,
 }
 
@@ -160,9 +166,11 @@ impl Counts {
         }
     }
 
-    /// Returns the number of failed calls. A call that the source gave up on may also fail at the
-    /// destination, and counts only once. Proxies of earlier versions do not report which errors
-    /// were late, so the number of calls that arrived caps the sum.
+    /// Returns the number of failed calls. A call counts once even if both the caller and the
+    /// called service saw it fail.
+    ///
+    /// Proxies of older Tribune versions do not report that overlap in `late_errors`. To limit
+    /// double counting, the errors of calls that arrived are capped at the number of those calls.
     pub fn errors(self) -> u64 {
         let arrived = self.received.max(self.unanswered).max(self.error_responses);
         let only_unanswered = self.unanswered.saturating_sub(self.late_errors);
