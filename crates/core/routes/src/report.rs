@@ -56,20 +56,22 @@ pub struct CertificateRow {
     pub problem: String,
 }
 
-/// A summary of a front door's health, for its metrics.
+/// A summary of a load balancer's health, which is exported as metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Health {
-    /// True if requests fail because the front door cannot read the catalog, or has no certificate
-    /// for the mesh.
+    /// True if requests fail because the load balancer cannot read the catalog, or has no
+    /// certificate for the service mesh.
     pub is_failing: bool,
-    /// True if the front door cannot refresh the data that it has read earlier.
+    /// True if the load balancer cannot refresh its routes, instances or mesh certificate, so they
+    /// may be out of date.
     pub is_outdated: bool,
     pub closed_routes: usize,
-    /// The number of warnings about tags that close a route or leave it out.
+    /// The number of warnings about service tags that could not be used. Each means that a route
+    /// answers 503, or that a route or an instance is excluded from routing.
     pub refused_tags: usize,
 }
 
-/// What one front door would do with a request.
+/// Describes what one load balancer would do with a request for a given URL.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct UrlReport {
@@ -83,10 +85,12 @@ pub struct UrlReport {
     pub obstacle: String,
     /// The certificate for the request's host, if the request uses TLS.
     pub certificate: Option<CertificateRow>,
-    /// The route's instances, if the request gets that far.
+    /// The services and instances that the matching route would forward the request to. Empty if
+    /// the request would not be forwarded.
     pub backends: Vec<BalancedService>,
-    /// True while the front door is still loading the instances of the service that is derived
-    /// from the request's host name. The caller should ask again.
+    /// True while the load balancer is still loading the instances of the target service, so the
+    /// caller should ask again. This happens with `service = "*"`, where the request's host name
+    /// selects the service.
     pub is_pending: bool,
 }
 

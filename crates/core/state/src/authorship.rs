@@ -32,7 +32,7 @@ impl From<&Stamp> for Authorship {
     }
 }
 
-/// Identifies who made a change, as precisely as the stamp of its log entry allows.
+/// Identifies who made a change, as far as the change's Raft log entry records it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Author {
     #[default]

@@ -71,7 +71,7 @@ impl<K: Ord, V, const SIZE_MAX: usize> Cache<K, V, SIZE_MAX> {
         self.young_size + self.old.values().map(|(_, size)| size).sum::<usize>()
     }
 
-    /// Iterates over the values of both generations.
+    /// Iterates over all cached values, whether or not they were used recently.
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.young
             .values()

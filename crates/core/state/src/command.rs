@@ -41,9 +41,9 @@ pub enum Command {
     Coordinate(Vec<coordinate::CoordinateRow>),
     /// A step of a restore, or the result of a scheduled backup.
     Backup(BackupCommand),
-    /// Changes ACL data, such as tokens and policies.
+    /// Creates, changes or deletes ACL data, such as tokens and policies.
     Acl(acl::AclCommand),
-    /// An undo, or a change of the history of keys.
+    /// Reverts KV keys to earlier values, or purges or limits the stored history of their values.
     History(HistoryCommand),
     /// A part of a push (a write of many keys at one index), or a step of a staged rollout.
     Push(PushCommand),
@@ -57,8 +57,8 @@ pub enum Command {
 
 crate::codec::compile_once!(Command);
 
-/// Checks that a cluster at level `have` may write a command. The leader calls this before it
-/// proposes the command.
+/// Checks that all servers are able to apply a command, before the leader proposes it. `have` is
+/// the cluster's level: the newest version of the command set that every server supports.
 ///
 /// # Errors
 /// Fails if the command needs a higher level, or raises the level to one that this program cannot
@@ -77,7 +77,8 @@ pub fn may_write(have: Level, command: &Command) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Returns the lowest cluster level at which a command may be written.
+/// Returns the version of the command set that introduced this command. The command may be written
+/// only once every server supports that version.
 fn level_of(command: &Command) -> Level {
     match command {
         Command::System(SystemCommand::Autopilot(_) | SystemCommand::Leave { .. }) => {

@@ -7,7 +7,8 @@ use tribune_sorted::SortedMap;
 
 use crate::model::Warning;
 
-/// The instances that are left out of the routes, grouped by the warning that gives the reason.
+/// The service instances that the load balancer excludes from routing, grouped by the warning that
+/// explains why.
 #[derive(Default)]
 pub struct LeftOutInstances {
     by_warning: SortedMap<Warning, InstanceNames>,
@@ -30,15 +31,16 @@ impl LeftOutInstances {
         }
     }
 
-    /// Returns the instance names to append to the text of a warning, or an empty string if the
-    /// warning leaves out no instance.
+    /// Returns the names of the instances that are excluded from routing because of `warning`,
+    /// ready to append to the warning's text. Returns an empty string if there are none.
     pub fn suffix(&self, warning: &Warning) -> String {
         self.names(warning)
             .map(|names| format!(": {names}"))
             .unwrap_or_default()
     }
 
-    /// The first few instances that a warning leaves out, and the number of the others.
+    /// Names the first few instances that are excluded from routing because of `warning`, and says
+    /// how many more there are.
     pub(super) fn names(&self, warning: &Warning) -> Option<String> {
         self.by_warning.get(warning).map(ToString::to_string)
     }

@@ -54,9 +54,11 @@ pub struct WarningRow {
     /// the whole service.
     pub subject: String,
     pub problem: String,
-    /// What has become of the route: `served`, `closed` or `dropped`.
+    /// What the problem means for the route: `served` (it still works), `closed` (it answers 503)
+    /// or `dropped` (it is not in the routing table).
     pub effect: String,
-    /// The first few instances that are left out because of this problem, and a count of the rest.
+    /// The first few service instances that are excluded from routing because of this problem, and
+    /// a count of the rest.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub instances: String,
     /// The complete warning as a single line.

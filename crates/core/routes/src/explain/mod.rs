@@ -37,7 +37,8 @@ pub struct Explanation {
     /// route's backends get different paths.
     pub path: Option<String>,
     pub route: Option<RouteRow>,
-    /// The steps that the request passes, up to the one that answers or refuses it.
+    /// The route's processing steps (such as authentication or a rewrite) that the request goes
+    /// through. The list ends early if a step answers or refuses the request.
     pub steps: Vec<StepRow>,
     /// The first few other routes for the request's host, which do not get the request.
     #[serde(rename = "Rivals")]
@@ -49,8 +50,8 @@ pub struct Explanation {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// The request is forwarded, provided that it passes the steps that depend on credentials or
-    /// on load.
+    /// The request would be forwarded to an instance. A real request could still be refused by
+    /// authentication or by a limit on load, which the simulation cannot predict.
     Forward,
     Redirect,
     Respond,
@@ -64,7 +65,8 @@ pub enum Outcome {
 #[serde(default, rename_all = "PascalCase")]
 pub struct StepRow {
     pub step: String,
-    /// What the step does to this request. Empty if `step` needs no further explanation.
+    /// What this processing step of the route, such as a rewrite, does to the simulated request.
+    /// Empty if the text in `step` needs no further explanation.
     pub effect: String,
 }
 
@@ -356,8 +358,10 @@ fn mentions_host(warning: &Warning, request: &Request<'_>) -> bool {
     }
 }
 
-/// True if the warning is about a service of the route that matched. If no route matched, any
-/// route that was left out could be the missing one, so the warnings about those routes count.
+/// True if the warning is about a service of `entry`, the route that matched the request.
+///
+/// If no route matched, the user may have expected a route that was excluded from the routing
+/// table. In that case this is true for the warnings about excluded routes and instances.
 fn concerns_route(warning: &Warning, entry: Option<&Entry>) -> bool {
     let Some(Entry { route, .. }) = entry else {
         return matches!(warning.effect, Effect::Dropped | Effect::InstanceLeftOut)

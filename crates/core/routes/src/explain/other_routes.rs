@@ -98,8 +98,9 @@ fn reason_for_losing(loser: &Entry, winner: Option<&Entry>, request: &Request<'_
     precedence(route, winner.map(|winner| &winner.route))
 }
 
-/// True if `winner` got the request although `loser` ranks before it, and both are routes of the
-/// same kind (TCP or HTTP).
+/// True if `loser` comes before `winner` in the normal order of routes, and both are of the same
+/// kind (TCP or HTTP). `winner` then got the request by an exception, for example because `loser`
+/// has no healthy instance.
 fn has_overtaken(winner: &Entry, loser: &Entry) -> bool {
     winner.route.transport.is_tcp() == loser.route.transport.is_tcp()
         && loser.rank() < winner.rank()

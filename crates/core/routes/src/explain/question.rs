@@ -39,7 +39,8 @@ impl Question {
         Url::split(self.url.trim())
     }
 
-    /// Builds the request that the question describes, and chooses the listener that receives it.
+    /// Builds the hypothetical request that the user asks about, and chooses the load balancer's
+    /// listener that would receive it.
     pub(super) fn request<'a>(
         &'a self,
         settings: &'a Settings,

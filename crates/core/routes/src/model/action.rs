@@ -46,11 +46,14 @@ pub struct Split {
 /// use `Weight`, or all use `EachInstance` and `Even`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Share {
-    /// A weight relative to the other splits, regardless of how many instances each split has.
+    /// The backend gets requests in proportion to this weight, compared with the weights of the
+    /// route's other backends. Its number of instances does not matter.
     Weight(u32),
-    /// Each healthy instance gets this many millionths of the requests: Fabio's `weight`.
+    /// Each healthy instance of the backend gets a fixed fraction of the route's requests, given in
+    /// millionths. This implements Fabio's option `weight`.
     EachInstance(u32),
-    /// Each healthy instance gets an equal part of the requests that the fixed shares leave over.
+    /// The requests that remain after the `EachInstance` backends have got their fractions are
+    /// divided equally among the healthy instances of all `Even` backends.
     Even,
 }
 
@@ -76,7 +79,7 @@ pub struct BackendKey {
 pub enum Subset {
     #[default]
     All,
-    /// The instances that have all of these tags and match the filter.
+    /// Selects the instances that have all of `tags` and match the expression `filter`.
     Selected { tags: Vec<String>, filter: String },
     /// The instances whose own tags declare exactly this backend. The string distinguishes the
     /// backends of one service: it identifies a Traefik service, or a Fabio tag together with its
@@ -103,7 +106,7 @@ pub enum HostHeader {
     /// The `Host` header that the client sent.
     #[default]
     Client,
-    /// The address of the instance.
+    /// The `Host` header is set to the address of the instance that receives the request.
     Instance,
     Fixed(String),
 }
@@ -157,10 +160,13 @@ impl Forward {
         }
     }
 
-    /// Returns the relative weight of each split. `healthy` takes the position of a split and
-    /// returns its number of usable instances; a split without any gets a weight of zero. Since the
-    /// weights are relative, fixed shares are in effect scaled to 100 % if they add up to more than
-    /// that, or if no split takes the remainder.
+    /// Returns the relative weight of each backend in `splits`. Given a position in `splits`,
+    /// `healthy` returns that backend's number of usable instances. A backend without any gets a
+    /// weight of zero.
+    ///
+    /// The fractions in `Share::EachInstance` may add up to more than 100 %, or to less with no
+    /// `Share::Even` backend to get the remaining requests. Because weights are relative, the
+    /// fractions are then in effect scaled to 100 %.
     ///
     /// Source: Fabio 1.6, "Traffic Shaping".
     pub fn weights(&self, healthy: impl Fn(usize) -> usize) -> impl Iterator<Item = u64> {
@@ -196,7 +202,8 @@ impl Forward {
 }
 
 impl Share {
-    /// The value of an `EachInstance` share that stands for 100 % of the requests.
+    /// All of a route's requests (100 %), expressed in millionths, the unit of
+    /// `Share::EachInstance`.
     pub const WHOLE: u32 = 1_000_000;
 }
 

@@ -38,8 +38,9 @@ pub struct DeclaredRoute {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Middleware {
     pub parts: Vec<Part>,
-    /// Traefik's name for the type of the middleware, such as `basicauth`. `None` if one type may
-    /// not describe all that the tags ask for, as with a chain or an unsupported option.
+    /// Traefik's name for the type of the middleware, such as `basicauth`. `None` if the middleware
+    /// might do more than a single type implies, for example because it is a chain or has an
+    /// unsupported option.
     pub kind: Option<String>,
 }
 
@@ -48,14 +49,17 @@ pub struct Middleware {
 pub enum Part {
     Step(Step),
     Middleware(Reference),
-    /// Something that cannot be served safely. Every route that contains this part answers 503.
+    /// Stands in for an option that the load balancer cannot apply safely. A route that contains
+    /// this variant answers every request with 503.
     Closed(Problem),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reference {
-    /// The name of a middleware that tags define. The definition is looked up in the same instance,
-    /// then in its service, and then in the other services that may share it, which must agree.
+    /// The name of a middleware that is defined in service tags. The definition is looked up first
+    /// in the tags of the same instance, then in the other instances of its service. Last come the
+    /// other services that share their middlewares; if their definitions conflict, the lookup
+    /// fails.
     Catalog(String),
     /// The name of an entry in the operator's setting `middlewares`. Traefik's tags refer to one as
     /// `name@file`, and Fabio's as `auth=name`.

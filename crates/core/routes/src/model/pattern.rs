@@ -141,14 +141,18 @@ impl From<regex::Error> for PatternError {
     }
 }
 
-/// The first size limit that an expression is compiled with.
+/// The size limit for the first attempt to compile a regular expression. If the expression does not
+/// fit, it is compiled again with larger limits, up to `PATTERN_BYTES_MAX`.
 const SMALL_PATTERN_BYTES: usize = 1024;
-/// The memory that the `regex` crate needs for any expression, however small.
+/// The fixed amount of memory that the `regex` crate needs for every regular expression, in
+/// addition to the expression's compiled size.
 const PATTERN_OVERHEAD_BYTES: usize = 4096;
-/// Limits the compiled size of an expression, and thus the memory and time that one tag can take.
+/// The maximum compiled size of a regular expression. Services can supply expressions in their
+/// routing tags, so this limits the memory and time that one of them can cost the load balancer.
 const PATTERN_BYTES_MAX: usize = 256 * 1024;
-/// Limits the result of a replacement. A tag chooses the replacement string and a client chooses
-/// the input, and the result can be as long as the product of their lengths.
+/// The maximum length of the result of a regex replacement. The replacement string can come from a
+/// service's tag, and the input from a client's request. Without a limit, the result could be as
+/// long as the product of their lengths.
 pub(super) const REPLACED_BYTES_MAX: usize = 256 * 1024;
 /// Limits the number of matches in one replacement, since finding each may scan the whole input.
 const MATCHES_MAX: usize = 256;

@@ -50,8 +50,9 @@ pub enum UnsafePath {
     TooLong,
 }
 
-/// Returns the canonical form of a path, with its `.` and `..` segments resolved. This form is
-/// meant for a server that bases a decision on the path.
+/// Returns the canonical form of a path, with its `.` and `..` segments resolved. This form is sent
+/// to an external authentication server, so that the server does not take `/public/../admin` for a
+/// path under `/public/`.
 ///
 /// # Errors
 /// Fails if an instance could still read a segment of the result as `..`.
@@ -86,7 +87,8 @@ impl Rewrite {
         }
     }
 
-    /// Rewrites a canonical path, without escaping the result or checking it for `..`.
+    /// Rewrites the path `old`, which the caller has already normalized with `canonical`. The
+    /// result is neither percent-encoded nor checked for `..`.
     fn apply_unchecked(&self, old: &str) -> Option<Result<Rewritten, TooLong>> {
         let replaced = |path| Rewritten {
             path,
@@ -170,7 +172,8 @@ fn canonical(sent: &str) -> Cow<'_, str> {
     }
 }
 
-/// Converts a prefix to the form in which it can be compared with a canonical path.
+/// Normalizes a path prefix as request paths are normalized (escapes, `.` and `..`), so that the
+/// two can be compared byte by byte.
 fn comparable(prefix: &str) -> Cow<'_, str> {
     match path::normalized(prefix) {
         Cow::Borrowed(plain) => plain.into(),

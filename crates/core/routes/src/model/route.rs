@@ -46,7 +46,8 @@ pub enum Priority {
     Settings {
         position: usize,
     },
-    /// A Fabio route with a literal host name, without wildcards.
+    /// A route from a service tag in Fabio's syntax (`urlprefix-...`) whose host name contains no
+    /// wildcards.
     FabioHost {
         host_bytes: Reverse<usize>,
         path_bytes: Reverse<usize>,
@@ -84,7 +85,8 @@ pub struct TlsNeeds {
     pub wants_acme: bool,
     /// Additional host names that need a certificate, besides the hosts in the route's condition.
     pub domains: Vec<String>,
-    /// The hosts in the condition that come from `allowed_hosts`, not from the route's tags.
+    /// The hosts that the route matches only because the setting `allowed_hosts` restricts it to
+    /// them. The route's own tags do not name these hosts.
     pub implied_hosts: Vec<String>,
 }
 
@@ -111,9 +113,11 @@ impl Route {
             && redirect.apply(request).is_none()
     }
 
-    /// Returns the route's redirects to HTTPS, up to the first address list that refuses the
-    /// client. A client can present a certificate only over TLS, so these redirects are applied
-    /// before the check for a client certificate.
+    /// Returns the route's redirects to HTTPS. If one of the route's IP allow or deny lists refuses
+    /// `client`, the redirects that come after that list are omitted.
+    ///
+    /// The proxy applies these redirects before it requires a client certificate, because a client
+    /// can present one only over TLS.
     pub fn redirects_to_https(&self, client: IpAddr) -> impl Iterator<Item = &Redirect> {
         let reached = self
             .steps

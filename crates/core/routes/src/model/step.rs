@@ -128,7 +128,8 @@ pub enum AuthServer {
 pub struct Secret(String);
 
 impl Step {
-    /// True if the step can refuse some clients or requests, as authentication and limits do.
+    /// True if this middleware can refuse some clients or requests, as authentication and rate
+    /// limits do.
     pub fn protects(&self) -> bool {
         !matches!(
             self,

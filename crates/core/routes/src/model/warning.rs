@@ -99,13 +99,15 @@ pub enum Problem {
 /// What a problem means for the route that it concerns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Effect {
-    /// The route works, but ignores the option or differs in the way that the problem describes.
+    /// The route still serves requests. It may ignore an option or behave differently than its tags
+    /// ask, as the warning's message explains.
     Served,
     /// The route answers 503.
     Closed,
-    /// The route is left out of the routing table.
+    /// The route is not added to the routing table, so it matches no requests.
     Dropped,
-    /// The instances with these tags have no routes, and get no requests from other routes.
+    /// The service instances whose tags cause the warning are excluded from routing. Their own
+    /// routes are ignored, and no other route sends requests to them.
     InstanceLeftOut,
 }
 

@@ -8,19 +8,24 @@ use tribune_sorted::SortedMap;
 use super::block::{Block, SettingsError};
 use crate::model::Condition;
 
-/// The host patterns that services may claim. Each pattern is a host name, a wildcard such as
-/// `*.example.org`, or `*`.
+/// Says which hosts each service may declare routes for in its tags. Hosts are given as patterns: a
+/// host name, a wildcard such as `*.example.org`, or `*`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AllowedHosts {
-    /// The patterns of individual services, keyed by the service name in lower case.
+    /// The host patterns that are allowed for individual services, keyed by the service name in
+    /// lower case.
     by_service: SortedMap<String, Vec<String>>,
-    /// The patterns of the entry `*`, which apply to all services.
+    /// The host patterns that all services may use. The setting `allowed_hosts` lists them under
+    /// the key `*`.
     shared: Vec<String>,
-    /// The patterns of individual services that are carved out of a wider shared pattern.
+    /// The host patterns that are listed for a particular service and also lie within a wider
+    /// pattern in `shared`. Other services may not use these hosts, although the wider pattern
+    /// matches them.
     reserved: Vec<String>,
 }
 
-/// How much of a host pattern a service may claim.
+/// Whether a service may declare routes for all, some or none of the hosts that a pattern such as
+/// `*.example.org` matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Claim {
     Whole,
@@ -29,8 +34,8 @@ pub enum Claim {
 }
 
 impl AllowedHosts {
-    /// Returns how much of a host pattern the service may claim. `pattern` is the value of a
-    /// `Condition::Host`.
+    /// Returns whether `service` may declare routes for all, some or none of the hosts that
+    /// `pattern` matches. `pattern` is the value of a `Condition::Host`, such as `*.example.org`.
     pub fn claim(&self, service: &str, pattern: &str) -> Claim {
         let pattern = host::name(pattern);
         let service_patterns = self.patterns_of(service);
@@ -58,8 +63,8 @@ impl AllowedHosts {
             .map(|(service, _)| service.as_str())
     }
 
-    /// Returns a condition that matches the hosts which a service may claim, or `None` if the
-    /// service may claim no host.
+    /// Returns a condition that matches every host for which `service` may declare routes, or
+    /// `None` if there is no such host.
     pub fn condition(&self, service: &str) -> Option<Condition> {
         let service_patterns = self.patterns_of(service);
         if service_patterns.is_empty() && self.shared.is_empty() {

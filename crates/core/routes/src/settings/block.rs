@@ -15,7 +15,7 @@ use tribune_sorted::SortedMap;
 
 use crate::model::{Pattern, joined};
 
-/// Why the settings of a front door cannot be used.
+/// An error in the settings of a load balancer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key} {reason}")]
 pub struct SettingsError {

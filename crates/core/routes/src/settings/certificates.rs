@@ -133,8 +133,9 @@ impl AcmeSettings {
         }
         block.check_url("directory", &settings.directory)?;
 
-        // An unknown key is reported before the missing consent. `finish` consumes the block, so
-        // the error about `accept_terms` has to be built in advance.
+        // If the block has an unknown key and also lacks `accept_terms = true`, the unknown key is
+        // reported. `finish` checks for unknown keys but consumes the block, so the error about
+        // `accept_terms` has to be built in advance.
         let refusal = block.error(
             "accept_terms",
             "must be true, to accept the terms of the CA",

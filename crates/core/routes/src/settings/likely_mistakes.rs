@@ -105,6 +105,7 @@ fn covers(wide: &Condition, narrow: &Condition) -> bool {
     }
 }
 
-/// Only this many routes at the start of the list are checked for hiding a later route, which
-/// limits the time that a reload takes.
+/// A warning is given for a route that is unreachable because an earlier route takes all its
+/// requests. Each route is compared with at most this many routes from the start of the list, which
+/// keeps a reload fast.
 const COMPARED_ROUTES_MAX: usize = 256;

@@ -47,7 +47,8 @@ pub struct Settings {
     pub mesh_service: Option<String>,
 }
 
-/// How tags are read, and what they may ask for.
+/// The settings for routes that services declare in their Fabio or Traefik tags: how those tags are
+/// recognized, and which hosts, files and URLs they may use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TagSettings {
     pub fabio_prefix: String,
@@ -55,14 +56,16 @@ pub struct TagSettings {
     pub traefik_prefix: String,
     /// The rule that is used for a Traefik router whose tags give no rule.
     pub traefik_default_rule: String,
-    /// True if any Traefik tag gives a service routes, even without `traefik.enable=true`.
+    /// If true, a service does not need the tag `traefik.enable=true`. Having any Traefik tag is
+    /// enough to get routes.
     pub traefik_enable_by_default: bool,
-    /// The services whose middlewares and Traefik services may be used by other services. `*`
-    /// stands for all services.
+    /// The names of the Consul services that share their Traefik definitions (`middlewares` and
+    /// `services`), so that the tags of any other service may refer to them. `*` stands for all
+    /// services.
     pub traefik_shared_from: Vec<String>,
     /// The value of `$DC` in Fabio's tags. This is not a configuration key: the agent fills it in.
     pub datacenter: String,
-    /// The hosts that each service may claim in its tags. With `None`, any host may be claimed.
+    /// The hosts for which each service may declare routes in its tags. `None` allows any host.
     pub allowed_hosts: Option<AllowedHosts>,
     pub allowed_user_files: Vec<String>,
     /// The URLs that tags may use for forward authentication. Each entry also allows all paths
@@ -70,23 +73,27 @@ pub struct TagSettings {
     pub allowed_auth_urls: Vec<String>,
 }
 
-/// A `load_balancer` block, split into the front door's settings and the plain balancer's.
+/// A `load_balancer` configuration block, split in two: the advanced settings that this crate reads
+/// (such as routes from tags and certificates), and the basic ones that `LoadBalancer::parse`
+/// reads.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SplitBlock {
-    /// The front door's settings, or `None` if the block uses none of them.
+    /// The load balancer's advanced settings, such as routes from tags and certificates. `None` if
+    /// the configuration block uses none of them.
     pub front_door: Option<Settings>,
-    /// The remaining settings, which are meant for `LoadBalancer::parse`. For a front door they
-    /// never include `routes`, and always include the two keys that the balancer requires: `listen`
-    /// and `service` (which may be `NO_SERVICE`).
+    /// The basic settings of the load balancer, which are meant for `LoadBalancer::parse`. If
+    /// `front_door` is `Some`, they never include `routes`, and always include the two required
+    /// keys `listen` and `service` (which may be `NO_SERVICE`).
     pub rest: Value,
 }
 
-/// A placeholder for the setting `service`, which the balancer requires but a front door may omit.
-/// No route leads to this service.
+/// A placeholder for the setting `service`. `LoadBalancer::parse` requires that setting, but a load
+/// balancer with advanced routing may omit it. No route leads to the placeholder.
 pub const NO_SERVICE: &str = "front-door";
 
 impl Settings {
-    /// True if a block uses any setting that only a front door has. Empty values do not count.
+    /// True if a `load_balancer` configuration block uses any of the advanced settings that this
+    /// crate implements, such as `routes_from_tags` or `acme`. Empty values do not count.
     pub fn is_used_by(block: &Value) -> bool {
         let has_front_door_routes = match block.get("routes") {
             Some(Value::Array(routes)) => routes.iter().any(needs_front_door),
@@ -99,11 +106,12 @@ impl Settings {
                 .any(block::is_set)
     }
 
-    /// Splits a `load_balancer` block into the front door's settings and the rest. A key that was
-    /// repeated in the configuration must be given as a list of its values.
+    /// Splits a `load_balancer` configuration block into the advanced settings that this crate
+    /// reads, and the basic ones for `LoadBalancer::parse`. A key that was repeated in the
+    /// configuration must be given as a list of its values.
     ///
     /// # Errors
-    /// Returns an error for the first front door setting that is invalid.
+    /// Returns an error for the first advanced setting that is invalid.
     pub fn split(block: &Value) -> Result<SplitBlock, SettingsError> {
         let Some(all) = block.as_object() else {
             return Ok(SplitBlock {
@@ -203,7 +211,8 @@ impl Settings {
 }
 
 impl TagSettings {
-    /// True if tags may use this URL for forward authentication, which sends request headers to it.
+    /// True if a service's tags may name `url` as the server for forward authentication. This is
+    /// restricted because the load balancer sends the headers of clients' requests to that server.
     pub fn allows_auth_url(&self, url: &str) -> bool {
         self.allowed_auth_urls
             .iter()
@@ -265,7 +274,8 @@ impl Default for TagSettings {
     }
 }
 
-/// True if an entry of `routes` has a key that the plain balancer's routes do not support.
+/// True if an entry of the setting `routes` has a key other than `host`, `path` and `service`. The
+/// basic load balancer supports only those three, so such a route needs this crate's routing.
 fn needs_front_door(route: &Value) -> bool {
     let is_plain_key = |key: &String| matches!(key.as_str(), "host" | "path" | "service");
     route
@@ -284,8 +294,9 @@ fn is_url_within(url: &str, allowed: &str) -> bool {
     ends_at_segment && !may_climb
 }
 
-/// Refuses keys that look like misspelled front door keys. The plain balancer would refuse them
-/// too, but could not suggest the right spelling, because it knows only its own keys.
+/// Refuses keys that look like a misspelling of one of `KEYS`, and suggests the right spelling.
+/// `LoadBalancer::parse` would refuse them later too, but it does not know `KEYS` and so could not
+/// make the suggestion.
 fn refuse_typos(all: &Map<String, Value>) -> Result<(), SettingsError> {
     for key in all.keys().filter(|key| !KEYS.contains(&key.as_str())) {
         let is_near = |known: &&&str| edit_distance(key, known) <= (known.len() / 4).min(2);
@@ -296,7 +307,8 @@ fn refuse_typos(all: &Map<String, Value>) -> Result<(), SettingsError> {
     Ok(())
 }
 
-/// The keys of a block that only a front door has.
+/// The keys of a `load_balancer` configuration block that this crate reads. They are removed from
+/// the block before `LoadBalancer::parse` reads the basic settings.
 pub const KEYS: &[&str] = &[
     "access_log",
     "acme",

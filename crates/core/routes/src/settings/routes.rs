@@ -255,8 +255,9 @@ impl RouteReader<'_> {
             }
             selected => selected,
         };
-        // The top-level `tags` and `filter` also apply to routes for the top-level `service`, as
-        // they do in a balancer that is not a front door.
+        // The load balancer's top-level settings `tags` and `filter` select the instances of its
+        // top-level `service`. They also apply to any route that forwards to that service, as they
+        // do in a load balancer without advanced routing.
         let matches_fallback = self.fallback.service == service || self.fallback.service == "*";
         let is_fallback = !service.is_empty() && matches_fallback;
         let host = match block.text("host_header")? {
@@ -464,8 +465,8 @@ const PROTOCOLS: [(&str, InstanceProtocol); 3] = [
     ("https", InstanceProtocol::Https),
 ];
 
-/// The keys of a route that apply only to HTTP, and are refused in a TCP route. Steps are checked
-/// separately, with `Step::fits_tcp`.
+/// The keys of a route that apply only to HTTP, and are refused in a TCP route. Middleware keys,
+/// such as `rate_limit`, are not listed here: `Step::fits_tcp` checks those.
 const HTTP_KEYS: [&str; 10] = [
     "exact_path",
     "headers",

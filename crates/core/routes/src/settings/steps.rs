@@ -33,15 +33,18 @@ pub(super) fn read_named(
     Ok(named)
 }
 
-/// Reads the steps in a block. `path` is the value of the route's key `path`, which `strip_prefix`
-/// and `replace_prefix` refer to. It is `None` for a named middleware or a route without that key.
+/// Reads the middlewares that a configuration block sets up, such as allow lists, limits and
+/// rewrites.
+///
+/// `path` is the value of the route's key `path`, which `strip_prefix` and `replace_prefix` refer
+/// to. It is `None` for a named middleware or a route without that key.
 pub(super) fn read(
     block: &mut Block<'_>,
     path: Option<&str>,
     https_port: Option<u16>,
 ) -> Result<Vec<Step>, SettingsError> {
     let mut steps = Vec::new();
-    // An empty `allow` list admits nobody, so it must become a step too.
+    // An empty `allow` list refuses every client, so it must not be treated like a missing one.
     if block.value("allow").is_some() {
         steps.push(Step::Allow(block.list("allow")?));
     }
@@ -172,7 +175,8 @@ fn rewrites(block: &mut Block<'_>, path: Option<&str>) -> Result<Vec<Rewrite>, S
             replacement,
         });
     }
-    // A route with the path `/` has an empty prefix, so there is nothing to strip.
+    // Trailing slashes are trimmed from a route's path, so the path `/` yields an empty prefix.
+    // Stripping an empty prefix would do nothing, so skip it.
     stripped.retain(|prefix| !prefix.is_empty());
     if !stripped.is_empty() {
         rewrites.push(Rewrite::StripPrefix(stripped));

@@ -16,7 +16,8 @@ use crate::model::{
 };
 use crate::settings::TagSettings;
 
-/// The first word of a tag without its prefix: a host, a port and a path, each of them optional.
+/// The host, port and path that a Fabio tag matches, such as `example.org/api` in
+/// `urlprefix-example.org/api strip=/api`. Each of the three is optional.
 struct Source<'a> {
     host: &'a str,
     port: Option<u16>,
@@ -28,7 +29,8 @@ struct Source<'a> {
 struct RouteOptions {
     is_tcp: bool,
     backend: BackendKey,
-    /// The allow and deny lists, and any problems that close the route. These come before `auth`.
+    /// The route's IP allow and deny lists, and any invalid options that make it answer 503. A
+    /// request passes through these before the authentication in `auth`.
     parts: Vec<Part>,
     auth: Vec<Part>,
     strip: Option<String>,
@@ -50,8 +52,9 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String]) -> Vec<DeclaredRoute> {
         .filter_map(|tag| read_tag(reader, tag))
         .collect();
 
-    // An allow or deny list that was written as a separate tag may have been meant to protect any
-    // of the routes, so all of them are closed.
+    // An `allow=` or `deny=` option belongs inside a route's tag. If it is a tag of its own, we
+    // cannot tell which route it should protect. To be safe, all routes of the instance then answer
+    // 503.
     let stray_option = tags.iter().find_map(|tag| {
         let (name, value) = tag.trim().split_once('=')?;
         let is_address_list = matches!(name, "allow" | "deny") && value.starts_with("ip:");

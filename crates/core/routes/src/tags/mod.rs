@@ -29,8 +29,8 @@ pub fn read(
         .filter(|tag| is_routing_tag(tag, &settings.tags))
         .count();
     if routing_tag_count > ROUTING_TAGS_MAX {
-        // No tag is used at all, because a tag beyond the limit might protect a route that an
-        // earlier tag declares.
+        // There are too many routing tags, so ignore all of them. Using only the first ones could
+        // expose a route whose authentication or allow list is in a later tag.
         reader.warn(
             "",
             Problem::TooMany {

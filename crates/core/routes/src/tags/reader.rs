@@ -78,7 +78,8 @@ impl<'a> Reader<'a> {
         Ok(pattern)
     }
 
-    /// Adds the warnings and the regular expressions to what the tags declare.
+    /// Completes `declared` with the warnings and the compiled regular expressions that were
+    /// collected while reading the tags.
     pub fn finish(self, declared: Declarations) -> Result<Declarations, Problem> {
         self.check_budget()?;
         let warnings = self.warnings.into_inner();

@@ -26,8 +26,8 @@ use crate::system::SystemCommand;
 use crate::txn::{KvOp, TxnOp, TxnOutcome, Verb};
 use crate::{Command, Outcome, Refusal, View, copies, prepared_query};
 
-/// Checks the permissions for a write before it enters the log. Returns an outcome if the write
-/// can be answered without being logged, and `None` if it should be proposed.
+/// Checks the permissions for a write before it is proposed to Raft. Returns `None` if the write
+/// should be proposed, or its result if it can be answered at once without a Raft log entry.
 ///
 /// # Errors
 /// Fails if the caller lacks a permission that the write needs.
@@ -210,8 +210,9 @@ impl CatalogWrite<'_> {
             CatalogCommand::Batch(commands) => {
                 for command in commands {
                     let refusal = self.authorize_command(command)?;
-                    // A refused deregistration does not fail the batch, because an agent may
-                    // remove something that is already gone.
+                    // Here a refusal means that the command refers to a row that does not exist.
+                    // That fails the whole batch of commands only for a registration, since an
+                    // agent may well deregister something that is already gone.
                     if refusal.is_some() && matches!(command, CatalogCommand::Register(_)) {
                         return Ok(refusal);
                     }
@@ -335,8 +336,9 @@ impl CatalogWrite<'_> {
             self.authorize_owner(node, &row.service_id)?;
         }
 
-        // A check with a reserved id needs permission for the node or instance that the id stands
-        // for, whichever service the check claims to belong to.
+        // The ids of the `serfHealth` and maintenance checks have a special meaning for a node or a
+        // service instance. Writing a check with such an id needs permission for that node or
+        // instance, whatever the check's own `service_id` says.
         let check_id = check_id_of(row);
         if [SERF_HEALTH, NODE_MAINTENANCE_CHECK].contains(&check_id.as_str()) {
             self.authorize_owner(node, &ServiceId::default())?;

@@ -12,8 +12,11 @@ use crate::listing::List;
 use crate::push::PushQuery;
 use crate::session::SessionQuery;
 
-/// Checks the permissions for a read before it runs. If the read is allowed but its rows are
-/// filtered, this records the permissions for those rows in the token's usage counts.
+/// Checks the permissions for a read before it runs.
+///
+/// Some reads, such as lists, are allowed but omit the rows that the caller may not see. For those,
+/// this records that the token has used the permission to read the rows, so that `acl suggest` can
+/// propose a policy for it.
 ///
 /// # Errors
 /// Fails if the caller lacks a permission that the read as a whole requires.
@@ -129,8 +132,9 @@ fn may_ask_history(
             }
         }
         HistoryQuery::Trial(trial) => permissions.require(trial.target().need(Access::Write)),
-        // The rows of this query are filtered. No usage is recorded, because `acl suggest` must not
-        // conclude that the caller needs permission for them.
+        // Anyone may run this query, since its answer omits the keys that the caller may not read.
+        // It is not recorded as a use of any permission. Otherwise `acl suggest`, which derives a
+        // policy from a token's recorded uses, would grant access to those keys.
         HistoryQuery::SessionDeletions { .. } => Ok(()),
         HistoryQuery::Rules => permissions.require(Operator.read("")),
         HistoryQuery::DryRun(command) => super::admit::kv(permissions, command),

@@ -123,15 +123,17 @@ impl Authorizer {
     /// Returns the smallest set of rules that allows the permissions in `used` and nothing else.
     /// The result never allows anything that this authorizer denies.
     pub fn narrowed_to(&self, used: &[Rule]) -> Vec<Rule> {
-        // A scope is an exact name or a prefix at which the result may need a rule. Each scope maps
-        // to a rule that describes it, and to the used permissions for exactly that scope.
+        // Collect the scopes (exact names or prefixes) for which the new policy may need a rule.
+        // For each scope, store one rule that supplies its resource and name, and all entries of
+        // `used` that have exactly that scope.
         let mut scopes: SortedMap<_, (&Rule, Vec<&Rule>)> = SortedMap::new();
         for rule in used {
             let key = (rule.resource, &rule.name, !rule.is_prefix);
             let (_, uses) = scopes.entry(key).or_insert((rule, Vec::new()));
             uses.push(rule);
         }
-        // An existing rule below a used prefix may restrict that prefix, so it is a scope too.
+        // If `used` contains a prefix, an existing rule for a name under that prefix may allow
+        // less. The new policy must keep that restriction, so it may need a rule for that name too.
         for prefix in used.iter().filter(|rule| rule.is_prefix) {
             for CompiledRule { rule, .. } in self.rules_below(prefix.need()) {
                 let key = (rule.resource, &rule.name, !rule.is_prefix);
@@ -140,8 +142,9 @@ impl Authorizer {
         }
 
         let mut rules: Vec<Rule> = Vec::new();
-        // The scopes are visited in sorted order. Once a rule stops covering the current scope, it
-        // cannot cover a later one, and is dropped from these two lists.
+        // These two lists hold the entries of `used`, and the new rules, that apply to the name or
+        // prefix that the loop is visiting. The loop visits names in sorted order, so an entry that
+        // stops applying cannot apply to a later name, and is removed.
         let mut covering_uses: Vec<&Rule> = Vec::new();
         let mut covering_rules: Vec<Rule> = Vec::new();
         for (scope, uses) in scopes.into_values() {
@@ -196,8 +199,9 @@ impl Authorizer {
         }
     }
 
-    /// Returns the rule that decides `need`. A need for a whole prefix is also refused by any rule
-    /// below that prefix that allows too little.
+    /// Returns the rule that grants or denies the requested permission `need`. If the request is
+    /// for a whole prefix, any rule for a name under that prefix can deny it by allowing too
+    /// little.
     fn deciding_rule(&self, need: Need<'_>) -> Option<&CompiledRule> {
         let found = self.matching_rule(need);
         if !need.is_prefix || !self.grants(found, need) {
@@ -208,8 +212,8 @@ impl Authorizer {
             .or(found)
     }
 
-    /// Returns the rule for the exact name, or else the rule with the longest matching prefix. Only
-    /// prefix rules can match a need for a whole prefix.
+    /// Returns the rule for the exact name in `need`, or else the rule with the longest matching
+    /// prefix. If `need` asks for access to a whole prefix, rules for exact names are ignored.
     fn matching_rule(&self, need: Need<'_>) -> Option<&CompiledRule> {
         let exact_match = self
             .exact

@@ -75,10 +75,12 @@ pub struct AgentTokens {
     pub agent: Caller,
     /// The token that registers the services and checks defined in configuration files.
     pub files: Caller,
-    /// The token for DNS queries and load balancers.
+    /// The token for DNS queries and load balancers. If it is not set, `default` is used.
     pub dns: Caller,
-    /// The token that can manage this agent without any server. It has no fallback.
+    /// The token that can manage this agent even when no server is reachable. If it is not set,
+    /// `default` is not used in its place.
     pub recovery: Caller,
-    /// The token that replicates data from the primary datacenter. It has no fallback.
+    /// The token that replicates data from the primary datacenter. If it is not set, `default` is
+    /// not used in its place.
     pub replication: Caller,
 }

@@ -173,9 +173,12 @@ impl Resolver {
         ENTRY_BYTES + token.caller.expose().len() + token.authorizer.bytes() + rules.sum::<usize>()
     }
 
-    /// Returns the caller to send with a request to another server that supports `level`. A server
-    /// from before access control cannot decode a token, so the request is sent anonymously, unless
-    /// this server denies by default.
+    /// Returns the identity to attach to a request that is sent to another server. `level` is the
+    /// newest data format that the other server supports.
+    ///
+    /// Versions of Tribune without ACL support cannot decode a token, so they get the request
+    /// anonymously. If this server's default ACL policy is `deny`, however, the token is always
+    /// sent.
     pub fn for_peer(&self, level: Level, caller: &Caller) -> Caller {
         let denies_by_default = self.settings.is_enabled && self.settings.denies_by_default;
         if denies_by_default || level >= LEVEL_ACL {

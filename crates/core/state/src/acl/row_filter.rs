@@ -43,7 +43,8 @@ impl<'a> RowFilter<'a> {
         self.shows(resource, name) && self.permissions.require(resource.read(name)).is_ok()
     }
 
-    /// True if the caller may read every name of this resource.
+    /// True if the caller may read everything of this resource type, for example all nodes or all
+    /// services.
     pub fn shows_all(&self, resource: Resource) -> bool {
         self.permissions.allows(resource.read("").and_below())
     }
@@ -71,8 +72,12 @@ impl<'a> RowFilter<'a> {
         row.service_id.is_empty() || self.shows(Service, &row.service_name)
     }
 
-    /// True if the caller may read a check outside the catalog's lists, as in a transaction. There,
-    /// a service check needs permission only for its service. Records the permission as used.
+    /// True if the caller may read this check in a transaction's result or in an agent's own list
+    /// of checks. Unlike `shows_check`, this needs no permission for the node if the check belongs
+    /// to a service.
+    ///
+    /// If the read is allowed, it is also counted in the statistics of the permissions that the
+    /// token uses.
     pub fn uses_check(&self, row: &CheckRow) -> bool {
         if row.service_id.is_empty() {
             self.uses(Node, &row.node)

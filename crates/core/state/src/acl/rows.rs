@@ -111,7 +111,8 @@ impl AclRow {
         row
     }
 
-    /// Returns a copy of the row with zero indexes, and without the names in its links.
+    /// Returns a copy of the row with `create_index` and `modify_index` set to 0. Its links to
+    /// policies and roles keep their ids, but their names are cleared.
     #[must_use]
     pub fn as_stored(&self) -> AclRow {
         let mut row = AclRow {

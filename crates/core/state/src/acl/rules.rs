@@ -90,7 +90,8 @@ impl fmt::Display for Resource {
     }
 }
 
-/// The access that a rule allows. If two rules have the same name, the later variant wins.
+/// The access that a rule allows. If two rules are for the same resource and name, the variant that
+/// is declared later here wins, so `Deny` beats all others.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
@@ -140,7 +141,7 @@ pub struct Need<'a> {
 }
 
 impl Need<'_> {
-    /// Extends this need to every name that starts with its name.
+    /// Widens the required permission from one name to all names that have it as a prefix.
     #[must_use]
     pub fn and_below(self) -> Self {
         Need {
@@ -149,8 +150,8 @@ impl Need<'_> {
         }
     }
 
-    /// True if a rule called `name`, or a rule whose name starts with `name`, might change the
-    /// decision about this need.
+    /// True if an ACL rule for `name`, or for a longer name that starts with `name`, might affect
+    /// whether this permission is granted.
     pub fn depends_on(self, name: &str) -> bool {
         let name = name.as_bytes();
         if self.name.starts_with(name) {

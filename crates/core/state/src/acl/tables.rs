@@ -50,8 +50,9 @@ impl AclTables {
         self.get(AclKind::Token, ANONYMOUS_ID).is_some()
     }
 
-    /// Identifies the cluster that these rows come from by the creation time of its anonymous
-    /// token. This works even with older versions, which do not record where copied rows came from.
+    /// Identifies the cluster that created these ACL tables, by the creation time of their
+    /// anonymous token. This also works for tables that an older version of Tribune replicated from
+    /// another datacenter without recording their source.
     pub fn origin(&self) -> Option<u64> {
         self.get(AclKind::Token, ANONYMOUS_ID)?
             .token()
@@ -115,7 +116,8 @@ impl AclTables {
             .map(|(_, id)| id)
     }
 
-    /// Returns the policy or role that a grant links to, unless it has been deleted.
+    /// If `grant` is a link to a policy or role, returns that policy or role. Returns `None` if it
+    /// has been deleted, or if `grant` is not a link.
     pub fn linked(&self, grant: &Grant) -> Option<&Arc<AclRow>> {
         if let Grant::Link { kind, id, .. } = grant {
             self.get(*kind, id)
@@ -124,7 +126,8 @@ impl AclTables {
         }
     }
 
-    /// The grants of a token and of its roles.
+    /// Returns everything that gives a token permissions, directly or through its roles: links to
+    /// policies and roles, service and node identities, and templated policies.
     pub fn all_grants<'a>(&'a self, token: &'a AclRow) -> impl Iterator<Item = &'a Grant> {
         let linked = token.grants().iter().filter_map(|grant| self.linked(grant));
         token

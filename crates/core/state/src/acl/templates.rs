@@ -155,7 +155,8 @@ fn built_in_policy(id: &str, name: &str, access_description: &str, access: Acces
     }
 }
 
-/// The rules of the initial management token until the leader has written it to the tables.
+/// The rules for the `initial_management` token from the configuration. They apply while the leader
+/// has not yet stored that token in the ACL tables.
 pub(super) fn management() -> NamedRules {
     NamedRules {
         name: "initial_management".into(),

@@ -17,23 +17,28 @@ use tribune_sorted::SortedMap;
 use super::{Need, Rule};
 use crate::NodeName;
 
-/// The memory limit for one agent's counts. It is small enough for them to fit into one message.
+/// The memory limit for an agent's counts of how often each token uses each permission. It is small
+/// enough for all counts to fit into one message to the leader.
 const USAGE_BYTES_MAX: usize = 1 << 20;
-/// Controls how quickly names are grouped. After a token has used this many names of one resource,
-/// a new name is cut after its last slash. After twice as many it is cut after its first slash, and
-/// after three times as many it is counted under the empty prefix.
+/// To save memory, a token's uses of many different names (such as KV keys) are counted together
+/// under a common prefix. Once a token has used this many names of one resource type, a new name is
+/// shortened to its last slash. At twice as many it is shortened to its first slash, and at three
+/// times as many to the empty prefix.
 const NAMES_PER_STEP: usize = 64;
-/// A name that is longer than this is counted under a prefix instead of being stored in full.
+/// The longest resource name (such as a KV key) whose uses are counted individually. To save
+/// memory, a use of a longer name is recorded as a use of one of its prefixes.
 const NAME_BYTES_MAX: usize = 512;
 
 #[derive(Debug, Default)]
 pub struct UsageCounts(Mutex<Counts>);
 
-/// The usage counts. The maps are keyed by hashes, so counting a known use allocates nothing.
+/// How often each token has used each permission. The maps are keyed by hashes, so that counting a
+/// permission that has been seen before allocates nothing.
 #[derive(Debug, Default)]
 struct Counts {
     uses: BTreeMap<u64, UsedPermission>,
-    /// The number of distinct uses for each combination of token, client and resource.
+    /// How many different permissions `uses` holds for each combination of token, client address
+    /// and resource type. The key is the hash of that combination.
     names: SortedMap<u64, usize>,
     bytes: usize,
     restarts: u64,
@@ -42,20 +47,23 @@ struct Counts {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct UsedPermission {
     pub accessor: String,
-    /// The sender's address, set when an agent records who sends requests without a token. In that
-    /// case `rule` is only an approximation.
+    /// The IP address of the client. It is set only for requests without a token, so that operators
+    /// can see which clients a default policy of `deny` would lock out. For those requests, `rule`
+    /// is only estimated from the endpoint and its path.
     pub client: Option<IpAddr>,
     pub rule: Rule,
     pub count: u64,
 }
 
-/// The usage counts that one agent reports to the leader.
+/// An agent's report to the leader of how often each ACL token has used each permission.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct UsageReport {
     pub node: NodeName,
-    /// When the agent started counting or last reset its counts, in milliseconds since 1970.
+    /// The start of the period that the report covers, in milliseconds since 1970. This is when the
+    /// agent started counting uses of permissions, or last reset its counts.
     pub since_ms: u64,
-    /// Lists what lacks a valid token on this agent: its own token settings, services or checks.
+    /// Names the parts of this agent that have no valid ACL token. Each entry is a kind of token in
+    /// the agent's configuration (such as `agent` or `dns`), or a registered service or check.
     pub missing_tokens: Vec<String>,
     pub uses: Vec<UsedPermission>,
 }
@@ -94,8 +102,9 @@ impl UsageCounts {
         used.count += 1;
     }
 
-    /// Returns the number of resets and the number of distinct uses. The pair changes whenever a
-    /// permission is used for the first time.
+    /// Returns how often the counts have been reset, and how many different permissions they
+    /// contain. The result changes whenever a token uses a permission for the first time, so a
+    /// caller can tell when there is something new to report.
     pub fn version(&self) -> (u64, usize) {
         let counts = self.lock();
         (counts.restarts, counts.uses.len())
@@ -110,8 +119,9 @@ impl UsageCounts {
     }
 }
 
-/// Replaces the name in `need` with a prefix of it. A higher `step` gives a shorter prefix, and at
-/// step 0 only an overlong name is shortened.
+/// Replaces the resource name in the permission `need` with a prefix of it, so that many names
+/// share one counter. A higher `step` gives a shorter prefix. At step 0, only a name longer than
+/// `NAME_BYTES_MAX` is shortened.
 fn widened(need: Need<'_>, step: usize) -> Need<'_> {
     let mut bytes = need.name.iter().take(NAME_BYTES_MAX);
     let slash = match step {

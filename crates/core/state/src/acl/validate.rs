@@ -22,7 +22,7 @@ pub fn is_uuid(text: &str) -> bool {
 
 /// True for a valid name of a policy, role or auth method.
 pub fn is_name(kind: AclKind, name: &str) -> bool {
-    // Only the name of a policy may contain a slash, and only one.
+    // A policy's name may contain one slash. The names of roles and auth methods may contain none.
     let (first, second) = match name.split_once('/') {
         Some(parts) if kind == AclKind::Policy => parts,
         _ => (name, ""),
@@ -215,8 +215,8 @@ fn complete_new_token(
     Ok(())
 }
 
-/// Validates an update of a token's details. Only the grants may change; all other details are
-/// copied from the stored token.
+/// Validates an update of a token. Of the fields in `TokenDetails`, only `grants` (its policies,
+/// roles and identities) may change. All others are copied from the stored token `old`.
 fn complete_updated_token(
     token: &mut TokenDetails,
     old: &TokenDetails,
@@ -243,7 +243,9 @@ fn complete_updated_token(
     Ok(())
 }
 
-/// Validates a grant. A link is resolved to the id of its policy or role, and loses its name.
+/// Validates one policy link, role link, identity or templated policy of a token or role. A link
+/// may give its policy or role by id or by name. Only the id is stored, so this fills in the id and
+/// clears the name.
 fn complete_grant(tables: &AclTables, grant: &mut Grant) -> Result<(), AclWriteError> {
     if let Grant::Link { kind, id, name } = grant {
         let kind = *kind;

@@ -38,8 +38,9 @@ pub enum AclCommand {
     /// Writes a built-in row that a server has generated, unless the row already exists.
     BuiltIn(Box<AclRow>),
     RemoveExpired,
-    /// Updates this datacenter's copies of the primary datacenter's rows. This command is used
-    /// while either datacenter is at a level that does not record where copied rows came from.
+    /// Applies changes to the ACL rows that this datacenter replicates from the primary datacenter.
+    /// This command is used only while either datacenter still writes an older data format, which
+    /// does not record the source of replicated rows.
     Copy(Vec<CopyChange>),
 }
 
@@ -104,7 +105,8 @@ fn is_missing(tables: &AclTables, row: &AclRow) -> bool {
         .is_none()
 }
 
-/// A change to a row copied from the primary datacenter. Variants are appended, never reordered.
+/// A change to an ACL row that is replicated from the primary datacenter. The Raft log stores each
+/// variant by its position, so add new variants at the end and never reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum CopyChange {
     Put(Box<AclRow>),
@@ -173,7 +175,8 @@ fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, A
 fn create(writer: &mut Writer<'_>, row: &AclRow) -> Result<Outcome, AclWriteError> {
     let replaced = age::expired_conflicting_tokens(writer.tables, row);
 
-    // The row is validated against a clone, so that a refusal removes nothing.
+    // Validation must not see the expired tokens that the new one replaces. Remove them from a
+    // clone of the ACL tables first, so that the real tables stay unchanged if validation fails.
     let mut remaining = writer.tables.acl.clone();
     for id in &replaced {
         remaining.remove(AclKind::Token, id);
@@ -296,8 +299,9 @@ fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, AclW
 /// Removes the binding rules and tokens of an auth method that is being deleted.
 fn remove_rows_of_method(writer: &mut Writer<'_>, method: &str) {
     let before = writer.tables.acl.clone();
-    // A secondary datacenter keeps its copies of global tokens, because they may have been created
-    // by another datacenter's auth method of the same name.
+    // Deleting an auth method deletes its tokens, but a secondary datacenter keeps the global
+    // tokens that it replicates. They may have been issued by an auth method of the same name in
+    // another datacenter.
     let keeps_copies = writer.tables.copies.guarded(&CopyScope::Access).is_some();
     for row in before.all() {
         if !row.method().eq_ignore_ascii_case(method) {
@@ -324,7 +328,8 @@ fn remove(writer: &mut Writer<'_>, kind: AclKind, id: &str) {
     record_change(writer, kind, true);
 }
 
-/// Raises the index of a kind of row, and emits an event for the entry's first change of that kind.
+/// Records that the log entry being applied has changed an ACL row of this kind, by raising the
+/// kind's modify index. Emits at most one event per log entry and kind.
 fn record_change(writer: &mut Writer<'_>, kind: AclKind, changes_permissions: bool) {
     let previous_index = writer.tables.acl.indexes.changed.insert(kind, writer.index);
     if previous_index != Some(writer.index) {

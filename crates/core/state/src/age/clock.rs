@@ -8,27 +8,33 @@ use tribune_positional::DeserializePositional;
 
 use crate::ids::Index;
 
-/// The shortest time between two new marks, and so the precision of a short age.
+/// The minimum time between two `AgeMark`s, which record when log entries were written. The age of
+/// a recent entry is therefore accurate to about this much.
 const MARK_INTERVAL_MS: u64 = 1000;
-/// A long age may be underestimated by one part in this many, which is 1 %. At that precision, ten
-/// years need about 2,000 marks.
+/// The age of an old log entry may be underestimated by one part in this many, which is 1 %. At
+/// that precision, ten years of history need only about 2,000 `AgeMark` records.
 const PRECISION_PARTS: u64 = 100;
-/// Marks are merged whenever their number is a multiple of this, which spreads the work.
+/// The list of `AgeMark`s is thinned out whenever its length reaches a multiple of this, so that
+/// the work is not repeated on every insertion.
 const MERGE_EVERY_MARKS: usize = 32;
 
-/// The cluster's running time, now and at earlier entries.
+/// Measures how long the cluster has been running, and remembers that reading for past log entries.
+/// The age of a row can then be computed from the index at which the row was written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct AgeClock {
-    /// The running time at the last entry. It starts at the cluster's date, so that times which
-    /// were stored before it started can be compared with it.
+    /// This clock's reading at the last log entry. The clock starts at the wall-clock time rather
+    /// than at zero, so that its readings can be compared with timestamps that were stored before
+    /// it existed.
     now_ms: u64,
-    /// The timestamp of the last entry, or `None` if the next one may come from another clock.
+    /// The wall-clock timestamp of the last log entry. `None` if the next entry may come from a new
+    /// leader, whose system clock may differ.
     last_stamp_ms: Option<u64>,
-    /// The marks, oldest first. The first mark covers all entries from before this clock started.
+    /// Pairs of a log index and this clock's reading at that index, oldest first. All log entries
+    /// from before this clock started share the first pair.
     marks: Arc<Vec<AgeMark>>,
 }
 
-/// Records that all entries up to the index `through` had been written when the running time was
+/// Records that all log entries up to the index `through` had been written when the `AgeClock` read
 /// `at_ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 struct AgeMark {
@@ -37,7 +43,8 @@ struct AgeMark {
 }
 
 impl AgeClock {
-    /// Starts the clock with the entry that has this index and this stamp.
+    /// Starts measuring the cluster's running time at the log entry `index`, whose wall-clock
+    /// timestamp is `stamp_ms`.
     pub fn start(index: Index, stamp_ms: u64) -> AgeClock {
         let first = AgeMark {
             through: index,
@@ -50,13 +57,15 @@ impl AgeClock {
         }
     }
 
-    /// The running time at the last entry. Only the difference between two readings has a meaning.
+    /// Returns this clock's reading as of the last applied log entry. A single reading has no
+    /// meaning, but the difference between two is how long the cluster ran in between.
     pub fn now_ms(&self) -> u64 {
         self.now_ms
     }
 
-    /// Returns the running time that a next entry with this timestamp would have. Returns `None` if
-    /// the clock is interrupted, or if the timestamp is earlier than that of the last entry.
+    /// Predicts this clock's reading if the next log entry had the wall-clock timestamp `stamp_ms`.
+    /// Returns `None` if `stamp_ms` is before the last entry's timestamp, or if `interrupt` has
+    /// paused the clock (as it does after a change of leader).
     pub fn running_ms_at(&self, stamp_ms: u64) -> Option<u64> {
         let passed_ms = stamp_ms.checked_sub(self.last_stamp_ms?)?;
         Some(self.now_ms.saturating_add(passed_ms))
@@ -78,7 +87,8 @@ impl AgeClock {
             .is_some_and(|first| first.through < index)
     }
 
-    /// Advances the running time to the next entry, which has this index and this timestamp.
+    /// Advances this clock by the time that has passed since the previous log entry. `index` and
+    /// `stamp_ms` are the index and the wall-clock timestamp of the entry being applied.
     pub fn advance(&mut self, index: Index, stamp_ms: u64) {
         let previous = AgeMark {
             through: Index(index.0.saturating_sub(1)),
@@ -96,12 +106,14 @@ impl AgeClock {
         }
     }
 
-    /// Stops the clock until the next entry, so that the time in between is not counted.
+    /// Pauses this clock until the next log entry is applied, so that the time in between does not
+    /// add to the age of any row.
     pub(crate) fn interrupt(&mut self) {
         self.last_stamp_ms = None;
     }
 
-    /// True if the last log entry had no command. Such an entry interrupts the clock.
+    /// True if this clock is paused until the next log entry. That is the case after an entry
+    /// without a command, such as the first entry of a new leader.
     pub(crate) fn is_interrupted(&self) -> bool {
         self.last_stamp_ms.is_none()
     }
@@ -115,8 +127,9 @@ impl AgeClock {
     }
 }
 
-/// Drops the marks that are not needed for the precision of [`PRECISION_PARTS`]. The entries of a
-/// dropped mark then belong to the next mark, so they can only seem younger than they are.
+/// Thins out `marks`, the records of when log entries were written, as far as the precision of
+/// [`PRECISION_PARTS`] allows. Log entries whose record is dropped are dated by the next later
+/// record, so they can seem younger than they are, but never older.
 fn merge_marks(marks: &[AgeMark], now_ms: u64) -> Vec<AgeMark> {
     let mut kept: Vec<AgeMark> = Vec::with_capacity(marks.len());
     for mark in marks {
@@ -135,14 +148,15 @@ fn merge_marks(marks: &[AgeMark], now_ms: u64) -> Vec<AgeMark> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RowAges<'a> {
     clock: &'a AgeClock,
-    /// The index of the last restore. A restored row may carry an index of another cluster, so its
-    /// age starts at the restore.
+    /// The index of the last restore from a backup. A restored row may carry an index from another
+    /// cluster, so it is treated as if it had been written at the restore.
     restored: Index,
 }
 
 impl<'a> RowAges<'a> {
-    /// Returns `None` if the cluster has no age clock. That is the case below `LEVEL_EXPIRY`, where
-    /// dates alone decide what is removed.
+    /// Returns `None` without a `clock`. A cluster starts measuring its running time only once it
+    /// has upgraded to the data format `LEVEL_EXPIRY`. Until then, wall-clock time alone decides
+    /// when expired rows, such as tokens, are removed.
     pub fn new(clock: Option<&'a AgeClock>, restored: Index) -> Option<RowAges<'a>> {
         Some(RowAges {
             clock: clock?,

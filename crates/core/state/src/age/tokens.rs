@@ -6,7 +6,8 @@ use super::clock::RowAges;
 use crate::acl::{AclKind, AclRow, AclTables};
 use crate::store::Tables;
 
-/// The accessors of the expired tokens that the current entry may remove.
+/// Returns the accessor ids of the expired tokens that may be removed as of the log entry that is
+/// being applied.
 pub(crate) fn removable_tokens(tables: &Tables) -> impl Iterator<Item = &String> {
     let ages = RowAges::new(
         tables.system.age_clock.as_ref(),
@@ -31,8 +32,10 @@ pub(crate) fn expired_conflicting_tokens(tables: &Tables, new: &AclRow) -> Vec<S
         .collect()
 }
 
-/// Returns the accessors of the tokens that have expired by `date_ms`, and whose lifetime has also
-/// passed in running time. Without `ages`, the date alone decides.
+/// Returns the accessor ids of the tokens that have expired by the wall-clock time `date_ms`.
+///
+/// If `ages` is given, the cluster must also have run for a token's whole lifetime since creating
+/// it. This keeps a wrong system clock from causing tokens to be removed early.
 pub(super) fn past_lifetime<'a>(
     acl: &'a AclTables,
     ages: Option<RowAges<'a>>,

@@ -25,7 +25,8 @@ pub enum RowError {
 pub(crate) enum RestoreError {
     #[error(transparent)]
     Row(#[from] RowError),
-    /// The keys that the restore would replace may not be written at the moment.
+    /// The keys that the restore would replace cannot be written right now, for example because a
+    /// staged rollout is changing them.
     #[error(transparent)]
     Refused(#[from] Refusal),
     #[error("another restore has begun, or this one made no progress for too long")]
@@ -55,12 +56,14 @@ pub(crate) enum RestoreError {
 pub enum RestoreRefusal {
     /// The restore was interrupted, so the same backup may succeed later.
     Interrupted,
-    /// The backup itself was refused.
+    /// The servers cannot accept this backup, for example because it is invalid or too large, so a
+    /// retry is not worthwhile.
     Rejected,
 }
 
 impl RestoreRefusal {
-    /// Decodes the message of a [`Refusal::Restore`], which is all that servers send.
+    /// Classifies a failed restore by the error message in its [`Refusal::Restore`]. Servers send
+    /// only this text, and no error code.
     pub fn decode(message: &str) -> RestoreRefusal {
         let is_cancelled = message == RestoreError::Cancelled.to_string();
         if is_cancelled || message.ends_with(PART_MISSING_SUFFIX) {

@@ -16,8 +16,9 @@ use crate::level::{LEVEL_EXPIRY, LEVEL_MESH};
 use crate::store::{Tables, Writer};
 use crate::{push, session};
 
-/// Replaces all tables that hold users' data with the staged ones. From this entry on, the
-/// cluster's indexes are above both `highest` and every index that it has used before.
+/// Completes a full restore by replacing all tables of users' data with `staged`, the tables loaded
+/// from the backup. `highest` is the highest index in the backup. From now on the cluster's indexes
+/// are above it, and above every index that the cluster has used before.
 pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     continue_above(writer, highest);
 
@@ -38,8 +39,8 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     let index = *index;
     tables.backup.history.restored = index;
 
-    // Every present session ends. The locks that it does not also hold in the backup count as
-    // released, so that their lock delay applies.
+    // The restore ends every existing session. Each of its locks counts as released, so that the
+    // lock delay applies, unless the same session also holds that lock in the backup.
     for row in tables.sessions.iter() {
         let is_lost = |key: &&Key| staged.kv.lock(key).session != Some(row.id);
         let released = tables
@@ -120,7 +121,8 @@ pub(super) fn only_acl(writer: &mut Writer<'_>, staged: AclTables, highest: Inde
     ]);
 }
 
-/// Raises the index of the current entry, and so of all later entries, above `highest`.
+/// Makes the indexes that clients see continue above `highest`, the highest index in the backup.
+/// Otherwise a later write could get a lower index than a restored row has.
 fn continue_above(writer: &mut Writer<'_>, highest: Index) {
     let gap = (highest.0 + 1).saturating_sub(writer.index.0);
     writer.tables.system.index_base += gap;
@@ -145,17 +147,19 @@ fn replace_acl(writer: &mut Writer<'_>, mut staged: AclTables) {
         .map(|kind| (kind, writer.index))
         .collect_map();
 
-    // ACL rows that come from another cluster than the present ones no longer count as copies of
-    // the primary's rows.
+    // If the backup's ACL rows originate from a different cluster than the rows that they replace,
+    // they cannot be treated as replicated from the primary datacenter.
     if staged.origin() != writer.tables.acl.origin() {
         writer.tables.settings.has_acl_copies = false;
     }
     writer.tables.acl = staged;
 }
 
-/// Registers the nodes of the running agents again, so that their programs can create sessions at
-/// once. If the backup contains a node of the same name, the agent takes that node over, together
-/// with its services and sessions.
+/// After a restore has replaced the catalog, registers the nodes of the agents that were alive in
+/// the `previous` catalog. Applications on those nodes can then create sessions without waiting.
+///
+/// If the backup has a node of the same name, the live agent's node replaces it, and inherits its
+/// services and sessions.
 fn keep_running_agents(writer: &mut Writer<'_>, previous: &CatalogTables) {
     for node in previous.all_nodes() {
         let Some(health) = previous.check(&node.node, &SERF_HEALTH.into()) else {
@@ -181,8 +185,8 @@ fn keep_running_agents(writer: &mut Writer<'_>, previous: &CatalogTables) {
     }
 }
 
-/// Writes and deletes keys as a client would, until the keys below `prefix` match the backup. A key
-/// that a session holds as a lock is left unchanged.
+/// Makes the keys under `prefix` match the backup, using ordinary KV writes and deletes. A key that
+/// is currently locked by a session is left unchanged.
 pub(super) fn keys(writer: &mut Writer<'_>, staged: &KvTables, prefix: &Key) {
     let previous = writer.tables.kv.clone();
     for row in previous.under(prefix) {

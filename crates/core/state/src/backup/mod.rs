@@ -45,7 +45,7 @@ pub enum BackupCommand {
         bytes: u64,
         scope: RestoreScope,
     },
-    /// Drops the parts of a restore.
+    /// Cancels the restore `id`, and discards the backup data that has been uploaded for it so far.
     Cancel { id: u64 },
     /// Records the status of scheduled backups, or `None` if they are switched off.
     Schedule(Option<Arc<Schedule>>),
@@ -130,8 +130,8 @@ fn finish_restore(
     Ok(())
 }
 
-/// Replaces all tables if the scope is `All`, and otherwise only the ACL tables. Returns the
-/// families of rows that were replaced.
+/// Replaces all tables if the scope is `All`, and otherwise only the ACL tables. Returns which
+/// kinds of data were replaced: ACL data, configuration entries or keys.
 fn replace_tables(
     writer: &mut Writer<'_>,
     staged: Tables,

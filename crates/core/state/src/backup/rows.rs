@@ -213,7 +213,8 @@ impl RowDecoder {
         Ok(visited)
     }
 
-    /// Checks that the last part has not left an incomplete row behind.
+    /// Checks that the backup's data did not end in the middle of a row. Call this after decoding
+    /// all of it.
     ///
     /// # Errors
     /// If a row is incomplete.

@@ -32,9 +32,11 @@ pub struct RestoreProgress {
 pub(crate) struct StagedRestore {
     pub progress: RestoreProgress,
     pub tables: Tables,
-    /// One instance of each service, with which further instances share memory. Instances arrive
-    /// ordered by node, so looking for one in the catalog would read a different part of its large
-    /// tables for every row.
+    /// The first loaded instance of each service. Later instances of the service share their
+    /// identical fields with it, to save memory.
+    ///
+    /// The catalog could supply such an instance too, but a backup is ordered by node, so each
+    /// lookup would hit a different part of the catalog's large tables.
     pub(super) examples: Table<ServiceName, Arc<ServiceRow>>,
 }
 
@@ -50,9 +52,11 @@ impl StagedRestore {
         }
     }
 
-    /// Returns a copy for a view, without the secondary indexes of the catalog. Rows arrive in the
-    /// order of their tables, so each part touches those indexes in many places. If a view shared
-    /// them, every row would copy a path of the tree, which gets slower as the tree grows.
+    /// Returns a copy of this unfinished restore for the immutable state that readers see. The copy
+    /// omits the catalog's secondary indexes, to keep the restore fast.
+    ///
+    /// Those indexes are copy-on-write trees, and incoming rows are inserted all over them. If
+    /// readers shared the trees, nearly every insertion would have to copy tree nodes.
     pub fn for_view(&self) -> StagedRestore {
         let CatalogTables {
             nodes,
@@ -110,15 +114,16 @@ impl StagedRestore {
         }
     }
 
-    /// Adds a row to the staged tables. A session or a coordinate whose node is missing is dropped,
-    /// and a lock whose session is missing is released.
+    /// Adds a row of the backup to the tables that will replace the live ones when the restore
+    /// finishes. A session or a coordinate whose node is missing is dropped, and a lock whose
+    /// session is missing is released.
     pub fn load(&mut self, row: Row) -> Result<(), RestoreError> {
         self.progress.highest = self.progress.highest.max(row.index());
         let Tables {
             catalog, sessions, ..
         } = &mut self.tables;
-        // A placeholder suffices for the catalog's indexes, because no answer reports an index
-        // below that of the restore.
+        // Any value will do for the indexes that catalog queries report. After a restore, a
+        // reported index is always raised to at least the index at which the restore finished.
         let index = Index(1);
         match row {
             Row::Node(row) => {

@@ -16,7 +16,8 @@ pub(crate) struct BackupTables {
 }
 
 impl BackupTables {
-    /// Returns a copy for a view. Of a restore in progress, it keeps only what a snapshot needs.
+    /// Returns a copy for the immutable state that readers see. If a restore is in progress, the
+    /// copy has only as much of the restore's data as a Raft snapshot needs.
     pub fn for_view(&self) -> BackupTables {
         let staged = self
             .staged
@@ -37,7 +38,8 @@ impl BackupTables {
 
     pub fn load_row(&mut self, row: Row) {
         if let Some(staged) = &mut self.staged {
-            // The row was accepted before the snapshot was taken, so it cannot be refused now.
+            // The row comes from a Raft snapshot that was taken during a restore. The same `load`
+            // call succeeded before the snapshot was taken, so it cannot fail here.
             let _ = Arc::make_mut(staged).load(row);
         }
     }
@@ -53,7 +55,8 @@ impl BackupTables {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct BackupHistory {
     pub schedule: Option<Arc<Schedule>>,
-    /// The id of the last restore that was finished.
+    /// The id of the last restore that completed. If a command of that restore is sent again, it
+    /// succeeds without an effect.
     pub finished: Option<u64>,
     /// The index of the last full restore. No query is answered with a lower index.
     pub restored: Index,

@@ -23,17 +23,19 @@ pub const NEW_NODE_POLICY: &str = "tribune-new-node";
 /// The gossip event that asks all agents to report their tokens. Unlike the events of users, it has
 /// no payload.
 pub const REPORT_EVENT: &str = "tribune:report-tokens";
-/// Separates the original name of a kept policy or role from the suffix that makes it unique.
+/// When two ACL policies or roles with the same name must both be kept, as can happen in a restore,
+/// one is renamed. Its new name is the old name, this separator, and a unique suffix.
 const KEPT_SEPARATOR: &str = "-kept-";
 const DNS_TEMPLATE: &str = "builtin/dns";
 
-/// True for the name of `NEW_NODE_POLICY`, and for the name of the copy that a restore makes if the
-/// backup's version of that policy differs.
+/// True if `name` is `NEW_NODE_POLICY`, with or without a `-kept-` suffix. A restore adds that
+/// suffix to the cluster's current policy if the backup has a different policy of the same name.
 pub fn is_new_node_policy(name: &str) -> bool {
     name.split(KEPT_SEPARATOR).next() == Some(NEW_NODE_POLICY)
 }
 
-/// Returns a new name for a policy or role that is kept although another one has the same name.
+/// Returns a new name, `NAME-kept-SUFFIX`, for an ACL policy or role whose name is taken by another
+/// one. This lets both survive when a restore or replication brings them together.
 pub fn kept_name(name: &str, suffix: &str) -> String {
     format!("{name:.100}{KEPT_SEPARATOR}{suffix:.8}")
 }
@@ -43,21 +45,26 @@ pub fn fingerprint(secret: &str) -> u64 {
     u64::from_be_bytes(digest(&secret).first_chunk().copied().unwrap_or_default())
 }
 
-/// Says which of the present tokens are in use, which their rows cannot tell.
+/// Says which of the cluster's current ACL tokens are in use, so that a restore does not remove
+/// them. The ACL tables do not record this.
 #[derive(Clone, Debug, Default)]
 pub struct TokenUse {
-    /// The fingerprint of the token with which the operator restores.
+    /// A hash (see `fingerprint`) of the secret of the token with which the operator requested the
+    /// restore.
     pub of_caller: u64,
-    /// The fingerprints of the tokens that agents have reported.
+    /// Hashes (see `fingerprint`) of the secrets of the tokens that agents say they are using.
     pub of_agents: BTreeSet<u64>,
     /// In a secondary datacenter, the accessors of the tokens that will be copied from the primary
     /// again after the restore.
     pub copied: BTreeSet<String>,
 }
 
-/// Adds the present tokens that are still needed to the `restored` tables, and reports how the
-/// restore changes the tokens. The kept rows count as written after `saved_at`, so that other
-/// datacenters do not mistake them for rows that were deleted.
+/// Keeps a restore from locking out agents and operators. Copies the tokens that they still need
+/// from the cluster's current ACL tables, `present`, into the backup's tables, `restored`. Returns
+/// a summary of the tokens that the restore keeps, removes and adds.
+///
+/// The copied rows get indexes above `saved_at`, the index at which the backup was saved. With
+/// lower indexes, other datacenters could mistake them for old rows that had been deleted.
 pub fn keep_needed(
     present: &AclTables,
     (restored, saved_at): (&mut AclTables, Index),
@@ -91,8 +98,9 @@ pub fn keep_needed(
     changes
 }
 
-/// Returns the fingerprints of the tokens that the restore removes, or leaves with fewer
-/// permissions, unless another agent reports that it uses them.
+/// Returns the hashed secrets of the tokens that the restore would remove or leave with fewer
+/// permissions, but would keep if an agent said that it uses them. Tokens that `usage` already
+/// lists as used by an agent are safe, and are omitted.
 pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> BTreeSet<u64> {
     let has_manager = has_common_manager(present, restored);
     tokens(present)
@@ -106,16 +114,19 @@ pub fn at_risk(present: &AclTables, restored: &AclTables, usage: &TokenUse) -> B
         .collect_set()
 }
 
-/// Whether the present version of a token must be added to the backup.
+/// Whether a restore must keep a token as it is in the running cluster, by adding it to the tokens
+/// from the backup.
 enum TokenNeed {
     Always,
-    /// The token is needed only if an agent reports this fingerprint.
+    /// The restore keeps the token only if an agent says that it uses it. The value is the hash of
+    /// the token's secret, by which agents identify it.
     IfInUse(u64),
     Never,
 }
 
-/// Decides whether the present token `row` must be kept. `has_manager` is true if some management
-/// token works both before and after the restore.
+/// Decides whether `row`, a token in the running cluster, must survive the restore of a backup that
+/// lacks it or gives it fewer permissions. `has_manager` is true if some management token works
+/// both before and after the restore.
 fn token_need(
     present: &AclTables,
     row: &AclRow,
@@ -148,9 +159,11 @@ fn token_need(
     }
 }
 
-/// Returns the backup's version of the present token `row`, if that version can still manage ACLs
-/// or serve agents where `row` can. The backup's version is preferred, so that a restore can repair
-/// a broken policy.
+/// Returns the backup's version of the cluster's current token `row`. The backup's version is
+/// preferred, so that a restore can repair a broken policy.
+///
+/// Returns `None` if the backup lacks the token, or if its version there has lost a vital ability
+/// of `row`: to manage ACLs, or to act as an agent's token.
 fn usable_version<'a>(
     present: &AclTables,
     row: &AclRow,
@@ -169,8 +182,8 @@ fn usable_version<'a>(
     Some(old)
 }
 
-/// True if the restore removes the auth method that issued a token. A copied token is not affected,
-/// because its auth method is in the primary datacenter.
+/// True if the restore removes the auth method that issued the token `row`. This is false for a
+/// token that is replicated from the primary datacenter, because its auth method lives there.
 fn loses_method(present: &AclTables, row: &AclRow, restored: &AclTables, usage: &TokenUse) -> bool {
     let has_method = |tables: &AclTables| tables.get(AclKind::Method, row.method()).is_some();
     has_method(present) && !has_method(restored) && !usage.copied.contains(&row.id)
@@ -207,8 +220,9 @@ fn label(row: &AclRow) -> String {
     }
 }
 
-/// True for a token that is meant for agents. An agent that is down or not yet installed cannot
-/// report its tokens, so they are recognised by their rules.
+/// True if the token's permissions suggest that it is meant for agents. Running agents tell the
+/// leader which tokens they use, but a restore must also keep the tokens of agents that are down or
+/// not yet installed.
 fn serves_agents(tables: &AclTables, token: &AclRow) -> bool {
     if may_write(tables, token, Resource::Acl) {
         return false;
@@ -226,9 +240,9 @@ fn is_agent_grant(tables: &AclTables, grant: &Grant) -> bool {
             .is_some_and(|policy| is_new_node_policy(&policy.name))
 }
 
-/// True for a token with which a secondary datacenter replicates. A secondary that is cut off
-/// cannot report its token. Tokens that earlier versions of `setup` created are recognised by their
-/// description.
+/// True if the token looks like one that a secondary datacenter uses for replication. A restore
+/// must keep it even if the secondary is unreachable and cannot say that it uses the token. Tokens
+/// that `setup` created in older versions of Tribune are recognised by their description.
 fn serves_replication(tables: &AclTables, token: &AclRow) -> bool {
     tables.all_grants(token).any(Grant::is_for_replication)
         || token.description.starts_with("Replication to ")
@@ -248,8 +262,9 @@ fn rules<'a>(tables: &'a AclTables, token: &'a AclRow) -> impl Iterator<Item = &
         })
 }
 
-/// True if `old`, a token's version in the backup, has every permission of its present version
-/// `row`. A program may rely on a permission that the token has gained since the backup.
+/// True if `old`, a token as stored in the backup, has every permission of `row`, the same token in
+/// the running cluster. If not, restoring `old` could break an application that relies on a newer
+/// permission.
 fn covers_permissions(
     restored: &AclTables,
     old: &AclRow,
@@ -265,19 +280,22 @@ fn covers_permissions(
     if !has_all_rules {
         return false;
     }
-    // Links are skipped, because the rules and grants that they lead to are compared instead.
+    // Check that `old` also has every service identity, node identity and templated policy of
+    // `row`. Links to policies and roles are skipped: the policies' rules were compared above, and
+    // `all_grants` already includes the contents of the roles.
     present
         .all_grants(row)
         .filter(|grant| !matches!(grant, Grant::Link { .. }))
         .all(|grant| restored.all_grants(old).any(|old_grant| old_grant == grant))
 }
 
-/// Adds the present token `row` to the `restored` tables. The token gets the grants of its roles
-/// directly, since the backup's roles may differ.
+/// Copies the token `row` from the running cluster into `restored`, the ACL tables of the backup.
+/// The policies and identities of its roles are attached to the token directly, since the backup's
+/// roles may differ.
 ///
-/// If `old`, its usable version in the backup, is given, the token also gets the grants and the
-/// modify index of `old`. If it counted as a new write, other datacenters would copy it, and get
-/// back a permission that has been revoked since the backup.
+/// `old` is the same token in the backup, if that version is usable. The token then also gets the
+/// permissions of `old`, and takes its modify index. With a newer index, other datacenters would
+/// replicate the token, and so regain permissions that were revoked after the backup.
 fn keep_token(
     present: &AclTables,
     row: &AclRow,
@@ -325,7 +343,8 @@ fn keep_token(
     restored.put(Arc::new(kept));
 }
 
-/// Returns a copy of `row` whose indexes are above `saved_at`. They may have been lower if the
+/// Returns a copy of `row` with its create and modify indexes raised above `saved_at`, so that the
+/// row counts as written after the backup was saved. A current row can have lower indexes if the
 /// backup comes from another cluster.
 fn written_after(row: &AclRow, saved_at: Index) -> AclRow {
     let after = |index: Index| index.max(Index(saved_at.0.saturating_add(1)));

@@ -15,7 +15,7 @@ use super::rows::{CheckRow, CheckStatus, ServiceRow};
 /// A kind of read that returns instances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consumer {
-    /// Health reads with `passing`.
+    /// A query of the health API with the parameter `?passing`.
     Passing,
     Dns {
         /// True to omit instances with a warning, and not only critical ones.

@@ -98,7 +98,8 @@ fn check_name_and_id(tables: &Tables, desired: &NodeRow) -> Result<Option<Arc<No
     };
 
     let is_same_node = holder.id.eq_ignore_ascii_case(&desired.id);
-    // A node that was registered without an id may get one, unless that id has another name.
+    // A node that was registered without an id may be given one, unless that id already belongs to
+    // a node with a different name.
     let is_first_id = holder.id.is_empty() && renamed.is_none();
     if !is_same_node && !is_first_id && is_alive(tables, holder) {
         let id = match renamed {

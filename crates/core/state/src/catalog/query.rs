@@ -56,17 +56,20 @@ pub enum Catalog {
     Dump,
     /// An empty answer, for data that never exists here, such as the services of another cluster.
     Nothing,
-    /// A service's instances, each with a status instead of its checks.
+    /// The instances of a service. Each comes with one overall health status instead of its list of
+    /// checks.
     ServiceStatus(ServiceRead),
-    /// The first node that has this address, or else the first such instance with its node.
+    /// The first node that has this IP address. If no node has it, the first service instance that
+    /// does, together with its node.
     Address(IpAddr),
     /// The virtual address of a service in the mesh.
     VirtualAddress(ServiceName),
     /// Every node with its services and checks, reduced to the fields needed to count them.
     Census,
-    /// The instances of the ingress gateways of a service.
+    /// The instances of the ingress gateways that route traffic to a service.
     Ingress(ServiceRead),
-    /// The part of [`Catalog::Dump`] that concerns some services. It has the full dump's index.
+    /// Like [`Catalog::Dump`], but limited to the selected services and their sidecar proxies. The
+    /// answer reports the same index as a full dump.
     Neighbourhood(Neighbourhood),
 }
 
@@ -76,7 +79,8 @@ pub enum Catalog {
 )]
 pub struct Neighbourhood {
     pub services: BTreeSet<ServiceName>,
-    /// True to also include the mesh endpoints of every service with an upstream in `services`.
+    /// True to also include the callers of `services`: the sidecar proxies of every service that
+    /// has one of `services` as an upstream.
     pub has_callers: bool,
 }
 
@@ -172,7 +176,8 @@ pub enum CatalogBody {
     Checks(Vec<Arc<CheckRow>>),
     /// Nodes, each with its instances and checks.
     NodeInfos(Vec<NodeInfo>),
-    /// The read was abandoned because it exceeded its budget of steps, as a costly filter can.
+    /// The read was aborted because it exceeded the limit on the work that one read may do, for
+    /// example because of an expensive filter expression.
     TooCostly,
     /// Instances with their status.
     InstanceStatuses(Vec<InstanceStatus>),
@@ -202,8 +207,11 @@ impl CatalogQuery {
         .into()
     }
 
-    /// The topics whose changes wake this query when it blocks. A change of coordinates wakes no
-    /// query. As in Consul, a query for rows that do not exist also wakes for others of their kind.
+    /// Returns the kinds of change that wake this query when it blocks. Changes of network
+    /// coordinates never do.
+    ///
+    /// As in Consul, a query for rows that do not exist also wakes on unrelated changes. For
+    /// example, a query for the checks of a node that has none wakes when any check changes.
     pub(crate) fn topics(&self, tables: &CatalogTables) -> Vec<Topic> {
         match &self.what {
             Catalog::Nodes => vec![Topic::Nodes],

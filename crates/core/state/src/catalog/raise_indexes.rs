@@ -9,8 +9,11 @@ use crate::ids::{NodeName, ServiceName};
 use crate::level::LEVEL_TOUCH_ONCE_PER_ENTRY;
 use crate::store::Writer;
 
-/// Raises the indexes for an instance that was added, removed or changed. Call it after the tables
-/// have been updated, with the new row, and also with the old row if that was in other answers.
+/// Raises the indexes that blocking queries report, after a service instance was added, removed or
+/// changed. Call it once the tables have been updated.
+///
+/// If a change renamed the service or changed the destination of a proxy, call it for both the old
+/// and the new row, since they appear in different queries.
 pub(super) fn touch_instance(writer: &mut Writer<'_>, row: &ServiceRow) {
     let Writer {
         tables,
@@ -51,10 +54,11 @@ pub(super) fn touch_checked(writer: &mut Writer<'_>, row: &ServiceRow) {
     }
 }
 
-/// Raises the indexes for every instance on a node, after the node or a node check has changed.
+/// Raises the blocking-query index of every service with an instance on `node`. Call it after the
+/// node or one of its node-level checks has changed.
 pub(super) fn touch_instances_on(writer: &mut Writer<'_>, node: &NodeName) {
-    // Once per log entry is enough, because an instance that the entry adds later is touched when
-    // it is added.
+    // Doing this once per node and Raft log entry is enough. If the same entry adds an instance to
+    // the node later, adding it raises the index of its service anyway.
     let is_first_touch = writer.touched_nodes.insert(node.folded());
     if !is_first_touch && writer.tables.system.level >= LEVEL_TOUCH_ONCE_PER_ENTRY {
         return;

@@ -151,12 +151,15 @@ fn index_of(tables: &CatalogTables, query: &CatalogQuery) -> Index {
     }
 }
 
-/// The steps of its budget that a read spends on each check of an instance. Every instance repeats
-/// the checks of its node, so an answer can be much larger than the state. This cost limits an
-/// answer to two million checks.
+/// Each read may do only a limited amount of work, measured in steps. Returning one check of an
+/// instance costs this many steps, which limits an answer to two million checks.
+///
+/// The limit is needed because every instance repeats the checks of its node, so an answer can be
+/// much larger than the catalog itself.
 pub(crate) const CHECK_STEPS: u64 = 8;
 
-/// The tables, permissions and remaining budget of one catalog read.
+/// The context of one catalog read: the tables, the caller's permissions, and how much more work
+/// the read may do.
 struct Reader<'a> {
     tables: &'a CatalogTables,
     coordinates: &'a CoordinateTables,
@@ -346,8 +349,8 @@ impl Reader<'_> {
         self.matching(self.tables.with_checks(rows))
     }
 
-    /// Keeps the instances that match the query's node metadata and filter. Stops early when the
-    /// budget runs out.
+    /// Keeps the instances that match the query's node metadata and filter. Stops early if the read
+    /// exceeds its limit on work.
     fn matching(&self, found: impl Iterator<Item = Instance>) -> Vec<Instance> {
         let found = found.take_while(|instance| {
             let checks = u64::try_from(instance.checks.len()).unwrap_or(u64::MAX);
@@ -479,7 +482,8 @@ impl Reader<'_> {
         }
     }
 
-    /// True if the instance has every wanted tag. Each comparison of two tags costs one step.
+    /// True if the instance has every wanted tag. Each comparison of two tags counts towards the
+    /// read's limit on work.
     fn has_tags(&self, service: &ServiceRow, wanted: &[String]) -> bool {
         let tag_count = service.tags.as_ref().map_or(0, |tags| tags.len());
         let steps = u64::try_from(tag_count).unwrap_or(u64::MAX);

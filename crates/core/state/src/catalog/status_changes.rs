@@ -19,8 +19,8 @@ pub struct StatusChanges {
 }
 
 impl StatusChanges {
-    /// Returns the times for a check that is written with `status` at `wall_ms`. `old` is the
-    /// check's previous row, if it had one.
+    /// Returns a check's creation time and the times of its recent status changes, updated for a
+    /// write that sets `status` at `wall_ms`. `old` is the check's previous row, if it had one.
     pub(super) fn after(old: Option<&CheckRow>, status: &CheckStatus, wall_ms: u64) -> Self {
         let now_s = u32::try_from(wall_ms / 1000).unwrap_or_default();
         let Some(old) = old else {

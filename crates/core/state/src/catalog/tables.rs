@@ -30,8 +30,9 @@ pub struct CatalogTables {
     checks_of: RowSet<ByInstance>,
     /// The checks that do not pass.
     pub(crate) failing: HotSet<(NodeName, CheckId)>,
-    /// The instances whose service name contains a capital letter. ACL rules are case-sensitive, so
-    /// listings cannot authorise these instances by their lowercase name.
+    /// The instances whose service name contains a capital letter. Listings normally check ACLs
+    /// once per service, using its name in lower case. ACL rules are case-sensitive, so these
+    /// services must be checked instance by instance.
     pub(crate) capitalised: HotSet<(ServiceName, InstanceKey)>,
     /// The mesh endpoints, keyed by the service that they serve.
     pub(crate) by_connect: HotSet<(ServiceName, InstanceKey)>,
@@ -288,7 +289,9 @@ impl CatalogTables {
         keys.filter_map(|(node, id)| self.service(node, id))
     }
 
-    /// The instances and mesh endpoints that `wanted` selects, sorted by service, node and id.
+    /// Returns the instances of the services that `wanted` selects, together with the sidecar
+    /// proxies and Connect-native instances that it selects. They are sorted by service, node and
+    /// id.
     pub(super) fn neighbourhood(&self, wanted: &Neighbourhood) -> Vec<&Arc<ServiceRow>> {
         let mut mesh_services: Vec<_> = wanted.services.iter().collect();
         if wanted.has_callers {

@@ -24,10 +24,11 @@ const NUMBER_MAX: u32 = 0x0fff_fffe;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct VirtualAddresses {
     numbers: HotTable<ServiceName, u32>,
-    /// The numbers in use, as runs of consecutive numbers. Maps a run's first number to its last.
+    /// The assigned addresses, stored as ranges of consecutive offsets from `NETWORK`. Maps the
+    /// first offset of each range to its last.
     runs: Table<u32, u32>,
     /// How many times configuration entries refer to each service. A service in this table keeps
-    /// its number even if it has no endpoints.
+    /// its virtual IP address even if it has no instances in the mesh.
     pinned: HotTable<ServiceName, u32>,
 }
 
@@ -57,8 +58,9 @@ impl VirtualAddresses {
         }
     }
 
-    /// Reserves a number for a service that a configuration entry refers to, and returns it. A
-    /// service without a number gets `wanted` if that is free. Returns 0 if no number is left.
+    /// Reserves a virtual IP address for a service that a configuration entry refers to. Returns
+    /// the address as an offset from `NETWORK`, or 0 if no address is left. A service that has no
+    /// address yet gets the offset `wanted` if that is free.
     pub fn pin(&mut self, service: &ServiceName, wanted: u32) -> u32 {
         if (1..=NUMBER_MAX).contains(&wanted) {
             self.take(service, wanted);
@@ -84,14 +86,16 @@ impl VirtualAddresses {
         self.pinned.remove(service);
     }
 
-    /// Assigns a number to a service, unless the service has one already or the number is in use.
+    /// Assigns the virtual IP address `NETWORK + number` to a service, unless the service already
+    /// has an address or this one is in use.
     fn take(&mut self, service: &ServiceName, number: u32) {
         if self.numbers.contains_key(service) || self.is_used(number) {
             return;
         }
         self.numbers.insert(service.clone(), number);
 
-        // Merge the number with the runs directly before and after it.
+        // Add `number` to the ranges of assigned addresses, merging it with the ranges that end
+        // just before it or start just after it.
         let mut first = number;
         let mut last = number;
         if let Some((previous_first, previous_last)) = self.run_up_to(number)
@@ -106,7 +110,8 @@ impl VirtualAddresses {
         self.runs.insert(first, last);
     }
 
-    /// Frees the address of a service that has no endpoints left, unless the address is pinned.
+    /// Frees the virtual IP address of a service that has no instances left in the mesh, unless a
+    /// configuration entry still reserves the address.
     pub fn release(&mut self, service: &ServiceName) {
         if self.pinned.contains_key(service) {
             return;
@@ -115,7 +120,8 @@ impl VirtualAddresses {
             return;
         };
 
-        // Split the run that contains the number.
+        // Remove the freed address from its range of assigned addresses, which may split that range
+        // in two.
         let Some((first, last)) = self.run_up_to(number) else {
             return;
         };
@@ -133,7 +139,8 @@ impl VirtualAddresses {
             .is_some_and(|(_, last)| number <= last)
     }
 
-    /// Returns the first and last number of the last run that starts at or before `number`.
+    /// Finds the last range of assigned addresses that starts at or before `number`, and returns
+    /// its first and last address. Addresses are given as offsets from `NETWORK`.
     fn run_up_to(&self, number: u32) -> Option<(u32, u32)> {
         self.runs
             .last_before(&(number + 1))
@@ -158,7 +165,8 @@ pub(super) fn put_on(tables: &CatalogTables, row: &mut ServiceRow) {
     tagged_addresses.insert(VIRTUAL_TAG, address);
 }
 
-/// Returns the host number of the virtual address among the row's tagged addresses.
+/// Reads the virtual IP address from an instance's tagged addresses, and returns it as an offset
+/// from `NETWORK`.
 fn stored_number(row: &ServiceRow) -> Option<u32> {
     let tagged = row.tagged_addresses.as_ref()?.get(VIRTUAL_TAG)?;
     let address: Ipv4Addr = tagged.address.parse().ok()?;

@@ -49,7 +49,9 @@ pub fn translate_instance(instance: &mut Instance) {
     translate_service(&mut instance.service);
 }
 
-/// Replaces the addresses in a row of the change feed with their WAN addresses, if there are any.
+/// Replaces the addresses of a node or instance with their WAN addresses, where those are set.
+/// `row` comes from the stream of changes that servers send to agents; other kinds of row are left
+/// unchanged.
 pub fn translate_row(row: &mut Row) {
     match row {
         Row::Instance(instance) => translate_instance(Arc::make_mut(instance)),

@@ -26,14 +26,16 @@ pub(crate) struct TableIndexes {
     pub node_extinct: Index,
 }
 
-/// The indexes of the catalog's tables, and of single nodes and services.
+/// The indexes that blocking queries report (`X-Consul-Index`): one for each catalog table, and one
+/// for each node and service.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WatchIndexes {
     pub all: TableIndexes,
     /// The index of each service that has instances. It rises when an instance, one of its checks
     /// or its node changes.
     pub by_service: HotTable<ServiceName, Index>,
-    /// The index of the mesh endpoints of each service that has any.
+    /// For each service in the mesh, the index at which its sidecar proxies or Connect-native
+    /// instances last changed.
     pub by_connect: HotTable<ServiceName, Index>,
     /// The index of each node. It rises when the node or one of its instances changes.
     pub by_node: HotTable<NodeName, Index>,
@@ -49,8 +51,9 @@ impl WatchIndexes {
             .unwrap_or_else(|| self.absent())
     }
 
-    /// The index of a service's checks, for a query that selects them by node metadata. For a
-    /// service without instances, this is the index of the whole catalog.
+    /// Returns the index that a query for a service's checks reports if it also filters by node
+    /// metadata. This is the service's own index, which also rises when one of its nodes changes.
+    /// For a service without instances, it is the index of the whole catalog.
     pub fn of_service_checks(&self, service: &ServiceName) -> Index {
         let catalog_index = || self.all.nodes.max(self.all.services).max(self.all.checks);
         self.by_service
@@ -59,8 +62,11 @@ impl WatchIndexes {
             .unwrap_or_else(catalog_index)
     }
 
-    /// The index of a service's mesh endpoints. If it has none, this is the latest index at which
-    /// any service disappeared, or the service's own index if that has never happened.
+    /// Returns the index that a query for a service's mesh endpoints (its sidecar proxies and
+    /// Connect-native instances) reports.
+    ///
+    /// A service without endpoints reports the index at which any service last disappeared from the
+    /// catalog. If no service has ever disappeared, it reports the same index as `of_service`.
     ///
     /// Source: recording random/catalog8.
     pub fn of_connect(&self, service: &ServiceName) -> Index {
@@ -89,7 +95,8 @@ impl WatchIndexes {
             .unwrap_or(self.all.node_extinct)
     }
 
-    /// The topic whose changes raise the index that is reported for a service without instances.
+    /// Returns the kind of change that must wake a blocking query for a service without instances.
+    /// These are the changes that raise the index which such a query reports.
     pub fn topic_of_absent(&self) -> Topic {
         if self.all.extinct == Index(0) {
             Topic::Services

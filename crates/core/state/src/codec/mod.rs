@@ -51,8 +51,8 @@ pub enum DataFormat {
     Two = 2,
 }
 
-/// The first byte of every value that this program encodes. Formats 1 and 2 both use the mark 1.
-/// Later formats will use their own number as their mark.
+/// The first byte of every encoded log entry, snapshot record or message, which identifies its data
+/// format. Formats 1 and 2 both use the byte 1. Later formats will use their own number.
 const MARK: u8 = 1;
 
 /// The reason why bytes could not be decoded.
@@ -84,8 +84,9 @@ pub fn decode_entry(bytes: &[u8]) -> Result<(Stamp, Command), CodecError> {
     decode(bytes)
 }
 
-/// Returns true for a `PutServer` entry, which only a server of format 2 or later can have written.
-/// Such a server writes one each time it starts, so the entry shows where format 1 ends in a log.
+/// True if the log entry is a `PutServer` command, which exists only in data format 2 and later. A
+/// server that uses such a format writes this command each time it starts. The entry therefore
+/// shows where the part of the log in format 1 ends.
 pub fn is_since_format_2(bytes: &[u8]) -> bool {
     matches!(
         decode_entry(bytes),
@@ -125,8 +126,8 @@ pub fn encode_answer(answer: &Answer, bytes_max: usize) -> Option<Bytes> {
     }
 }
 
-/// Encodes a value after the format mark, unless that needs more than `bytes_max` bytes. The size
-/// is computed first, so that the buffer is no larger than necessary.
+/// Returns the format byte `MARK` followed by the encoded value, or `None` if that would exceed
+/// `bytes_max` bytes. The size is computed first, so that the buffer is no larger than necessary.
 fn encode(value: &impl Serialize, bytes_max: usize) -> Option<Bytes> {
     let total_bytes = encoded_bytes(value).checked_add(1)?;
     if total_bytes > bytes_max {
@@ -230,7 +231,8 @@ pub(crate) enum Record {
     CaLedger(Box<CaLedger>),
 }
 
-/// Appends the format mark and the encoded record to `out`.
+/// Appends a snapshot record to `out`: first the byte that identifies the data format, then the
+/// encoded record.
 pub(crate) fn put_record(record: &Record, out: &mut Vec<u8>) {
     out.push(MARK);
     *out = append(record, std::mem::take(out));
@@ -303,8 +305,8 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
     } = write_results;
     let indexes = &catalog.indexes;
 
-    // Earlier versions cannot read the backup history or the ACL indexes, so a snapshot omits these
-    // records until they contain something.
+    // Older versions of Tribune cannot read the records for the backup history or the ACL indexes.
+    // A snapshot therefore omits these records while they are empty.
     let has_backup_history = tables.backup.history != BackupHistory::default();
     let backup_history = has_backup_history.then_some(&tables.backup.history);
     let has_acl_writes = tables.acl.index().0 > 0;

@@ -75,8 +75,9 @@ fn dependencies(tables: &Tables, query: &CatalogQuery) -> Option<Vec<ServiceName
     Some(names)
 }
 
-/// Returns a lower bound for the index of a catalog answer: the last change of the configuration
-/// entries and gateways that the answer depends on.
+/// Returns the index of the last change to the configuration entries and gateways that a catalog
+/// query depends on. The index that the query reports must be at least this high, so that clients
+/// notice those changes.
 pub(crate) fn index(tables: &Tables, query: &CatalogQuery) -> Index {
     let entries = tables.connect.mesh.entries.indexes;
     let catalog = &tables.catalog.indexes;
@@ -96,7 +97,8 @@ pub(crate) fn index(tables: &Tables, query: &CatalogQuery) -> Index {
     }
 }
 
-/// Returns all topics of a catalog query, including those of the gateways in its answer.
+/// Returns the kinds of change that wake a blocking catalog query, including changes to the
+/// gateways that its answer contains.
 pub(crate) fn topics(tables: &Tables, query: &CatalogQuery) -> Vec<Topic> {
     let mut topics = query.topics(&tables.catalog);
     if let Some(names) = dependencies(tables, query) {

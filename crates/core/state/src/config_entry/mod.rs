@@ -69,8 +69,9 @@ pub(crate) fn load(tables: &mut Tables, row: EntryRow) {
     insert(tables, row);
 }
 
-/// Rebuilds the reservations of virtual addresses when the cluster reaches [`LEVEL_ADDRESSES`].
-/// Below that level, the reservation counts are never decremented, and some reservations are lost.
+/// Recounts which virtual IP addresses the configuration entries reserve. This runs once, when the
+/// cluster upgrades to the rules of [`LEVEL_ADDRESSES`]. Under the older rules, the reference
+/// counts are never decremented, and some reservations are lost.
 pub(crate) fn reserve_addresses_again(writer: &mut Writer<'_>) {
     let entries = writer.tables.connect.mesh.entries.clone();
     for service in entries.list("").into_iter().flat_map(|row| row.addressed()) {
@@ -78,9 +79,10 @@ pub(crate) fn reserve_addresses_again(writer: &mut Writer<'_>) {
     }
     for row in entries.list("") {
         insert(writer.tables, EntryRow::clone(row));
-        // Only entries with non-ASCII names can have lost an address. All of them are marked as
-        // changed, because whether a server really lost one depends on when it last restarted, and
-        // every server must produce the same events.
+        // Under the older rules, a configuration entry with non-ASCII names could lose its
+        // reservation of a virtual IP address. Whether that happened on a given server depends on
+        // when the server last restarted. All such entries are therefore marked as changed, so that
+        // every server produces the same events.
         let is_ascii = row.name.is_ascii() && row.links.iter().all(|link| link.is_ascii());
         if !is_ascii {
             touch(writer, row.key());
@@ -123,9 +125,11 @@ fn release_unused(tables: &mut Tables, service: &ServiceName) {
     }
 }
 
-/// Returns true if a configuration entry reserves the virtual address of a service. This check
-/// misses names with non-ASCII capital letters, and must keep doing so to match the servers that
-/// ran below [`LEVEL_ADDRESSES`].
+/// Returns true if a configuration entry reserves the virtual IP address of a service.
+///
+/// This check misses names with non-ASCII capital letters. Do not fix that: log entries from before
+/// the cluster upgraded to [`LEVEL_ADDRESSES`] must give the same result as they did in older
+/// versions of Tribune.
 fn is_address_reserved(entries: &EntryTables, service: &ServiceName) -> bool {
     let name = service.as_str();
     let has_own_entry = kind::WITH_ADDRESS

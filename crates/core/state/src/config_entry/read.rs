@@ -12,8 +12,9 @@ use crate::acl::{Access, Denial, Resource, RowFilter};
 use crate::store::Tables;
 use crate::{Body, Index, Permissions, Topic};
 
-/// The maximum number of topics for one blocking query, because each topic takes memory. A query
-/// that would need more waits for a change of any configuration entry instead.
+/// The maximum number of separate things, such as configuration entries, that one blocking query
+/// watches. Each one takes memory. Above this limit, the query instead wakes on a change of any
+/// configuration entry.
 pub const TOPICS_MAX: usize = 64;
 
 /// A read of configuration entries. Variants are only appended, never reordered.
@@ -120,8 +121,11 @@ pub(crate) fn answer(tables: &Tables, query: &EntryQuery, filter: &RowFilter<'_>
     )
 }
 
-/// Returns the topics of all entries that the answer contains, or would contain if they existed.
-/// All entries share one index, so the answer's index may rise without waking the query.
+/// Returns what a blocking query must watch: every configuration entry that its answer contains, or
+/// would contain if the entry existed.
+///
+/// A change of any other entry does not wake the query. It still raises the index that the query
+/// reports, because all entries share one index.
 pub(crate) fn topics(tables: &Tables, query: &EntryQuery) -> Vec<Topic> {
     let mut topics = Vec::new();
     match query {
@@ -145,8 +149,9 @@ pub(crate) fn topics(tables: &Tables, query: &EntryQuery) -> Vec<Topic> {
             topics.extend(services.map(|name| entry_topic(kind::DEFAULTS, name)));
             topics.extend(with_wildcard(destinations).map(intentions_topic));
             topics.push(Topic::GlobalEntries);
-            // The discovery chain of a single service shows the service's virtual address, which
-            // intentions and gateway entries can also reserve.
+            // The discovery chain of a single service includes the service's virtual IP address.
+            // Writing an intention or a gateway entry can assign that address, so the query must
+            // watch those too.
             if let ([service], []) = (chains.as_slice(), destinations.as_slice()) {
                 topics.extend([intentions_topic(service), Topic::Gateways]);
             }
@@ -194,8 +199,9 @@ fn intention_entries<'a>(
         .collect()
 }
 
-/// Collects the entries from which the discovery chains of these services are built: the global
-/// entries, and those of every service that can be reached by following links.
+/// Collects the configuration entries from which the discovery chains of `services` are built.
+/// These are the global entries, the entries of `services`, and, recursively, the entries of every
+/// service that those refer to (for example as the target of a redirect).
 fn chain_entries<'a>(entries: &'a EntryTables, services: &[String]) -> Vec<&'a Arc<EntryRow>> {
     let mut rows = Vec::new();
     if let Some(proxy_defaults) = entries.get(kind::PROXY_DEFAULTS, kind::GLOBAL) {

@@ -13,7 +13,7 @@ use crate::{Index, Secret, ServiceName};
 /// The estimated memory of one name in `EntryRow::links`, in addition to its characters.
 const LINK_BYTES: usize = 48;
 /// The estimated memory of one service that a terminating gateway lists, in addition to its name.
-/// Such a service costs more than other links because it also gets a virtual address.
+/// This is more than `LINK_BYTES` because such a service also gets a virtual IP address.
 const ADDRESSED_LINK_BYTES: usize = 256;
 
 /// One configuration entry, as the state stores it.
@@ -26,8 +26,8 @@ pub struct EntryRow {
     pub json: Secret<String>,
     /// The services that the entry refers to, sorted by name.
     pub links: Vec<String>,
-    /// The numbers of the virtual addresses that the entry reserves for its services. They are
-    /// assigned when the row is inserted into the table.
+    /// The virtual IP addresses that the entry reserves for its services, as offsets from
+    /// 240.0.0.0. They are assigned when the row is inserted into the table.
     pub addresses: Vec<u32>,
     pub create_index: Index,
     pub modify_index: Index,

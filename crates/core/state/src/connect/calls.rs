@@ -29,7 +29,8 @@ pub struct CallReport {
 }
 
 impl CallReport {
-    /// Builds a report from plain counts by source, which is all that earlier versions send.
+    /// Builds a report from only the numbers of calls that `service` received from each calling
+    /// service. Older versions of Tribune send nothing more than that.
     pub fn of_counts(service: &str, sources: &[(String, Calls)]) -> CallReport {
         let received = sources.iter().map(|(source, calls)| ReceivedCalls {
             source: source.clone(),
@@ -43,7 +44,8 @@ impl CallReport {
         }
     }
 
-    /// Returns the counts by source, the only part of a report that earlier versions understand.
+    /// Returns the numbers of calls received from each calling service. This is the only part of a
+    /// `CallReport` that older versions of Tribune understand.
     pub fn counts(&self) -> Vec<(String, Calls)> {
         self.received
             .iter()
@@ -57,8 +59,9 @@ impl CallReport {
 pub struct ReceivedCalls {
     pub source: String,
     pub calls: Calls,
-    /// The number of errors that the caller's proxy also counts, because it had already given up on
-    /// the call or saw the response break off.
+    /// How many of the errors in `calls` the calling service's proxy reports as well, because it
+    /// had already given up on the call or saw the response break off. The leader uses this to
+    /// avoid counting those errors twice.
     pub late_errors: u64,
     /// The time until the headers of each response arrived. The histogram is empty for TCP.
     pub latencies: Latencies,
@@ -72,15 +75,16 @@ pub struct SentCalls {
     pub destination: String,
     /// The datacenter of the destination. The agent clears this field for its own datacenter.
     pub datacenter: String,
-    /// The number of calls, including those that failed.
+    /// The number of calls that were made to the destination service, including those that failed.
     pub calls: u64,
-    /// The number of error responses that the source received. The leader falls back on this number
-    /// if the destination's proxy sends no reports, for example because it lacks a valid token.
+    /// The number of error responses that the calling service received. The leader normally takes
+    /// error counts from the destination's proxy. It uses this number if that proxy sends no
+    /// reports, for example because it lacks a valid token.
     pub error_responses: u64,
     /// The calls that never arrived, so the destination has not counted them.
     pub unreached: u64,
-    /// The calls that were sent but got no complete response. The destination counts these among
-    /// its requests.
+    /// The number of calls that were sent but got no complete response. Unlike the `unreached`
+    /// calls, these also appear in the request count that the destination's proxy reports.
     pub unanswered: u64,
     /// The cause of the most recent failure.
     pub cause: Option<FailureCause>,
@@ -118,9 +122,11 @@ impl FailureCause {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum PairSelection {
     All,
-    /// The pairs with this service as source or destination, each with its last hour of history.
+    /// Selects the statistics for all calls from or to this service, including their history over
+    /// the last hour.
     Service(String),
-    /// The pairs whose calls are failing right now, or that had a denied call in the last minute.
+    /// Selects each pair of calling and called service whose calls are failing right now, or that
+    /// had a call denied in the last minute.
     Failing,
 }
 
@@ -128,9 +134,11 @@ pub enum PairSelection {
 /// according to the leader's clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct PairList {
-    /// The pairs, ordered by destination and then by source.
+    /// The statistics for each pair of calling and called service, ordered by the called service
+    /// and then by the caller.
     pub pairs: Vec<PairCalls>,
-    /// True if access control left pairs out.
+    /// True if some statistics were omitted because the reader's ACL token may not see their
+    /// services.
     pub is_filtered: bool,
     pub now_s: u64,
     /// The earliest time within the last hour for which the leader has data.
@@ -144,10 +152,11 @@ pub struct PairList {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct PairCalls {
     pub destination: String,
-    /// The datacenter of the destination, or an empty string for the local datacenter.
+    /// The datacenter of the called service, or an empty string for the local datacenter.
     pub datacenter: String,
     pub source: String,
-    /// True if a proxy of the destination has reported the pair.
+    /// True if a proxy of the `destination` service has reported calls from `source`. If false, the
+    /// calls are known only from the caller's side.
     pub is_received: bool,
     /// True if a proxy of the destination has ever allowed a call from the source.
     pub was_allowed: bool,
@@ -157,8 +166,11 @@ pub struct PairCalls {
 }
 
 impl PairCalls {
-    /// Returns true if these calls could be plain TCP connections. That is ruled out if there are
-    /// latencies, which only HTTP responses have, or if another datacenter counts the calls.
+    /// Returns true if these calls may be plain TCP connections, because no latencies were measured
+    /// for them. Only HTTP responses have latencies.
+    ///
+    /// Returns false for calls to another datacenter. Their latencies are reported in that
+    /// datacenter, so their absence here says nothing.
     pub fn may_be_tcp(&self) -> bool {
         self.datacenter.is_empty() && self.minute.p50_us.is_none()
     }

@@ -11,22 +11,26 @@ use serde::Serialize;
 use tribune_positional::DeserializePositional;
 use tribune_sorted::SortedMap;
 
-/// When the ledger has more holds than this, it drops the expired ones, except those on the
-/// datacenter's own roots.
+/// Once `CaLedger::holds_ms` has more entries than this, the entries for CA roots that are not
+/// needed any more are dropped. Entries for this datacenter's own roots are always kept.
 const PRUNE_HOLDS_ABOVE: usize = 128;
-/// The ledger lists at most this many datacenters, which is more than one WAN pool can carry.
+/// The maximum number of datacenters in `CaLedger::datacenters`. This is more than one WAN gossip
+/// pool can carry.
 const DATACENTERS_MAX: usize = 4096;
 
-/// Maps each other datacenter to the id of the last active root that it is known to have learned.
+/// Maps the name of each other datacenter to the id of the CA root that it last confirmed as the
+/// active one, if any.
 pub type Confirmations = SortedMap<String, Option<String>>;
 
 /// Records what still depends on each CA root, so that no root is retired too early.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct CaLedger {
-    /// How much longer this datacenter needs each root. The leader counts these times down.
+    /// For each CA root, how much longer certificates of this datacenter may depend on it. The root
+    /// must not be retired before then. The leader reduces these durations as time passes.
     pub holds_ms: SortedMap<RootUse, u64>,
-    /// The other datacenters, and the root that each has confirmed. The ledger remembers them
-    /// because the WAN pool forgets a silent datacenter, whose certificates may still be in use.
+    /// The other datacenters, each with the CA root that it last confirmed as the active one. They
+    /// are stored here because WAN gossip forgets an unreachable datacenter, although its
+    /// certificates may still be in use.
     pub datacenters: Confirmations,
     /// The CA settings of the primary datacenter, which a secondary adopts if it is promoted.
     pub primary_settings: SharedSettings,
@@ -62,22 +66,25 @@ pub struct SharedSettings {
 pub struct SettingValue {
     /// The value as the operator wrote it.
     pub json: String,
-    /// The value in a canonical form, so that different spellings of it compare as equal.
+    /// The CA setting's value in a canonical form, so that different spellings of the same value
+    /// compare as equal.
     pub normalized: String,
     /// True if the value comes from the servers' configuration files, and not from the API.
     pub is_from_files: bool,
 }
 
-/// A write to the CA ledger. Variants are only appended.
+/// A change to the `CaLedger`, which records what still depends on each CA root. The Raft log
+/// stores each variant by its position, so add new variants only at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum LedgerChange {
-    /// Raises the time for which a root is still needed to at least `hold_ms`.
+    /// Records that a CA root must be kept for at least another `hold_ms` milliseconds.
     Extend {
         root_use: RootUse,
         hold_ms: u64,
     },
-    /// Lowers the time for which a root is still needed to `to_ms`, unless it has changed from
-    /// `from_ms` since the leader read it.
+    /// Reduces the remaining time for which a CA root must be kept from `from_ms` to `to_ms`. Does
+    /// nothing if the stored time is not `from_ms`, which means that another write changed it in
+    /// the meantime.
     CountDown {
         root_use: RootUse,
         from_ms: u64,

@@ -68,7 +68,9 @@ impl Translator<'_> {
                 Err(Failure::Invalid(problem)) => Err(problem),
                 Err(Failure::Untested(problem)) => {
                     self.untested.get_or_insert(problem);
-                    // Choose the value that makes the whole condition match more requests.
+                    // Tribune cannot evaluate this matcher. Replace it with true, or with false
+                    // under a negation, so that the rule matches every request that it might be
+                    // meant for.
                     Ok(if is_negated { NEVER } else { Condition::ALWAYS })
                 }
             },

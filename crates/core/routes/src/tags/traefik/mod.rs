@@ -75,16 +75,18 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
     }
 
     if !is_version1 {
-        // A `middlewares` tag in a misspelled section, such as `traefik.https`, was meant to
-        // protect a router. Recording it as a stray tag closes the routers that it may concern.
+        // A `middlewares` tag in a misspelled section, such as `traefik.https`, may have been meant
+        // to add authentication to a router. Record it in `strays`, so that every router that it
+        // may refer to answers 503 instead of running unprotected.
         let strays = all.take_unknown("middlewares");
         if !tcp.is_empty() {
             tcp.strays.extend(strays.iter().cloned());
         }
         http.strays.extend(strays);
         for (name, problem) in all.take_unknown("rule") {
-            // A `rule` tag in a misspelled section means that its router is lost. A leftover
-            // `frontend.rule` for Traefik 1 next to a newer router is harmless.
+            // A `rule` tag in a misspelled section creates no route, so warn that the route is
+            // missing. The exception is Traefik 1's `frontend.rule`: next to a router in the newer
+            // syntax, it is only a harmless leftover.
             let is_leftover = name.eq_ignore_ascii_case("frontend");
             let effect = if is_leftover {
                 Effect::Served

@@ -66,7 +66,8 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// Returns the full key of an option, for use in a warning. An empty `key` yields the prefix.
+    /// Returns the full tag key of the option `key`, for use in a warning. If `key` is empty,
+    /// returns the prefix that all tags in this set share.
     pub fn name(&self, key: &str) -> String {
         shortened(format!("{}.{key}", self.parent).trim_end_matches('.'))
     }
@@ -75,7 +76,8 @@ impl<'a> Options<'a> {
         self.entries.is_empty()
     }
 
-    /// True if an unread tag has this key, or a key below it.
+    /// True if this set still contains the option `key`, or one nested under it (as `tls.domains`
+    /// is under `tls`). Reading an option removes it from the set.
     pub fn has(&self, key: &str) -> bool {
         self.entries
             .iter()
@@ -106,7 +108,8 @@ impl<'a> Options<'a> {
     pub fn into_named(mut self) -> SortedMap<String, Options<'a>> {
         self.entries.order_by_key(|entry| entry.key);
         let mut groups = SortedMap::new();
-        // The keys of `groups` are in lower case, and each value keeps the first spelling.
+        // `groups` maps each group's name in lower case to a pair: the name as the group's first
+        // tag spells it, and the group's options.
         for Entry { key, value } in std::mem::take(&mut self.entries) {
             let (name, key) = key.split_once('.').unwrap_or((key, ""));
             let (_, group) = groups.entry(name.to_ascii_lowercase()).or_insert_with(|| {
@@ -282,7 +285,8 @@ impl<'a> Options<'a> {
             .map(|entry| Problem::UnknownOption(self.name(entry.key)))
     }
 
-    /// Fails if any option has not been read, since an unknown option may be meant as protection.
+    /// Fails if any option is left that the caller has not consumed. An unknown option might be
+    /// meant to restrict access, so it is not safe to ignore it.
     pub fn finish(self) -> Result<(), Problem> {
         match self.problems().next() {
             Some(problem) => Err(problem),

@@ -15,14 +15,18 @@ use crate::tags::reader::{Reader, invalid, shortened};
 
 pub(super) struct Router {
     pub route: DeclaredRoute,
-    /// Set if the rule has a matcher that Tribune cannot evaluate, and nothing else in the rule
-    /// narrows it down, so that the router might be meant for any request.
+    /// Set if the router's rule has a matcher that Tribune cannot evaluate, and the rest of the
+    /// rule matches every request. It is then unknown which requests the router is meant for.
     untested: Option<Problem>,
 }
 
-/// Reads one router. `instance_services` are the Traefik services of the same instance and
-/// protocol. Returns `None`, after a warning, if it is unclear which requests the router is for. If
-/// the rule is valid and the router has middlewares that may protect it, it is closed instead.
+/// Reads one Traefik router. `instance_services` are the Traefik services of the same instance and
+/// protocol.
+///
+/// Warns and returns `None` if it is unclear which requests the router is for. There is one
+/// exception: a router with middlewares, whose rule is valid but cannot be evaluated, is returned
+/// and answers 503. Its middlewares may restrict access, so its requests must not fall through to
+/// another route.
 pub(super) fn read(
     reader: &Reader<'_>,
     protocol: Protocol,
@@ -44,12 +48,15 @@ pub(super) fn read(
     Some(router)
 }
 
-/// Converts the routers of one instance to routes.
+/// Converts the Traefik routers of one instance to routes.
 ///
-/// A closed router that might be meant for any request would hide the routes of every other
-/// service. Such a router is therefore narrowed to the requests that the instance's other routers
-/// match. Copying their conditions takes memory, so for each transport only the router with the
-/// highest priority is kept for this purpose, and the others are dropped with a warning.
+/// If Tribune cannot evaluate any part of a router's rule, the router matches every request and
+/// answers 503. That would block the routes of all other services, so it is restricted to the
+/// requests that the instance's other routers match.
+///
+/// Copying the conditions of those routers takes memory. For each transport (such as HTTPS or TCP),
+/// only the restricted router with the highest priority is therefore kept. The others are dropped
+/// with a warning.
 pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<DeclaredRoute> {
     let mut untested: Vec<_> = routers
         .extract_if(.., |router| router.untested.is_some())
@@ -63,7 +70,8 @@ pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<Decla
     } in untested
     {
         match closing.get_mut(&route.transport) {
-            // The router that is kept must also cover this one's listeners. An empty list is all.
+            // `route` is about to be dropped in favour of `first`, so `first` must also cover its
+            // listeners. Clearing the list makes `first` apply to all listeners.
             Some(first) if first.listeners != route.listeners => first.listeners.clear(),
             None if !routes.is_empty() => {
                 route.condition =
@@ -120,7 +128,8 @@ fn read_matching(
         },
     };
 
-    // A problem that is pushed to `parts` closes the route instead of dropping it.
+    // Invalid options are collected in `parts`, which makes the route answer 503. Returning an
+    // error instead would omit the route from the routing table.
     let mut parts = Vec::new();
     let syntax = match read_syntax(options) {
         Ok(syntax) => syntax,
@@ -208,8 +217,8 @@ fn read_syntax(options: &mut Options<'_>) -> Result<Option<Syntax>, Problem> {
     }
 }
 
-/// Derives a router's transport from its `tls` options. An invalid option adds a part to `parts`
-/// that closes the route.
+/// Decides from a router's `tls` options which kind of traffic it accepts, such as HTTPS only or
+/// TLS passthrough. An invalid option is recorded in `parts`, which makes the route answer 503.
 fn read_transport(
     protocol: Protocol,
     options: &mut Options<'_>,

@@ -16,7 +16,8 @@ use crate::tags::reader::{Reader, is_host_name};
 /// Reads one Traefik service, and returns the action that forwards to it.
 ///
 /// # Errors
-/// Fails if an option is invalid or cannot be ignored. The caller then closes the service's routes.
+/// Fails if an option is invalid, or is unsupported and too important to ignore (such as
+/// `mirroring`). The routes to this service then answer 503.
 pub(super) fn read(
     reader: &Reader<'_>,
     protocol: Protocol,

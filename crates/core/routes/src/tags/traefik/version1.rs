@@ -9,8 +9,12 @@ use crate::model::{
 };
 use crate::tags::reader::{Reader, invalid, is_host_name};
 
-/// Returns a route that answers 503 for the hosts and paths in the Traefik 1 rule. If the rule has
-/// neither, there is only a warning, because a route for all requests would hide other routes.
+/// Handles an instance with tags for Traefik 1, which are not supported. Returns a route that
+/// answers 503 for the hosts and paths in its tag `frontend.rule`, since serving them could bypass
+/// access restrictions in its other tags.
+///
+/// If the tag names no host or path, this only warns, because a route for all requests would block
+/// other routes.
 pub(super) fn closed_route(
     reader: &Reader<'_>,
     router: &str,
