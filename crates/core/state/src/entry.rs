@@ -9,7 +9,7 @@ use crate::stamp::Stamp;
 pub struct Entry {
     /// The position of the entry in the Raft log.
     pub at: LogIndex,
-    /// The author, time and reason of the change.
+    /// Who issued `command`, when, and why.
     pub stamp: Stamp,
     pub command: Command,
 }

@@ -68,13 +68,16 @@ pub enum Event {
     Restored,
     /// An ACL object, such as a token or a policy, changed.
     Acl {
-        /// False if the object is new, in which case all existing tokens keep their permissions.
+        /// False if the ACL object was just created, because a new object cannot change the
+        /// permissions of existing tokens.
         changes_permissions: bool,
     },
-    /// The feed's journal of recent changes was cleared, or half of it was overwritten. Readers of
-    /// the feed must advance their positions before the journal drops them.
+    /// The buffer of recent row changes was cleared, or half of it has been filled with new
+    /// changes. This wakes all subscribers to row changes, so that idle ones move to the present
+    /// index before their last index drops out of the buffer.
     JournalTurned,
-    /// A staged rollout has started a step, or has ended.
+    /// A staged rollout (a write of many keys that reaches the nodes in steps) has started a step,
+    /// or has ended.
     Rollout,
     /// A prepared query was stored or deleted.
     PreparedQueries,

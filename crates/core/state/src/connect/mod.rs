@@ -41,10 +41,11 @@ pub enum ConnectCommand {
     Retire(String),
     /// Replaces the CA's settings, and optionally adds a new active root.
     Change(Box<CaChange>),
-    /// Applies a `CaChange` in a datacenter that has just become the primary. The datacenter keeps
-    /// trusting the listed roots of the former primary.
+    /// Applies a `CaChange` in a datacenter that has just become the primary. The second field
+    /// lists root certificates of the former primary, which this datacenter keeps trusting.
     Inherit(Box<CaChange>, Vec<Arc<PublicCaRoot>>),
-    /// Changes the ledger of what depends on each root. The roots themselves do not change.
+    /// Updates the `CaLedger`, which records how long each root certificate is still needed to
+    /// verify certificates that were issued under it. The roots themselves do not change.
     ChangeLedger(Box<LedgerChange>),
 }
 

@@ -68,8 +68,8 @@ impl From<&CaRoot> for PublicCaRoot {
 }
 
 impl PublicCaRoot {
-    /// Converts the root into an inactive root of this CA, which is trusted but has no key to sign
-    /// with.
+    /// Converts this public root certificate into a `CaRoot` for the local CA's table. The result
+    /// is trusted, but is inactive and has no private key to sign with.
     pub(super) fn inherited(&self, index: Index) -> CaRoot {
         let root = self.clone();
         CaRoot {
@@ -113,15 +113,16 @@ impl ConnectTables {
         &self.mesh.ledger
     }
 
-    /// Decides which of the earlier roots to keep, after a restore has put the backup's roots in
-    /// place of `replaced`.
+    /// Decides whether to keep trusting `replaced`, the root certificates that this datacenter had
+    /// before a restore loaded those of a backup.
     ///
-    /// If the backup is an earlier state of the same CA, the replaced roots stay trusted, because
-    /// their certificates are still in use. If it is from another CA, the replaced roots are
-    /// dropped, together with their holds for agents.
+    /// If the backup is an older state of the same CA, they stay trusted, because certificates that
+    /// they have signed are still in use. If the backup is from another CA, they are dropped. So
+    /// are the records of which roots the certificates of client agents still need.
     pub(crate) fn reconcile_after_restore(&mut self, replaced: &[Arc<CaRoot>], index: Index) {
-        // A hold for agent certificates proves that a root was once this datacenter's own: only own
-        // roots sign for agents, and the hold stays in the ledger after its root is removed.
+        // A restored root was this datacenter's own if it is in `replaced`, or if `holds_ms` lists
+        // it as needed for agent certificates. Only the datacenter's own roots sign those, and the
+        // entry in `holds_ms` stays after its root is removed.
         let was_own = |root: &Arc<CaRoot>| {
             let root_use = RootUse {
                 root_id: root.id.clone(),

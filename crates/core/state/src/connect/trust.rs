@@ -12,8 +12,8 @@ use crate::{Index, Secret};
 
 const PEM_END: &str = "-----END CERTIFICATE-----\n";
 
-/// The tables of the mesh. They are kept together behind an `Arc`, because they rarely change and
-/// every view clones them.
+/// The tables of the service mesh. They are kept together behind an `Arc`, because they rarely
+/// change and would otherwise be cloned into every read-only copy of the state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MeshTables {
     pub entries: EntryTables,
@@ -24,11 +24,11 @@ pub(crate) struct MeshTables {
 /// The settings of the mesh's CA, and the certificates that link its roots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct MeshCa {
-    /// The `Config` that an operator has set, as JSON. While this is `None`, the servers'
-    /// configuration files apply.
+    /// The CA configuration that an operator has set through the API (its `Config` object), as
+    /// JSON. While this is `None`, the servers' configuration files apply.
     pub config: Option<Secret<String>>,
-    /// The time by which all certificates signed under earlier settings expire, in seconds since
-    /// 1970.
+    /// The time by which all leaf certificates expire that were signed before the CA's
+    /// configuration last changed, in seconds since 1970.
     pub earlier_leaves_end_s: i64,
     /// The cross-signed certificates that chain the active root to the earlier roots, as PEM. The
     /// certificate closest to the active root comes first.
@@ -38,7 +38,8 @@ pub struct MeshCa {
     pub primary: Option<Trust>,
 }
 
-/// The roots that the proxies of a datacenter trust, and the chain that leads to them.
+/// The root certificates that the proxies of a datacenter trust, and the intermediate certificates
+/// that link a leaf certificate to those roots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Trust {
     pub roots: Vec<Arc<PublicCaRoot>>,
@@ -54,8 +55,9 @@ impl Trust {
         }
     }
 
-    /// Returns the datacenter's own roots. In a secondary datacenter, these roots sign only the
-    /// certificates of client agents.
+    /// Returns the roots of this datacenter's own CA, as opposed to those of the primary
+    /// datacenter. In a secondary datacenter, the own roots sign only the certificates of client
+    /// agents.
     pub fn of_own_roots(tables: &ConnectTables) -> Trust {
         let roots = tables.public_roots();
         let cross_signed = if roots.len() > 1 {

@@ -55,7 +55,8 @@ impl Coordinate {
     /// True if this coordinate differs enough from the stored one to be worth a write. A coordinate
     /// without measurements never is, so that it does not overwrite one that an API client has set.
     pub fn replaces(&self, stored: &Coordinate) -> bool {
-        /// The smallest movement worth a write, in seconds. Less is just noise on a local network.
+        /// How far a coordinate must move to be worth a write. Distances between coordinates are
+        /// round-trip times, so the unit is seconds. Less is just noise on a local network.
         const MOVE_S_MIN: f64 = 0.000_25;
 
         if *self == Coordinate::default() {

@@ -11,12 +11,14 @@ use super::{CopyScope, CopyTables, RowFamily, RowId, RowVersion, VersionVector};
 use crate::Index;
 use crate::table::section;
 
-/// One piece of the lineage, as a backup stores it. Variants are appended, never reordered.
+/// One record in a backup that describes which writes this datacenter has made, or has replicated
+/// from other datacenters. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum LineageRow {
     Epochs(RowFamily, Epochs),
     Learned(CopyScope, VersionVector),
-    /// The version of a copied row, and the local index at which the row was stored.
+    /// Describes a row that was replicated from another datacenter: its id, the writes that created
+    /// and last changed it, and the local index at which it was stored.
     Version(RowId, RowVersion, Index),
 }
 

@@ -11,9 +11,11 @@ const ROWS_MAX: usize = 10_000;
 #[derive(Clone, Debug, Default)]
 pub(super) struct ChangeLog {
     pub rows: RecentRows,
-    /// The log contains every change after this index.
+    /// `rows` lists every row that has changed after the index `floor`. Older changes may be
+    /// missing.
     pub floor: Index,
-    /// The index of the last change that this datacenter has made as the owner of the rows.
+    /// The index of the last change that this datacenter has made while it was the authority for
+    /// these rows, and was not replicating them from another datacenter.
     pub last: Index,
 }
 
@@ -57,7 +59,7 @@ impl RecentRows {
         }
     }
 
-    /// Returns the rows that were added after `index`, newest first.
+    /// Returns the ids in this list that were recorded after `index`, newest first.
     pub fn after(&self, index: Index) -> impl Iterator<Item = &(Index, RowId)> {
         self.by_index
             .descending()

@@ -4,10 +4,12 @@ use super::CopyCommand;
 use crate::level::LEVEL_EXPIRY;
 use crate::{Command, View};
 
-/// Returns the first write of a new leader, or `None` while the cluster's level is too low for it.
+/// Returns the command that a new leader must write first, or `None` while not all servers are
+/// known to support it. The command begins an epoch: a stretch of the log with a random id. The id
+/// tells the leader's writes apart from lost writes that had the same indexes.
 ///
-/// `view` ends with the empty entry of the leader's election. That entry belongs to the new epoch,
-/// because a lost write may have had the same index.
+/// The last entry applied to `view` must be the leader's empty entry from its election. The epoch
+/// starts at that entry, because its index may be a reused one too.
 pub fn begin_epoch(view: &View, random: u64) -> Option<Command> {
     if view.system().level < LEVEL_EXPIRY {
         return None;

@@ -21,7 +21,8 @@ pub(crate) fn refusal(tables: &Tables, command: &Command) -> Option<Outcome> {
 
     match command {
         Command::Acl(AclCommand::BuiltIn(row)) if row.is_global() => {
-            // A datacenter may write the built-in rows until its ACL system is initialised.
+            // A secondary datacenter normally may not write global ACL objects. It may create the
+            // predefined ones, but only until its ACL system is initialised.
             if !tables.acl.is_initialized() {
                 return None;
             }
@@ -57,13 +58,15 @@ pub(crate) fn refusal(tables: &Tables, command: &Command) -> Option<Outcome> {
     }
 }
 
-/// Returns a refusal that reports the source datacenter, if a guarded stream copies `scope`.
+/// Returns a refusal if the rows in `scope` are read-only here, because they are replicated from
+/// another datacenter. The refusal names that datacenter.
 fn refuse_if_copied(copies: &CopyTables, scope: &CopyScope) -> Option<Outcome> {
     let source = copies.guarded(scope)?.settings.source.clone();
     Some(Outcome::Refused(Refusal::NotOwner(source)))
 }
 
-/// Returns a refusal if `command` would change keys that any guarded stream copies.
+/// Returns a refusal if `command` would change keys that are read-only here, because they are
+/// replicated from another datacenter.
 fn refuse_key_write(tables: &Tables, command: &Command) -> Option<Outcome> {
     let copies = &*tables.copies;
     let is_only_here = |id: &RowId| copies.is_only_here(id);
@@ -83,7 +86,9 @@ fn refuse_key_write(tables: &Tables, command: &Command) -> Option<Outcome> {
     None
 }
 
-/// Returns a refusal if `command` would adopt a row that this datacenter itself copies.
+/// Returns a refusal if `command` is an `Adopt` for a row that this datacenter replicates from
+/// another one. `Adopt` stores rows as local writes, so only the datacenter that is the authority
+/// for those rows may apply it.
 fn refuse_adoption(copies: &CopyTables, command: &CopyCommand) -> Option<Outcome> {
     let CopyCommand::Adopt { put, delete } = command else {
         return None;
@@ -171,7 +176,8 @@ impl CopiedPrefix<'_> {
 
     fn may_write(&self, kv: &KvTables, command: &KvCommand) -> bool {
         match command {
-            // A lock that was acquired before the copying began can still be released.
+            // Replicated keys are read-only, but a lock that was acquired before the key's
+            // replication began can still be released.
             KvCommand::Unlock(..) => true,
             KvCommand::Delete(key) | KvCommand::DeleteCas(key, _) => self.may_delete(&key.0),
             KvCommand::DeleteTree(tree)

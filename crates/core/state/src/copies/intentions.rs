@@ -14,12 +14,14 @@ use crate::config_entry::{self, EntryCommand, EntryKey, EntryRow, kind};
 use crate::store::Writer;
 use crate::{Event, Outcome};
 
-/// How many deleted intentions are remembered. A datacenter that was cut off during more deletions
-/// only reports the oldest ones as differences.
+/// How many deleted intentions are remembered, so that two datacenters that have both changed the
+/// intentions of a service can merge their changes. A deletion that has been forgotten is not
+/// merged, and is only reported to the operator as a difference.
 const DELETIONS_MAX: usize = 1024;
 
-/// Applies a write of configuration entries, and records the intentions that it deletes. `is_own`
-/// is false if the write was copied from a source datacenter.
+/// Applies a write of configuration entries, and adds the intentions that it removes to
+/// `deleted_intentions`, which replication needs to merge conflicting entries. `is_own` is false if
+/// the write was replicated from another datacenter.
 pub(crate) fn write_entries(
     writer: &mut Writer<'_>,
     command: &EntryCommand,
@@ -47,8 +49,9 @@ pub(crate) fn write_entries(
     outcome
 }
 
-/// Records the deletion of an intention that this datacenter does not have, but a copy might.
-/// Returns false if the intention exists after all, or if another datacenter owns the entries.
+/// Records the deletion of an intention that does not exist here, so that secondary datacenters
+/// that still have it delete it too. Returns false if the intention does exist here, or if this
+/// datacenter replicates its configuration entries from another one.
 pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
     if is_present(writer, id)
         || writer
@@ -61,8 +64,8 @@ pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
     }
     note_deletion(writer, id, true);
 
-    // Raising the floor makes the copies fetch all rows. Only such an answer lists the deleted
-    // intentions.
+    // Mark the list of recent changes as incomplete, so that the secondary datacenters fetch all
+    // configuration entries. Only a reply with all entries lists the deleted intentions.
     let log = &mut Arc::make_mut(&mut writer.tables.copies)
         .lines
         .of_mut(RowFamily::Entries)
@@ -73,8 +76,9 @@ pub(super) fn delete_absent(writer: &mut Writer<'_>, id: &IntentionId) -> bool {
     true
 }
 
-/// Forgets the deletions of intentions that have been created again, so that the restore that
-/// follows does not repeat those deletions.
+/// Removes the intentions that exist again from the list of recently deleted intentions. Call this
+/// before restoring a backup. The restore announces the listed deletions to other datacenters
+/// again, and must not include deletions that were undone.
 pub(crate) fn forget_undone_deletions(writer: &mut Writer<'_>) {
     for id in recreated_intentions(writer) {
         Arc::make_mut(&mut writer.tables.copies)
@@ -83,9 +87,11 @@ pub(crate) fn forget_undone_deletions(writer: &mut Writer<'_>) {
     }
 }
 
-/// Resets the deleted intentions after a restore. With `repeats_deletions`, each one that the
-/// backup also lacks is recorded again as a new deletion. Otherwise, a copy that has missed the
-/// deletion would conclude that the restore has lost the intention.
+/// Clears the list of recently deleted intentions after a backup has been restored.
+///
+/// With `repeats_deletions`, the listed intentions that the backup also lacks are recorded again as
+/// new deletions. Otherwise, a secondary datacenter that has missed a deletion would conclude that
+/// the restore has lost the intention by accident.
 pub(super) fn restore(writer: &mut Writer<'_>, repeats_deletions: bool) {
     let recreated = recreated_intentions(writer);
     let deleted = std::mem::take(&mut Arc::make_mut(&mut writer.tables.copies).deleted_intentions);
@@ -99,7 +105,7 @@ pub(super) fn restore(writer: &mut Writer<'_>, repeats_deletions: bool) {
     }
 }
 
-/// Returns the intentions that are recorded as deleted, but exist in the present entries.
+/// Returns the intentions that are on the list of recently deleted intentions, but exist again.
 fn recreated_intentions(writer: &Writer<'_>) -> SortedSet<IntentionId> {
     let deleted = &writer.tables.copies.deleted_intentions;
     let mut keys: Vec<_> = deleted.keys().map(|id| id.entry.clone()).collect();
@@ -130,7 +136,7 @@ fn is_present(writer: &Writer<'_>, id: &IntentionId) -> bool {
     intentions(writer, std::slice::from_ref(&id.entry)).contains(id)
 }
 
-/// Returns all intentions in the configuration entries with these keys.
+/// Returns all intentions in the given configuration entries, each identified by kind and name.
 fn intentions(writer: &Writer<'_>, keys: &[EntryKey]) -> SortedSet<IntentionId> {
     let entries = &writer.tables.connect.mesh.entries;
     let mut ids = SortedSet::new();

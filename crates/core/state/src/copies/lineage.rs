@@ -12,7 +12,9 @@ use tribune_sorted::{SortedMap, SortedSet};
 use super::{CopyScope, RowFamily, RowId};
 use crate::Index;
 
-/// Identifies one write across datacenters. It also serves as a position in a source's changes.
+/// Identifies one write across all datacenters, by its index and the id of the stretch of the Raft
+/// log (the epoch) that contains it. A datacenter also uses this type to record how far it has
+/// replicated from another one.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
@@ -27,11 +29,15 @@ impl EpochIndex {
     }
 }
 
-/// Selects the low 32 bits of an epoch's id, which identify its era. The high 32 bits are random in
-/// a leader's epoch, and all ones in the folded epoch.
+/// Selects the low 32 bits of an epoch id. An epoch is a stretch of the log, and an era is all
+/// epochs between two restores or recoveries. The low bits identify the era.
+///
+/// The high 32 bits are random if an election began the epoch. They are all ones in the id under
+/// which old epochs are merged.
 const ERA_MASK: u64 = 0xffff_ffff;
 
-/// The life of one cluster from its creation, a restore or a recovery until the next one.
+/// A period in a cluster's history. It begins when the cluster is created, restored from a backup
+/// or recovered, and ends at the next restore or recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Era(u64);
 
@@ -40,12 +46,14 @@ impl Era {
         Era(epoch & ERA_MASK)
     }
 
-    /// The id of the epoch into which the oldest epochs of this era are folded.
+    /// Returns the id that the oldest stretches of the log (epochs) share once they have been
+    /// merged to save space. Each period between two restores or recoveries has one merged id.
     pub(super) fn folded_epoch(self) -> u64 {
         !ERA_MASK | self.0
     }
 
-    /// The id of a leader's epoch. Its highest bit is zero, so it is never the folded epoch.
+    /// Builds the id for a new leader's stretch of the log (its epoch). The highest bit is zero, so
+    /// the id never equals the result of `folded_epoch`.
     pub(super) fn leader_epoch(self, random: u64) -> u64 {
         ((random >> 1) & !ERA_MASK) | self.0
     }
@@ -57,34 +65,43 @@ pub struct RowVersion {
     /// id that was deleted.
     pub created: EpochIndex,
     pub changed: EpochIndex,
-    /// Zero, until a copy keeps its own row and rejects a write of its source. From then on it is a
-    /// random number that later versions inherit, because they lack that write although their
-    /// lineage includes it.
+    /// Zero, until a replicating datacenter rejects an incoming write and keeps its own row. It
+    /// then stores a random number here, which later changes of the row inherit.
+    ///
+    /// The rejected write is still marked as seen. Without this number, other datacenters would
+    /// assume that the kept row supersedes that write.
     pub branch: u64,
 }
 
-/// A set of known writes, stored as the last known index of each epoch.
+/// Summarizes which writes a datacenter has made or replicated. For each stretch of a Raft log
+/// between elections, restores or recoveries (an epoch), it stores the highest index seen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct VersionVector(pub SortedMap<u64, Index>);
 
 impl VersionVector {
-    /// True if the write is known. One datacenter may refer to a write by its leader's epoch, and
-    /// another by the folded epoch, so both are checked.
+    /// True if this version vector includes `write`.
+    ///
+    /// A write is identified by its index and by an id for its leader's stretch of the log (the
+    /// epoch). Old epochs are later merged under one id, `folded_epoch`. Datacenters may thus use
+    /// either id for the same write, so both are checked.
     fn has(&self, write: EpochIndex) -> bool {
         let folded_epoch = write.era().folded_epoch();
         if write.epoch == folded_epoch {
-            // The write's own epoch is forgotten, so it may be any epoch of the era.
+            // The write is so old that the id of its leader's stretch of the log has been replaced
+            // by a shared one. So compare its index with every stretch from the same period between
+            // restores or recoveries.
             return self
                 .ends()
                 .any(|end| end.era() == write.era() && end.index >= write.index);
         }
-        // Another leader's epoch proves nothing, because it may have reused the index.
+        // Having seen this index under a different leader does not prove that we have seen the
+        // write. That leader may have lost the write and reused its index.
         let reaches_write = |epoch| self.0.get(&epoch) >= Some(&write.index);
         reaches_write(write.epoch) || reaches_write(folded_epoch)
     }
 
-    /// The last known write of each epoch.
+    /// Returns the entries of the vector: the last write seen in each stretch of a Raft log.
     fn ends(&self) -> impl Iterator<Item = EpochIndex> {
         self.0.iter().map(|(epoch, index)| EpochIndex {
             epoch: *epoch,
@@ -102,7 +119,8 @@ impl VersionVector {
     }
 }
 
-/// The writes that a datacenter has seen, for each set of rows.
+/// Summarizes which writes a datacenter has made or replicated. It has one version vector for each
+/// kind of replicated data, such as ACL objects or the keys under one prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Lineage(SortedMap<CopyScope, VersionVector>);
@@ -112,33 +130,37 @@ impl Lineage {
         self.0.is_empty()
     }
 
-    /// True if this lineage includes the given write of the row `id`.
+    /// True if the datacenter that `self` describes has made or replicated `write` to the row `id`.
     pub fn knows(&self, id: &RowId, write: EpochIndex) -> bool {
         self.0
             .iter()
             .any(|(scope, known)| scope.has(id) && known.has(write))
     }
 
-    /// Returns the epochs in which this lineage includes writes that `other` lacks, in any scope.
+    /// Finds the writes that `self` includes and `other` lacks, and returns the ids of the
+    /// stretches of the log (epochs) that contain them. It does not matter for which kind of data a
+    /// write is recorded.
     pub fn epochs_beyond<'a>(&'a self, other: &'a Lineage) -> impl Iterator<Item = u64> {
         let ends = self.0.values().flat_map(VersionVector::ends);
         ends.filter(|end| !other.0.values().any(|known| known.has(*end)))
             .map(|end| end.epoch)
     }
 
-    /// True if both lineages include writes of the same era, which means that their datacenters
-    /// belong to one federation.
+    /// True if `self` and `other` both include writes from one cluster, with no restore or recovery
+    /// between those writes. The datacenters that they describe then belong to one federation.
     pub fn is_related_to(&self, other: &Lineage) -> bool {
         let other_eras = other.eras();
         self.eras().iter().any(|era| other_eras.contains(era))
     }
 
-    /// True if this lineage includes all writes that `other` includes, regardless of scope.
+    /// True if `self` includes every write that `other` includes. It does not matter for which kind
+    /// of data a write is recorded.
     pub(super) fn covers(&self, other: &Lineage) -> bool {
         other.epochs_beyond(self).next().is_none()
     }
 
-    /// True if this lineage includes writes for policies that it does not include for tokens.
+    /// True if the datacenter has replicated ACL policies and roles further than it has replicated
+    /// tokens. This happens while token replication is off.
     pub(super) fn skips_tokens(&self) -> bool {
         let Some(policies) = self.0.get(&CopyScope::Policies) else {
             return false;
@@ -149,7 +171,7 @@ impl Lineage {
             .any(|end| tokens.is_none_or(|tokens| !tokens.has(end)))
     }
 
-    /// Returns the part of this lineage that concerns the rows in `wanted`.
+    /// Returns the version vectors that apply to the rows in `wanted`, and leaves out the rest.
     #[must_use]
     pub fn within(&self, wanted: &CopyScope) -> Lineage {
         let mut part = Lineage::default();
@@ -175,7 +197,9 @@ impl Lineage {
         }
     }
 
-    /// Drops the epochs whose writes are also known under the name of a folded epoch.
+    /// Removes redundant entries from the version vectors. Old stretches of a log (epochs) are
+    /// merged under one id, and an epoch's own entry is redundant once the entry for the merged id
+    /// has reached the same index.
     pub(super) fn forget_folded_epochs(&mut self) {
         for known in self.0.values_mut() {
             known.forget_folded_epochs();

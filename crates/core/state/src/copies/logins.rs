@@ -23,11 +23,12 @@ pub const DELETED_METHODS_MAX: usize = 1024;
 /// True for a global token that an auth method of this datacenter has issued, or may have issued.
 fn was_issued_here(copies: &CopyTables, token: &VersionedRow) -> bool {
     let created = token.version.created;
-    // If the issuer is unknown, any auth method with the token's method name may be the issuer.
+    // It is unknown which datacenter has created the token, so it may have been this one.
     if created.epoch == UNKNOWN_EPOCH {
         return true;
     }
-    // A copy that was restored from a backup of its source also has the era of that source.
+    // A secondary that was restored from a backup of the primary also has the primary's writes in
+    // its own history. So first rule out that the primary has created the token.
     let cursor = copies
         .streams
         .get(&CopyScope::Access)
@@ -41,7 +42,8 @@ fn was_issued_here(copies: &CopyTables, token: &VersionedRow) -> bool {
             .has_era(created.era())
 }
 
-/// Returns the global tokens that this datacenter holds and has issued through the given method.
+/// Returns the locally stored global tokens that came from a login to this datacenter's auth method
+/// `method`.
 pub fn issued_tokens(copies: &CopyTables, acl: &AclTables, method: &str) -> Vec<VersionedRow> {
     login_tokens(acl)
         .filter(|row| row.method().eq_ignore_ascii_case(method))
@@ -62,14 +64,16 @@ pub fn method_was_deleted_here(copies: &CopyTables, token: &VersionedRow) -> boo
     let Some(deleted_ms) = copies.deleted_methods.get(&details.method.to_lowercase()) else {
         return false;
     };
-    // If the clock was ahead at the login, the token seems newer than the deletion. In that case,
-    // the list of revoked tokens still contains it.
+    // If the clock was ahead at the login, the token seems to be newer than the deletion of its
+    // auth method. Deleting the method has revoked the token, so also check the list of revoked
+    // tokens.
     let predates_deletion =
         details.created_ms <= *deleted_ms || copies.was_revoked(&token.row.id());
     predates_deletion && was_issued_here(copies, token)
 }
 
-/// True for a token from a login if this datacenter has deleted the token, such as in a logout.
+/// True if `token` was created by a login, and this datacenter has since deleted it, for example in
+/// a logout.
 pub fn is_revoked_login(copies: &CopyTables, token: &VersionedRow) -> bool {
     let is_login = matches!(&token.row, CopiedRow::Acl(row) if is_login_token(row));
     is_login && copies.was_revoked(&token.row.id())
@@ -81,8 +85,8 @@ pub(crate) fn note_deleted_method(writer: &mut Writer<'_>, method: &str) {
         return;
     }
     remember_deletion(writer, method);
-    // A copy may hold tokens of this method that the primary has lost, so the deletion of the
-    // method is logged for the copies too.
+    // A secondary datacenter may hold tokens of this method that the primary has lost. So the
+    // deletion of the method is replicated too, which makes the secondary drop those tokens.
     writer.global_rows.push(RowId::acl(AclKind::Method, method));
 }
 
@@ -127,8 +131,9 @@ fn remember_deletion(writer: &mut Writer<'_>, method: &str) {
     deleted.insert(method, now_ms);
 }
 
-/// Called after the owner has adopted a row that it lacked. If the row is a token from a login, its
-/// issuer is recorded as unknown, so that the adoption does not make the owner its issuer.
+/// Call this after the primary datacenter has taken over a row that only a secondary had. If the
+/// row is a token from a login, the datacenter that created it is recorded as unknown. Otherwise,
+/// it would look as if the login had happened in the primary.
 pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
     let is_login = matches!(row, CopiedRow::Acl(token) if is_login_token(token));
     if !is_login || writer.tables.system.level < LEVEL_EXPIRY {
@@ -147,9 +152,9 @@ pub(super) fn note_adoption(writer: &mut Writer<'_>, row: &CopiedRow) {
     copies.versions.insert(row.id(), (version, index));
 }
 
-/// Preserves the issuers of tokens from logins across a restore. If the backup has no version for a
-/// token, the token would otherwise count as created in this datacenter. `before` holds the
-/// versions from before the restore.
+/// Preserves across a restore which datacenter has created each token from a login. If the backup
+/// does not record that for a token, the token would otherwise count as created in this datacenter.
+/// `before` is the `versions` table from before the restore.
 pub(super) fn keep_issuers(writer: &mut Writer<'_>, before: &Table<RowId, (RowVersion, Index)>) {
     if writer.tables.system.level < LEVEL_EXPIRY {
         return;

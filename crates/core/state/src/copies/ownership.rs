@@ -11,37 +11,44 @@ use crate::acl::digest;
 /// servers are configured with another primary, or the datacenter hears of a promotion.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Ownership {
-    /// The name of the primary datacenter, which may be this datacenter itself.
+    /// The name of the primary datacenter. It is the local datacenter's name if that is the
+    /// primary.
     pub primary: String,
-    /// The `primary_datacenter` setting that was last applied. Only a change of the setting takes
-    /// effect, so a configuration file that is outdated after a promotion does no harm.
+    /// The value of the `primary_datacenter` setting that most recently took effect. The setting
+    /// takes effect again only when it differs from this value. So an outdated configuration file
+    /// does no harm after an operator has promoted another datacenter to primary.
     pub configured: String,
-    /// The term of the last promotion that was known when `configured` was applied.
+    /// The value of `Claim::term`, which counts promotions of a datacenter to primary, at the time
+    /// when `configured` took effect. It is not a Raft term.
     pub configured_in: u64,
-    /// True if this datacenter has taken over the rows, or has given them up in a promotion. It is
-    /// false for a new cluster that merely has the name of a former primary.
+    /// True if this cluster has taken over the role of primary datacenter, or has handed that role
+    /// to another datacenter. It is false for a new cluster that merely has the name of a former
+    /// primary.
     pub was_primary: bool,
-    /// The last promotion that this datacenter has heard of.
+    /// The latest announcement known here that a datacenter has been promoted to primary.
     pub claim: Option<Claim>,
-    /// True while this datacenter collects the last changes from the other datacenters, before it
-    /// becomes the primary.
+    /// True while this datacenter is about to become the primary, and is still fetching the last
+    /// changes to ACL objects and configuration entries from the other datacenters.
     pub is_taking_over: bool,
 }
 
 /// The announcement that a datacenter has been promoted to primary, which datacenters pass on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Claim {
-    /// Orders promotions: each promotion has a higher term than the previous one.
+    /// A counter that rises each time a datacenter is promoted to primary, so that the newest
+    /// announcement can be recognized. It is not a Raft term.
     pub term: u64,
     pub primary: String,
-    /// The datacenters that were the primary before this promotion.
+    /// The datacenters that have been the primary in the past, before `primary` took that role.
     pub former: BTreeSet<String>,
-    /// The accessor of the token with which a datacenter copies if it has none of its own.
+    /// The accessor id of an ACL token for replicating from the new primary. A datacenter uses this
+    /// token if it has no replication token configured.
     pub token: Option<String>,
     pub proofs: BTreeSet<SecretProof>,
 }
 
-/// Proves that the author of a claim knows the secret of a token, without showing the secret.
+/// A hash that a datacenter sends when it announces that it has become the primary. It proves that
+/// the datacenter knows the secret of an ACL token, without revealing the secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SecretProof([u8; 32]);

@@ -7,14 +7,16 @@ use super::{CopyScope, EpochIndex, Era, IntentionId, Lineage, RowId, VersionedRo
 use crate::history::KeyOrPrefix;
 use crate::{Key, Topic};
 
-/// The prefix of the keys that store, for each copied prefix, the id of its source cluster. These
-/// keys are used while no lineage is recorded.
+/// The KV prefix under which replication stores its own bookkeeping: the id of the cluster from
+/// which each replicated prefix comes. This is used only for compatibility with older versions of
+/// Tribune, which do not track which writes each datacenter has seen.
 pub const KEY_ORIGINS: &str = "tribune/kv-replication/";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub struct CopyQuery {
     pub scope: CopyScope,
-    /// The position of the last answer that the copy has stored.
+    /// How far the asking datacenter has replicated: `SourceHead::position` from the last reply
+    /// that it has stored.
     pub after: Option<EpochIndex>,
     pub detail: CopyDetail,
 }
@@ -24,27 +26,30 @@ pub struct CopyQuery {
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
 pub enum CopyDetail {
-    /// Returns no rows, and only reports whether anything has changed.
+    /// Returns no rows, and only reports whether anything has changed since `CopyQuery::after`.
     Position,
-    /// Returns the rows that have changed, or all rows if the source no longer knows which have.
+    /// Returns the rows that have changed since `CopyQuery::after`. Returns all rows if the
+    /// answering datacenter does not remember its changes that far back.
     Changes,
-    /// Returns all rows if anything has changed.
+    /// Returns all rows in `CopyQuery::scope` if anything has changed since `CopyQuery::after`.
     All,
     /// Returns only the caller's own token.
     OwnToken,
 }
 
-/// Describes the present state of a source datacenter, apart from its rows.
+/// The metadata that a datacenter sends with each reply to a datacenter that replicates from it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SourceHead {
     pub position: EpochIndex,
     pub lineage: Lineage,
-    /// The first epoch of each era of the source. Every era but the first began with a restore or
-    /// a recovery.
+    /// One id for the creation of the answering cluster, and one for each later restore or
+    /// recovery. Each is the id of the stretch of the log (the epoch) that began with that event.
     pub epochs: Vec<u64>,
-    /// The ids by which earlier versions of Tribune, which record no lineage, identify this source.
+    /// The ids by which replication in older versions of Tribune recognizes the answering cluster,
+    /// such as its cluster id or the ids of its CA roots.
     pub origins: Vec<String>,
-    /// The datacenters from which the source itself copies some of the rows, directly or not.
+    /// The datacenters from which the answering datacenter itself replicates some of the requested
+    /// data, directly or through others.
     pub upstream: Vec<String>,
 }
 
@@ -53,12 +58,13 @@ impl SourceHead {
         self.epochs.len() > 1
     }
 
-    /// True if the source has made this write itself.
+    /// True if the answering datacenter has made `write` itself, and has not just replicated it.
     pub fn is_own(&self, write: EpochIndex) -> bool {
         self.has_era(write.era())
     }
 
-    /// True if the source has written in this era.
+    /// True if `era`, a period between two restores or recoveries of a cluster, is part of the
+    /// answering datacenter's own history.
     pub fn has_era(&self, era: Era) -> bool {
         self.epochs.iter().any(|epoch| Era::of(*epoch) == era)
     }
@@ -68,19 +74,20 @@ impl SourceHead {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SourceChanges {
     pub head: SourceHead,
-    /// False if the copy is already up to date.
+    /// False if the asking datacenter has already replicated everything.
     pub has_news: bool,
-    /// True if the query asked only for the source's position, and not for rows.
+    /// True if the query asked only whether anything has changed, so that this reply has no rows.
     pub is_only_position: bool,
-    /// True if `rows` contains all of the source's rows in the scope, not only the changed ones.
+    /// True if `rows` contains all rows that the query covers, and not only the changed ones.
     pub is_complete: bool,
     pub rows: Vec<VersionedRow>,
-    /// The rows that were deleted recently. This includes rows that only a copy ever had.
+    /// The rows that were deleted recently. The answering datacenter also lists a deleted row that
+    /// it never had, because a datacenter that replicates from it may have that row.
     pub deleted: Vec<(RowId, EpochIndex)>,
-    /// The intentions that were deleted recently. Only a complete answer lists them.
+    /// The intentions that were deleted recently. The list is empty unless `is_complete` is true.
     pub deleted_intentions: Vec<(IntentionId, EpochIndex)>,
     pub purges: Vec<(KeyOrPrefix, EpochIndex)>,
-    /// The prefixes for which the source has turned the history of keys off.
+    /// The KV prefixes for which the answering datacenter is set not to keep old values of keys.
     pub history_off: Vec<Key>,
 }
 

@@ -27,9 +27,12 @@ pub(crate) fn may_ask(permissions: &Permissions, query: &CopyQuery) -> Result<()
     }
 }
 
-/// Answers the query of a copy. The body is empty if this cluster does not record lineage yet. If
-/// anything has changed, the returned index is above the copy's position, even if that position
-/// belongs to another epoch, so that the copy's blocking query returns.
+/// Answers the blocking query of a datacenter that replicates from this one. The body is empty
+/// while this cluster does not track the versions of replicated rows yet.
+///
+/// If anything has changed, the returned index is above the one in `query.after`, so that the
+/// blocking query returns. This holds even if a restore or lost writes have made the two indexes
+/// incomparable.
 pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) -> (Index, Body) {
     let waits_on = query.after.map_or(Index(0), |after| after.index);
     if !view.copies().has_begun() {
@@ -39,7 +42,8 @@ pub(crate) fn answer(view: &View, query: &CopyQuery, permissions: &Permissions) 
     let head = head(view, &query.scope);
     let epochs = &view.copies().lines.of(query.scope.family()).epochs;
     let after = query.after.filter(|after| epochs.continues_from(*after));
-    // This server may lag behind the one that answered last. It must not wake the copy then.
+    // Another server may have given the asking datacenter newer data than this server has applied
+    // yet. In that case, the blocking query must keep waiting.
     let is_behind = after.is_some_and(|after| after.index > head.position.index);
     let changed = match after {
         Some(after) if !is_behind => changed_rows(view, &query.scope, after.index),
@@ -92,8 +96,9 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
     let tables = view.copies();
     let family = scope.family();
     let line = tables.lines.of(family);
-    // The lineage ends with the last write of these rows, and not with the last entry. The entry of
-    // an election moves to the new epoch only when `BeginEpoch` is applied.
+    // Report this datacenter's writes only up to the last write of these rows, and not up to the
+    // last log entry. That entry may be a new leader's empty entry, whose id (`EpochIndex`) still
+    // changes when the following `BeginEpoch` command is applied.
     let last_write = match family {
         RowFamily::Keys => line
             .log
@@ -129,7 +134,7 @@ fn head(view: &View, scope: &CopyScope) -> SourceHead {
     }
 }
 
-/// Returns the ids by which versions of Tribune that record no lineage identify this source.
+/// Returns the ids by which replication in older versions of Tribune recognizes this cluster.
 fn origins(view: &View, family: RowFamily) -> Vec<String> {
     match family {
         RowFamily::Access => match view.acl().origin() {
@@ -146,7 +151,8 @@ fn origins(view: &View, family: RowFamily) -> Vec<String> {
     }
 }
 
-/// True if a copy must store a new position although no row has changed.
+/// True if the replicating datacenter must update its record of how far it has replicated
+/// (`since`), although no row has changed. This happens after an election here, for example.
 fn has_moved(view: &View, query: &CopyQuery, head: &SourceHead, since: EpochIndex) -> bool {
     if since.epoch != head.position.epoch {
         return true;
@@ -158,7 +164,7 @@ fn has_moved(view: &View, query: &CopyQuery, head: &SourceHead, since: EpochInde
 }
 
 /// Returns the rows that have changed after `since`, each with the index of its last change.
-/// Returns `None` if the change log or the journal does not reach back that far.
+/// Returns `None` if this server does not remember its changes that far back.
 fn changed_rows(view: &View, scope: &CopyScope, since: Index) -> Option<SortedMap<RowId, Index>> {
     let CopyScope::Keys(prefix) = scope else {
         let log = &view.copies().lines.of(scope.family()).log;
@@ -200,9 +206,11 @@ fn add_rows(view: &View, ids: SortedMap<RowId, Index>, changes: &mut SourceChang
     }
 }
 
-/// Adds all rows of the scope to the answer, with the recent deletions and purges. Only complete
-/// answers need the purges and the history's settings: a purge or a new limit empties the journal,
-/// which forces a complete answer.
+/// Adds all rows in `scope` to the reply, along with the recent deletions.
+///
+/// For keys, it also adds the recent purges of old values, and the prefixes that keep no old
+/// values. Incremental replies never need those two: a purge or a change of the history's limits
+/// clears the list of recent changes, so the next reply contains all rows.
 fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
     let line = view.copies().lines.of(scope.family());
     changes.is_complete = true;
@@ -229,7 +237,8 @@ fn add_all(view: &View, scope: &CopyScope, changes: &mut SourceChanges) {
     };
     for (target, index) in view.copies().purges.iter() {
         if target.overlaps(prefix) {
-            // The purge is narrowed to the copied prefix, since the longer prefix sorts last.
+            // Report only the part of the purged range that lies within the replicated prefix. The
+            // two overlap, so that part is the longer of the two strings, which `max` returns.
             let key = prefix.max(&target.key).clone();
             let write = line.epochs.write_at(*index);
             changes.purges.push((KeyOrPrefix { key, ..*target }, write));

@@ -41,8 +41,8 @@ pub(crate) enum CopyRecord {
     },
 }
 
-/// Returns the records for a snapshot. There are none until the cluster's level allows lineage,
-/// because earlier versions of Tribune cannot decode them.
+/// Returns the replication state as records for a Raft snapshot. There are none until all servers
+/// support these records, because older versions of Tribune cannot decode them.
 pub(crate) fn records(tables: &CopyTables) -> impl Iterator<Item = CopyRecord> {
     if !tables.has_begun() {
         return Vec::new().into_iter().flatten();

@@ -8,8 +8,11 @@ use crate::level::LEVEL_DELETIONS;
 use crate::store::Writer;
 use crate::{Event, Index};
 
-/// Takes over the backup's lineage for a family whose rows a restore has just replaced. The backup
-/// was saved at `saved_at`, and the random `restore_id` becomes the id of the new epoch.
+/// Call this after a restore has replaced the rows of `family`, such as all keys. It loads the
+/// backup's record of which writes to those rows the datacenter had made or replicated.
+///
+/// The backup was saved at the index `saved_at`. Later writes are tagged with the random
+/// `restore_id`, so that other datacenters can tell them from writes that the restore has undone.
 pub(crate) fn restore(
     writer: &mut Writer<'_>,
     backup: &CopyTables,
@@ -25,7 +28,8 @@ pub(crate) fn restore(
 
     let line = tables.lines.of_mut(family);
     line.epochs = backup.lines.of(family).epochs.clone();
-    // A backup without lineage gets a fresh epoch for its writes, which no other datacenter knows.
+    // The backup does not record where its writes came from, so attribute them to a new id that no
+    // other datacenter has seen.
     if line.epochs.0.is_empty() {
         line.epochs.begin(!restore_id, Index(0));
     }
@@ -61,7 +65,9 @@ pub(crate) fn restore(
         logins::keep_issuers(writer, &versions_before);
     }
 
-    // Only the owner of the rows repeats deletions, and only if all its servers support that.
+    // Deletions from before the restore are announced to other datacenters again. This is done only
+    // if all servers support it, and if this datacenter does not itself replicate the rows from
+    // another one.
     let repeats_deletions = writer.tables.system.level >= LEVEL_DELETIONS
         && !writer.tables.copies.streams.contains_key(&family.scope());
     match family {
@@ -72,8 +78,9 @@ pub(crate) fn restore(
     writer.events.push(Event::Copies);
 }
 
-/// Logs the deletion of every revoked token again, unless the restore has brought it back. A copy
-/// that has missed the revocation would otherwise conclude that the restore has lost the token.
+/// After a restore, announces the deletion of each revoked token to the secondary datacenters
+/// again, unless the backup contained that token. A secondary that has missed the revocation would
+/// otherwise conclude that the restore has lost the token by accident.
 fn repeat_revocations(writer: &mut Writer<'_>) {
     let copies = &writer.tables.copies;
     let absent: Vec<_> = copies
@@ -90,8 +97,11 @@ fn repeat_revocations(writer: &mut Writer<'_>) {
     }
 }
 
-/// Begins a new epoch when a cluster is recovered from the data of one server, whose last index is
-/// `last`. The lost servers may have sent later writes to other datacenters.
+/// Call this when a cluster is recovered from the data of one server, whose last index is `last`.
+/// Writes after `last` are tagged with the new id `epoch`.
+///
+/// The lost servers may have sent later writes to other datacenters. The new id tells those apart
+/// from new writes that reuse their indexes.
 pub(crate) fn recover(tables: &mut CopyTables, epoch: u64, last: Index, next: Index) {
     if !tables.has_begun() {
         return;

@@ -12,7 +12,8 @@ use crate::config_entry::{EntryKey, EntryRow};
 use crate::kv::KvRow;
 use crate::{Index, Key};
 
-/// A group of rows that a restore replaces together, and that therefore share their epochs.
+/// A kind of data that datacenters replicate: ACL objects, configuration entries or keys. A restore
+/// may replace only some kinds, so each has its own history of writes.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
@@ -25,7 +26,8 @@ pub enum RowFamily {
 impl RowFamily {
     pub const ALL: [RowFamily; 3] = [RowFamily::Access, RowFamily::Entries, RowFamily::Keys];
 
-    /// Returns the scope that contains all rows of this family.
+    /// Returns the `CopyScope` that selects all data of this kind for replication, such as all
+    /// keys.
     pub fn scope(self) -> CopyScope {
         match self {
             RowFamily::Access => CopyScope::Access,
@@ -38,10 +40,10 @@ impl RowFamily {
 /// A set of rows that a datacenter can copy. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum CopyScope {
-    /// Policies, roles and global tokens.
+    /// ACL policies, roles and global tokens.
     Access,
-    /// Policies and roles, but no tokens. A datacenter without token replication can vouch only for
-    /// these rows.
+    /// ACL policies and roles, but no tokens. With token replication off, these are the only ACL
+    /// objects of which a datacenter has seen every change.
     Policies,
     /// The configuration entries of the mesh.
     Entries,
@@ -66,7 +68,8 @@ impl CopyScope {
         }
     }
 
-    /// Returns the intersection of two scopes, or `None` if they do not overlap.
+    /// Returns the set of rows that both `self` and `other` select, or `None` if they do not
+    /// overlap.
     pub fn shared_with(&self, other: &CopyScope) -> Option<CopyScope> {
         let overlaps = match (self, other) {
             (CopyScope::Keys(one), CopyScope::Keys(other)) => {
@@ -77,12 +80,14 @@ impl CopyScope {
         if !overlaps {
             return None;
         }
-        // Of two scopes that overlap, the narrower one sorts last.
+        // `max` returns the narrower of the two: the longer key prefix, or `Policies` over
+        // `Access`.
         Some(self.max(other).clone())
     }
 }
 
-/// Identifies one row that can be copied. Variants are appended, never reordered.
+/// Identifies one row that can be replicated between datacenters. Variants are appended, never
+/// reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum RowId {
     /// An ACL row, identified by its kind and its id in lower case.
@@ -179,6 +184,7 @@ pub struct IntentionId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct Deletion {
     pub index: Index,
-    /// True if the deletion counts as this datacenter's, and false if it was copied from a source.
+    /// False if the deletion was replicated from another datacenter. True if it was made here, or
+    /// was replicated from a cluster that has no past writes in common with this one.
     pub is_own: bool,
 }

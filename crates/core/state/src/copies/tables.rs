@@ -19,17 +19,19 @@ use crate::table::{Queue, Table};
 #[derive(Clone, Debug, Default)]
 pub struct CopyTables {
     pub(super) lines: Lines,
-    /// The writes that this datacenter has learned of from its sources.
+    /// Summarizes which writes this datacenter has seen through replication from other datacenters.
     pub(super) learned: Lineage,
-    /// The versions of copied rows, each with the local index at which the row was stored. A row
-    /// that has changed since that index counts as written by this datacenter.
+    /// For each row that was replicated from another datacenter, the version that it had there and
+    /// the local index at which it was stored. A row with a higher modify index has since been
+    /// changed locally.
     pub(super) versions: Table<RowId, (RowVersion, Index)>,
     pub(super) conflicts: Table<RowId, Conflict>,
     pub(super) streams: SortedMap<CopyScope, Stream>,
-    /// Changes that must take effect together but are too large for one log entry. They wait here
-    /// until the rest has arrived.
+    /// Replicated changes that must take effect together, but are too large for one log entry. They
+    /// arrive in several entries, and wait here until the last of those is applied.
     pub(super) staged: SortedMap<CopyScope, Queue<RowChange>>,
-    /// The most recent purges of the history of keys, which other datacenters repeat on their copy.
+    /// The keys and prefixes whose old values were purged most recently, each with the index of the
+    /// purge. Datacenters that replicate these keys purge their old values too.
     pub(super) purges: Table<KeyOrPrefix, Index>,
     /// The tokens that were most recently deleted in this datacenter.
     pub(super) revoked: RecentRows,
@@ -40,14 +42,16 @@ pub struct CopyTables {
     /// The index of the last command that purged the history of keys or limited it.
     pub(crate) erased_at: Index,
     pub(super) ownership: Option<Ownership>,
-    /// The `primary_datacenter` setting of each server, by Raft id, where it differs from the
-    /// setting that was last applied.
+    /// The `primary_datacenter` setting that each server has reported, by Raft id. A server starts
+    /// to report when its setting differs from the value in effect, `Ownership::configured`.
     pub(super) configured: SortedMap<u64, String>,
-    /// The index at which the ownership or the settings of the streams last changed.
+    /// The index of the last change to which datacenter is the primary, or to what this datacenter
+    /// replicates from where.
     pub(super) reconciled_at: Index,
 }
 
-/// The epochs and the change log of each `RowFamily`.
+/// The history of this datacenter's own writes, kept separately for ACL objects, configuration
+/// entries and keys.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lines {
     access: Line,
@@ -55,7 +59,8 @@ pub(super) struct Lines {
     keys: Line,
 }
 
-/// The record of this datacenter's own writes to one family of rows.
+/// The history of this datacenter's own writes to one kind of data, such as ACL objects. It records
+/// where each election, restore or recovery falls in the log, and which rows changed recently.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Line {
     pub epochs: Epochs,
@@ -83,31 +88,37 @@ impl Lines {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct StreamSettings {
     pub source: String,
-    /// True if this datacenter does not copy all tokens, but only those that are used here.
+    /// True if this datacenter does not replicate all ACL tokens from `source`, but only fetches
+    /// those that clients use here.
     pub lacks_tokens: bool,
 }
 
-/// The state of copying one scope of rows from a source datacenter.
+/// The settings and progress of replicating one set of rows, such as the keys under a prefix, from
+/// another datacenter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Stream {
     pub settings: StreamSettings,
-    /// The index at which the stream's rows last changed. A plan of changes is valid only for the
-    /// revision that it was computed from.
+    /// The local index at which the replicated rows last changed. A list of changes to them is
+    /// accepted only if it was computed at this revision, since it may be outdated otherwise.
     pub revision: Index,
-    /// The id of the plan that is being stored, and the number of the part that must come next.
+    /// A long list of replicated changes is stored in parts, one per log entry. This holds the id
+    /// of the list that is being stored, and the number of the part that must come next.
     pub next_part: Option<(u64, u64)>,
-    /// The position up to which the stream has followed its source, or `None` if the stream must
-    /// compare all rows.
+    /// The point in the other datacenter's log up to which its changes have been replicated. If
+    /// this is `None`, all its rows must be fetched and compared with the local ones.
     pub cursor: Option<EpochIndex>,
-    /// True while the source shares no history with the rows here.
+    /// True while the datacenter from which we replicate has no past writes in common with this
+    /// one, for example because it is an unrelated cluster.
     pub is_foreign: bool,
-    /// The datacenters from which the source copies these rows in turn.
+    /// The datacenters from which `settings.source` itself replicates these rows, directly or
+    /// through others.
     pub upstream: Vec<String>,
 }
 
 impl Stream {
-    /// Makes the stream compare all rows again, and invalidates any plan in progress. This is
-    /// needed when the rows have changed in a way that the cursor does not reflect.
+    /// Forgets how far replication has got, so that all rows are fetched and compared again.
+    /// Changes that were computed before this call are then rejected. This is needed when the local
+    /// rows have changed in a way that `cursor` does not reflect.
     pub(super) fn lose_cursor(&mut self, index: Index) {
         self.cursor = None;
         self.next_part = None;
@@ -115,44 +126,52 @@ impl Stream {
     }
 }
 
-/// Records that a copied row differs from the source's version, until an operator settles it.
+/// Records that a replicated row differs between this datacenter and the one that it replicates
+/// from. The record lets an operator choose which version to keep.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Conflict {
     pub kind: ConflictKind,
-    /// The version that is not in effect here. This is the source's version, or the local version
-    /// that the source's has replaced.
+    /// The version of the row that lost. If this datacenter has kept its own version, this is the
+    /// other datacenter's. If the local version was overwritten, this is the old local one.
     pub other: Option<VersionedRow>,
 }
 
-/// Says how a row differs between a copy and its source. Variants are appended, never reordered.
+/// Says how a row differs between this datacenter and the one that it replicates from. Variants are
+/// appended, never reordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum ConflictKind {
-    /// The source never had the row.
+    /// The row exists only here. The datacenter from which we replicate never had it.
     OnlyHere,
-    /// The row was deleted here, or comes from a source without a shared history.
+    /// The row exists only in the datacenter from which we replicate. Either it was deleted here,
+    /// or it was not taken because the two datacenters have no past writes in common.
     OnlyThere,
-    /// The copy keeps a version that the source never had.
+    /// Both datacenters have the row. This one keeps its own version, which the other never had.
     Differs,
-    /// Both sides have changed the row. The source's version is in effect, because it may revoke a
-    /// permission.
+    /// Both datacenters have changed the row. The replicated version has overwritten the local one,
+    /// because it may revoke a permission.
     Replaced,
 }
 
-/// One change that a stream makes to the local rows. Variants are appended, never reordered.
+/// One change that replication from another datacenter makes to the local rows. Variants are
+/// appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum RowChange {
     Put(CopiedRow, RowVersion),
-    /// Stores the row as a change that this datacenter has made on top of the given version.
+    /// Stores a row that this datacenter has computed itself, for example by merging the local and
+    /// the replicated row. It gets the given `RowVersion`, except that its last change is recorded
+    /// as a local write.
     Merge(CopiedRow, RowVersion),
     Delete(RowId),
-    /// Records this version for a local row that already has the same content.
+    /// Sets the `RowVersion` of a local row without changing the row's content.
     Confirm(RowId, RowVersion),
-    /// Records a conflict for the row, or removes its conflict if the value is `None`.
+    /// Records for the operator that the row differs from the one in the datacenter from which we
+    /// replicate. `None` removes that record.
     Conflict(RowId, Option<Conflict>),
 }
 
 impl CopyTables {
-    /// True once the cluster records lineage, which starts when all its servers support that.
+    /// True once the cluster tracks which writes it has made and which it has replicated from other
+    /// datacenters. Tracking starts when all its servers support it.
     pub fn has_begun(&self) -> bool {
         !self.lines.of(RowFamily::Keys).epochs.0.is_empty()
     }
@@ -185,29 +204,34 @@ impl CopyTables {
         self.conflicts.iter().filter(|(id, _)| scope.has(id))
     }
 
-    /// True if the source never had this row, so that it may be deleted here.
+    /// True if the datacenter from which we replicate never had this row. Clients are allowed to
+    /// delete the row here in that case, although replicated rows are read-only.
     pub fn is_only_here(&self, id: &RowId) -> bool {
         self.conflict(id)
             .is_some_and(|conflict| conflict.kind == ConflictKind::OnlyHere)
     }
 
-    /// True once this datacenter has copied rows of `scope` from a source that records lineage.
+    /// True once this datacenter has replicated rows in `scope` from a datacenter that reports
+    /// which writes it has seen. Older versions of Tribune do not report that.
     pub fn has_learned(&self, scope: &CopyScope) -> bool {
         self.learned
             .parts()
             .any(|(known, _)| known.shared_with(scope).is_some())
     }
 
-    /// True if this datacenter has copied policies without the tokens, and has not compared all
-    /// rows since.
+    /// True if ACL tokens may be missing here because token replication was off for a time. It
+    /// becomes false once all ACL objects have been compared with those of the primary datacenter.
     pub fn has_skipped_tokens(&self) -> bool {
         let stream = self.streams.get(&CopyScope::Access);
         stream.is_some_and(|stream| stream.cursor.is_none()) && self.learned.skips_tokens()
     }
 
-    /// Returns the stream of `scope` if it is guarded, which means that other writes to its rows
-    /// are refused. A stream from a source that records no lineage is not guarded before a
-    /// promotion, because its rows arrive as ordinary writes.
+    /// Returns the replication state of the rows in `scope` if those rows are read-only here, which
+    /// means that only replication may change them.
+    ///
+    /// Rows from a datacenter that runs an older version of Tribune arrive as ordinary writes, so
+    /// they stay writable. For ACL objects and configuration entries, that exception ends once any
+    /// datacenter has been promoted to primary.
     pub fn guarded(&self, scope: &CopyScope) -> Option<&Stream> {
         let stream = self.streams.get(scope)?;
         let is_promoted = scope.family() != RowFamily::Keys
@@ -222,12 +246,14 @@ impl CopyTables {
         }
     }
 
-    /// Returns the writes in `scope` that this datacenter has made or copied.
+    /// Returns version vectors that summarize which writes to the given set of rows this datacenter
+    /// has made or replicated.
     pub fn seen(&self, scope: &CopyScope) -> Lineage {
         self.lineage(scope, Index(u64::MAX))
     }
 
-    /// Returns the writes in `scope` that this datacenter has made itself.
+    /// Returns a version vector that summarizes this datacenter's own writes to the given set of
+    /// rows. Writes that were replicated from other datacenters are left out.
     pub fn written(&self, scope: &CopyScope) -> Lineage {
         let mut lineage = Lineage::default();
         let epochs = &self.lines.of(scope.family()).epochs;
@@ -235,7 +261,8 @@ impl CopyTables {
         lineage
     }
 
-    /// Returns the writes that this datacenter has copied, and its own writes up to `last`.
+    /// Returns version vectors that summarize all writes that this datacenter has replicated, and
+    /// its own writes up to the index `last`.
     pub(super) fn lineage(&self, scope: &CopyScope, last: Index) -> Lineage {
         let mut lineage = self.learned.within(scope);
         lineage.learn(
@@ -245,7 +272,8 @@ impl CopyTables {
         lineage
     }
 
-    /// The epochs of this datacenter's log from an index on, newest first.
+    /// Returns the ids of the stretches of this datacenter's log from `index` on, newest first.
+    /// Each election, restore or recovery begins a new stretch, called an epoch.
     pub(crate) fn epochs_since(&self, index: Index) -> impl Iterator<Item = u64> {
         self.lines.of(RowFamily::Keys).epochs.since(index)
     }
@@ -254,8 +282,9 @@ impl CopyTables {
         self.lines.of(family).epochs.write_at(index)
     }
 
-    /// Pairs a local row with its version. A write counts as this datacenter's own unless it
-    /// happened no later than the index at which the row was copied.
+    /// Pairs a local row with its version, which identifies the writes that created and last
+    /// changed it. For a replicated row, those are the original writes in the other datacenter,
+    /// unless the row has been created again or changed here since it was replicated.
     pub fn with_version(&self, row: CopiedRow) -> VersionedRow {
         let id = row.id();
         let epochs = &self.lines.of(id.family()).epochs;
@@ -282,7 +311,8 @@ impl CopyTables {
         self.deleted_intentions.contains_key(id)
     }
 
-    /// True if an intention was deleted here, and a source with this lineage may not know that.
+    /// True if the intention was deleted here, and the datacenter from which we replicate may not
+    /// have seen that deletion. `source` summarizes the writes that it has seen.
     pub fn has_unseen_deletion(&self, id: &IntentionId, source: &Lineage) -> bool {
         self.deleted_intentions.get(id).is_some_and(|deletion| {
             if deletion.is_own {
@@ -294,9 +324,11 @@ impl CopyTables {
         })
     }
 
-    /// True if the token is among those that were most recently deleted in this datacenter. The
-    /// lineage alone misses a revoked token that returns with another version, either from a backup
-    /// without lineage or from a datacenter that holds only some tokens.
+    /// True if the token is among those that were most recently deleted in this datacenter.
+    ///
+    /// Comparing version vectors is not enough to recognize a revoked token, because the token can
+    /// come back looking like a new write. It may come from a backup that stores no versions, or
+    /// from a datacenter that holds only some tokens.
     pub fn was_revoked(&self, id: &RowId) -> bool {
         self.revoked.has(id)
     }

@@ -10,10 +10,12 @@ use crate::level::LEVEL_COPIES;
 use crate::store::Writer;
 use crate::{Command, Event, Index, Outcome};
 
-/// How many purges are remembered. A copy that was cut off during more purges misses the oldest.
+/// How many purges of old KV values are remembered, so that replicating datacenters can repeat
+/// them. A datacenter that is disconnected during more purges than this misses the oldest.
 const PURGES_MAX: usize = 1024;
 
-/// Records the effects of an applied command on copied rows. Call this after every log entry.
+/// Updates the bookkeeping for replication between datacenters with the changes that `command` has
+/// made. Call this after applying each log entry.
 pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcome) {
     if !writer.tables.copies.has_begun() {
         begin_lineage(writer);
@@ -33,8 +35,9 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
         Arc::make_mut(&mut writer.tables.copies).erased_at = writer.index;
     }
 
-    // A stream records its own changes, and each datacenter removes expired tokens by itself, so
-    // neither kind of change is logged.
+    // Two kinds of change stay out of the list of local changes that other datacenters fetch.
+    // Replicated changes are recorded by the code that stores them. Expired tokens are removed by
+    // each datacenter on its own.
     let removes_expired = matches!(command, Command::Acl(AclCommand::RemoveExpired));
     let is_logged = match command {
         Command::Copies(command) => matches!(**command, CopyCommand::Adopt { .. }),
@@ -61,8 +64,8 @@ pub(crate) fn track(writer: &mut Writer<'_>, command: &Command, outcome: &Outcom
     }
 }
 
-/// Starts recording lineage once the cluster's level allows it. The first epoch starts at index
-/// zero, so it covers everything that was written before.
+/// Starts to track this datacenter's writes for replication, once all servers support that. The
+/// first tracked stretch of the log (epoch) starts at index zero, so it covers all older writes.
 fn begin_lineage(writer: &mut Writer<'_>) {
     let system = &writer.tables.system;
     if system.level < LEVEL_COPIES || system.cluster_id.is_nil() {
@@ -80,8 +83,8 @@ fn begin_lineage(writer: &mut Writer<'_>) {
     writer.events.push(Event::Copies);
 }
 
-/// Returns the changed rows that matter for copying: global ACL rows, configuration entries, and
-/// keys that are or were copied from a source.
+/// Returns the rows that `command` has changed and that matter for replication: global ACL objects,
+/// configuration entries, and keys that are or were replicated from another datacenter.
 fn changed_rows(writer: &mut Writer<'_>, command: &Command) -> Vec<RowId> {
     let mut ids = std::mem::take(&mut writer.global_rows);
     if matches!(command, Command::Entries(_) | Command::Copies(_)) {
@@ -117,8 +120,11 @@ fn note_revocation(tables: &mut CopyTables, id: &RowId, deleted_at: Option<Index
     }
 }
 
-/// Logs a local change of a row. Returns true if the datacenters that copy from this one must be
-/// woken, which is needed once for each entry. For keys, the events of the keys already do that.
+/// Records a local change of a row for replication. Returns true if the caller must wake the
+/// blocking queries of the datacenters that replicate from this one.
+///
+/// That is needed only for the first change in each Raft entry. It is never needed for keys,
+/// because the ordinary KV events already wake those queries.
 fn log_change(tables: &mut CopyTables, id: RowId, index: Index) -> bool {
     let stream = tables.streams.iter_mut().find(|(scope, _)| scope.has(&id));
     let is_copied = stream.is_some();

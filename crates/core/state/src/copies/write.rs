@@ -32,61 +32,75 @@ pub enum CopyCommand {
         primary: String,
     },
     Store(PlanPart),
-    /// Stores one token that the source had at the given position, unless the stream has already
-    /// passed that position.
+    /// Stores one ACL token that was fetched from the primary datacenter. The second field says how
+    /// far the primary's log had got at that time. The command does nothing if replication has
+    /// already passed that point, because the token may have been deleted since.
     Token(VersionedRow, EpochIndex),
-    /// Makes the owner of the rows take over a copy's rows and deletions as new writes of its own.
+    /// Stores rows and deletions that were made in a replicating datacenter as new local writes. It
+    /// is applied in the datacenter that is the authority for those rows, such as the primary.
     Adopt {
         put: Vec<CopiedRow>,
         delete: Vec<RowId>,
     },
-    /// Records that a client has deleted an intention that the owner lacks, but a copy may have.
+    /// Records that a client has deleted an intention that the primary datacenter does not have, so
+    /// that secondary datacenters that still have it delete it too.
     DeleteIntention(IntentionId),
-    /// A new leader begins its epoch.
+    /// A new leader's first write, which tags the log from `first_index` on with a random id (an
+    /// epoch). Unlike a Raft term, the id is not reused if the servers restart from old disk
+    /// images. So other datacenters can tell new writes from lost ones with the same indexes.
     BeginEpoch {
         random: u64,
         first_index: Index,
     },
 }
 
-/// Sets the ownership and the streams in one step, so that no write falls between two owners.
+/// Sets which datacenter is the primary, and what this datacenter replicates from where. Both
+/// change in one step, so that no write is applied while the two disagree.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct OwnershipUpdate {
-    /// The value of `CopyTables::reconciled_at` that this update was planned for.
+    /// The value of `CopyTables::reconciled_at` when this update was computed. The update is
+    /// ignored if that value has changed since.
     pub checked_at: Index,
     pub ownership: Option<Ownership>,
     pub streams: BTreeMap<CopyScope, StreamSettings>,
 }
 
-/// The part of a plan of changes that fits into one log entry. The first part is accepted only at
-/// the stream's present `revision`, and each later part only directly after its predecessor.
+/// One log entry's share of a list of changes that replication makes to the local rows.
+///
+/// The first part is accepted only if the rows have not changed since `revision`, at which the list
+/// was computed. Each later part is accepted only directly after its predecessor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct PlanPart {
     pub scope: CopyScope,
     pub revision: Index,
-    /// The random id of the plan.
+    /// A random id that all parts of one list of changes share.
     pub plan: u64,
     pub number: u64,
     pub changes: Vec<RowChange>,
     pub end: PartEnd,
 }
 
-/// Says what happens once a `PlanPart` is stored. Variants are appended, never reordered.
+/// A list of replicated changes is stored in parts, one per log entry. This says what happens once
+/// a part is stored. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum PartEnd {
-    /// The changes are staged, and take effect together with those of a later part.
+    /// The changes in this log entry are set aside, and take effect together with those of a later
+    /// entry.
     Hold,
-    /// The changes take effect. If no further part follows, the stream compares all rows again.
+    /// The changes take effect, but replication does not record its progress yet. If no `Finish`
+    /// follows, it fetches and compares all rows again.
     Apply,
-    /// The changes take effect, and the stream records how far it has followed its source.
+    /// The changes take effect, and this datacenter records how far it has replicated.
     Finish(CopyProgress),
 }
 
-/// What a stream knows once it has stored an answer of its source.
+/// The progress that a replicating datacenter records once it has stored all changes from one reply
+/// of the datacenter that it replicates from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct CopyProgress {
     pub cursor: Option<EpochIndex>,
-    /// The writes learned from the source, or `None` if the source shares no history with the copy.
+    /// Summarizes the writes that the answering datacenter has seen, which then count as seen here
+    /// too. It is `None` if the two datacenters have no past writes in common.
     pub learned: Option<Lineage>,
     pub upstream: Vec<String>,
 }
@@ -94,7 +108,8 @@ pub struct CopyProgress {
 /// Checks whether a caller other than a server may send this command.
 ///
 /// # Errors
-/// If the command is not an adoption, or the caller may not write every adopted row.
+/// If the command is not `CopyCommand::Adopt`, or if the caller lacks `operator:write` or write
+/// access to any row that the command stores or deletes.
 pub(crate) fn admit(permissions: &Permissions, command: &CopyCommand) -> Result<(), Denial> {
     let CopyCommand::Adopt { put, delete } = command else {
         return Err(Denial::ServersOnly);
@@ -181,8 +196,9 @@ fn set_ownership(writer: &mut Writer<'_>, update: &OwnershipUpdate) -> bool {
                 continue;
             }
             Some(_) => {}
-            // This datacenter owns these rows now, so its lineage must include the writes that it
-            // made to them while it was a copy.
+            // This datacenter stops replicating these rows and becomes the authority for them. From
+            // here on, the writes that it reports to other datacenters must include those that it
+            // made locally while it was replicating.
             None => {
                 tables.lines.of_mut(scope.family()).log.last = index;
                 tables.forget_conflicts(&scope);
@@ -225,7 +241,7 @@ fn store_part(writer: &mut Writer<'_>, part: &PlanPart) -> bool {
         return false;
     }
 
-    // The first part of a plan discards whatever an abandoned plan has staged.
+    // The first part of a new list of changes discards any parts of an unfinished earlier list.
     let mut staged = match tables(writer).staged.remove(scope) {
         Some(staged) if *number > 0 => staged,
         _ => Queue::default(),
@@ -274,8 +290,9 @@ fn store<'a>(
         change_row(writer, change);
     }
 
-    // If the ACL rows were marked as copies while no lineage is learned, this datacenter's own rows
-    // would be mistaken for rows that an earlier version of Tribune has copied.
+    // Mark the ACL tables as replicated only if the other datacenter has reported writes that it
+    // has seen. The mark without any recorded writes means that an older version of Tribune has
+    // replicated the tables, so this datacenter's own rows would be mistaken for replicated ones.
     let needs_lineage = writer.tables.system.level >= LEVEL_DELETIONS;
     let may_mark = learned.is_some_and(|lineage| !needs_lineage || !lineage.is_empty());
     if *scope == CopyScope::Access && may_mark {
@@ -295,8 +312,8 @@ fn store<'a>(
     if scope.family() == RowFamily::Keys {
         return;
     }
-    // The change log does not list copied changes, so any datacenter that copies from this one must
-    // compare all rows.
+    // The list of recent changes omits replicated ones, so mark it as incomplete. Any datacenter
+    // that replicates from this one then fetches all rows.
     if has_changed || before != tables.learned {
         tables.lines.of_mut(scope.family()).log.floor = index;
         writer.events.push(Event::Copies);
@@ -308,8 +325,9 @@ fn store_token(writer: &mut Writer<'_>, token: &VersionedRow, position: EpochInd
     let Some(stream) = tables(writer).streams.get_mut(&CopyScope::Access) else {
         return false;
     };
-    // The stream must already have copied the token's policies, and must not have passed the
-    // position, or it could have missed the deletion of the token.
+    // Replication must be under way, so that the token's policies are here already. It must not
+    // have passed `position`, the point in the primary's log at which the token was read.
+    // Otherwise, it may already have gone past a deletion of the token.
     let is_cursor_usable = stream
         .cursor
         .is_some_and(|cursor| cursor.epoch == position.epoch && cursor <= position);
@@ -364,8 +382,8 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
     };
 }
 
-/// Deletes `ids` and writes `rows` as changes of this datacenter. Deletions come first, because a
-/// row may take the name of a deleted one.
+/// Deletes `ids` and stores `rows` as ordinary local writes, not as replicated ones. Deletions come
+/// first, because a row may take the name of a deleted one.
 fn adopt(writer: &mut Writer<'_>, rows: &[CopiedRow], ids: &[RowId]) -> Result<(), Refusal> {
     for id in ids.iter().cloned().chain(rows.iter().map(CopiedRow::id)) {
         if let RowId::Key(key) = id {
@@ -376,8 +394,8 @@ fn adopt(writer: &mut Writer<'_>, rows: &[CopiedRow], ids: &[RowId]) -> Result<(
         delete(writer, id);
     }
 
-    // A name is not a conflict if its holder is rewritten later in this adoption. This lets two
-    // rows swap their names.
+    // An ACL object may take a name that is in use if the object with that name comes later in
+    // `rows`, and so is about to be overwritten. This lets two objects swap their names.
     let mut later: SortedSet<RowId> = rows.iter().map(CopiedRow::id).collect();
     for row in rows {
         later.remove(&row.id());
@@ -434,8 +452,8 @@ fn delete(writer: &mut Writer<'_>, id: &RowId) {
 
 fn write_entries(writer: &mut Writer<'_>, command: EntryCommand) {
     let checked_at = writer.tables.connect.mesh.entries.indexes.all;
-    // No lineage includes the deletions of a source without a shared history, so they count as
-    // this datacenter's own.
+    // If the other datacenter has no past writes in common with this one, its writes are not
+    // recorded as seen here. So its deletions of intentions are tracked as local ones.
     let stream = writer.tables.copies.streams.get(&CopyScope::Entries);
     let is_own = stream.is_some_and(|stream| stream.is_foreign);
     super::write_entries(

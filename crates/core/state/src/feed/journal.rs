@@ -22,7 +22,8 @@ use crate::table::Queue;
 /// share their memory with the state.
 pub const JOURNAL_BYTES_MAX: usize = 16 << 20;
 
-/// The number of changes at which a page is full. The journal grows and shrinks by whole pages.
+/// Recent row changes are stored in pages of at most this many changes. Memory is allocated and
+/// freed by whole pages.
 const PAGE_CHANGES: usize = 256;
 /// The size at which a page is full, even if it holds fewer than `PAGE_CHANGES` changes.
 const PAGE_BYTES: usize = 256 << 10;
@@ -32,10 +33,12 @@ pub(crate) struct FeedJournal {
     full_pages: Queue<Page>,
     last_page: Page,
     bytes: usize,
-    /// The journal contains every change after this index. `None` until the first entry is applied.
+    /// Every row change after this index is still stored here. `None` until the first log entry is
+    /// applied.
     floor: Option<Index>,
-    /// The index at which the journal last turned, which wakes all readers so that they move their
-    /// positions forward.
+    /// The index at which all subscribers were last woken, so that idle ones catch up before their
+    /// last index drops out of this buffer. That happens whenever the buffer is cleared, or half of
+    /// it has been filled with new changes.
     pub turned: Index,
     /// The index at which tombstones were last reaped. Reaping may raise the index of a prefix
     /// without changing any row.
@@ -44,15 +47,18 @@ pub(crate) struct FeedJournal {
     pub session_deletions: RecentDeletions,
 }
 
-/// A run of consecutive changes. Clones of a page share its slots, and `len` says how many of them
-/// belong to each clone. So adding a change does not copy a page that views still hold.
+/// A fixed-size block of consecutive row changes.
+///
+/// Clones of a page share the array `slots`, and each clone reads only the first `len` elements. So
+/// a change can be appended without copying the array, even while older read-only copies of the
+/// state still use it.
 #[derive(Clone, Debug, Default)]
 struct Page {
     slots: Arc<[OnceLock<Slot>]>,
     len: usize,
     bytes: usize,
-    /// A bit for each `RowClass` in the page, so that the reader of a quiet service can skip most
-    /// pages.
+    /// A bit set of the `RowClass` values that occur in `slots`. It lets a subscriber to a rarely
+    /// changing service skip most pages without looking at their changes.
     class_bits: [u64; 16],
 }
 
@@ -69,8 +75,9 @@ impl Page {
                 None => Some(slot),
             };
             let Some(refused) = refused else { break };
-            // Either the page is new and has no slots yet, or a clone of the store has already
-            // filled the next slot. In both cases, this page needs slots of its own.
+            // The write failed because `slots` is not allocated yet, or because a clone that shares
+            // the array has already filled the next element. In both cases, allocate a new array
+            // and copy our elements into it.
             let filled = self.slots.iter().take(self.len).cloned();
             self.slots = filled
                 .chain(repeat_with(OnceLock::new))
@@ -82,8 +89,8 @@ impl Page {
         self.bytes += bytes;
     }
 
-    /// False if the page certainly has no change of this class. Pages are only ever ruled out for
-    /// the instances of a single service.
+    /// False if this page certainly contains no change to the kind of row that `class` describes.
+    /// The result is always true unless `class` stands for one particular service.
     fn may_have(&self, class: RowClass) -> bool {
         if !matches!(class, RowClass::Instance(Some(_))) {
             return true;
@@ -107,22 +114,24 @@ impl Page {
     }
 }
 
-/// A change together with its class, which lets a reader skip thousands of changes of other topics
-/// without looking at their rows.
+/// A row change, with a small tag that says what kind of row it concerns. The tag lets a subscriber
+/// skip thousands of irrelevant changes without looking at their rows.
 #[derive(Clone, Debug)]
 struct Slot {
     class: RowClass,
     change: Change,
 }
 
-/// A coarse classification of rows and topics, which is cheap to compare.
+/// A small tag that says roughly what kind of row has changed, or what kind a subscriber wants.
+/// Comparing tags is a cheap way to rule out irrelevant changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RowClass {
     Key,
     Node,
     Check,
-    /// A service instance, with a hash of the service's name. `None` matches every service, and is
-    /// also used for an instance that has moved from one service to another.
+    /// A service instance, with a hash of the service's name. `None` stands for any service. It is
+    /// used for a subscription to all services, and for a change that moves an instance from one
+    /// service to another.
     Instance(Option<u16>),
     Mesh,
 }
@@ -153,8 +162,8 @@ impl RowClass {
         }
     }
 
-    /// Returns the index of the word and the bit mask for this class in [`Page::class_bits`].
-    /// Single services are spread over all words but the first.
+    /// Returns where this value's bit is in [`Page::class_bits`], as an array index and a mask. The
+    /// hashes of service names are spread over elements 1 to 15. All other values use element 0.
     fn bit_position(self) -> (usize, u64) {
         match self {
             RowClass::Instance(Some(hash)) => (1 + usize::from(hash / 64 % 15), 1 << (hash % 64)),
@@ -163,7 +172,7 @@ impl RowClass {
         }
     }
 
-    /// True if one row may belong to both classes.
+    /// True if one row can match both `self` and `other`. `Instance(None)` matches any service.
     fn overlaps(self, other: RowClass) -> bool {
         match (self, other) {
             (RowClass::Instance(None), RowClass::Instance(_))
@@ -182,14 +191,17 @@ fn hash_name(name: &str) -> u16 {
 }
 
 impl FeedJournal {
-    /// Starts the journal if it has not started yet. Call this before each log entry, with the
-    /// index of the previous entry.
+    /// Starts recording row changes, unless that has already started. Call this before applying
+    /// each log entry, with the index of the previous entry.
     pub fn begin(&mut self, index: Index) {
         self.floor.get_or_insert(index);
     }
 
-    /// Adds the changes of a log entry, and returns true if the journal has turned. `catalogs`
-    /// holds the catalog before and after the entry, if the entry may have changed it.
+    /// Records the row changes of a log entry. `catalogs` holds the catalog before and after the
+    /// entry, if the entry may have changed it.
+    ///
+    /// Returns true if all subscribers must be woken to catch up. That is the case if the buffer
+    /// was cleared, or if half of it has been filled since they were last woken.
     pub fn record(
         &mut self,
         index: Index,
@@ -205,8 +217,8 @@ impl FeedJournal {
             .into_iter()
             .flat_map(|catalogs| catalog_changes(catalogs, events));
 
-        // The journal cannot describe a reset, or an entry that would fill more than half of it.
-        // In those cases it is cleared.
+        // Clear the buffer of recent changes if the log entry has replaced the whole state, or if
+        // its changes would fill more than half of the buffer.
         let mut must_clear = events.contains(&Event::Reset);
         let mut entry_bytes = 0;
         for (place, [before, after]) in (0..).zip(key_rows.chain(catalog_rows).chain(mesh_rows)) {
@@ -239,7 +251,8 @@ impl FeedJournal {
         turns
     }
 
-    /// Forgets all changes up to `index`. This counts as a turn, which wakes all readers.
+    /// Forgets all changes up to `index`. It also sets `turned`, so that the blocking queries of
+    /// all subscribers return.
     pub fn clear(&mut self, index: Index) {
         let session_deletions = std::mem::take(&mut self.session_deletions);
         *self = FeedJournal {
@@ -254,7 +267,8 @@ impl FeedJournal {
         let before = change.before.as_ref().map(RowClass::of_row);
         let after = change.after.as_ref().map(RowClass::of_row);
         let class = match (before, after) {
-            // Only an instance that moves to another service changes its class.
+            // The old and new row differ in `RowClass` only if an instance has moved to another
+            // service. Tag that change as relevant to every service.
             (Some(before), Some(after)) if before != after => RowClass::Instance(None),
             (Some(class), _) | (None, Some(class)) => class,
             (None, None) => return,
@@ -279,8 +293,8 @@ impl FeedJournal {
         self.bytes
     }
 
-    /// True if the journal contains every change after `position`. `newest` is the index of the
-    /// present state, which is the only one that a journal without entries reaches.
+    /// True if every change after `position` is still stored here. `newest` is the index of the
+    /// present state. If recording has not started yet, `position` must be at least that index.
     pub fn reaches(&self, position: Position, newest: Index) -> bool {
         self.floor.unwrap_or(newest) <= position.whole_index()
     }

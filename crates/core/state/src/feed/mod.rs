@@ -31,22 +31,24 @@ use crate::ids::{Index, Key, NodeName, ServiceName};
 use crate::kv::{KvQuery, KvRow};
 use crate::query::Query;
 
-/// One read of the feed.
+/// A subscriber's request for the row changes that it has not received yet.
 #[derive(
     Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]
 pub struct FeedQuery {
-    /// The topics to follow. With no topics, the reader learns only of changes to its permissions.
+    /// The data to subscribe to, such as a service or a key prefix. If this is empty, the
+    /// subscriber learns only of changes to its ACL permissions.
     pub topics: Vec<FeedTopic>,
-    /// The position at which the reader stopped, or `None` to ask for a snapshot.
+    /// How far the subscriber has already received changes, or `None` to ask for all current rows.
     pub after: Option<Position>,
-    /// True if the reader is an agent's local view, which follows one topic. Such a reader also
-    /// gets the [`TopicIndex`], and gets the old row of a change only if the change removes it.
+    /// True if the subscriber is a client agent's cache of the one item in `topics`. The reply then
+    /// includes the [`TopicIndex`], and includes the old row of a change only if the change removes
+    /// that row.
     pub is_for_view: bool,
 }
 
-/// Which rows a reader follows. Names of nodes and services are in lower case. Variants are
-/// appended.
+/// Selects the rows whose changes a subscriber receives. Names of nodes and services are in lower
+/// case. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum FeedTopic {
     /// The instances of one service, with their nodes and checks.
@@ -66,7 +68,9 @@ pub enum FeedTopic {
 }
 
 impl FeedTopic {
-    /// Returns the topic whose rows suffice to answer `query`, and whose index is the query's.
+    /// Returns the subscription with which a cache can answer `query`, if there is one. The
+    /// subscription must deliver all rows that `query` needs, and must report the same
+    /// `X-Consul-Index` as `query` would.
     pub fn of(query: &Query) -> Option<FeedTopic> {
         match query {
             Query::Kv(KvQuery::Get(key)) => Some(FeedTopic::Key(key.clone())),
@@ -86,7 +90,7 @@ impl FeedTopic {
         }
     }
 
-    /// Returns a query whose answer contains all rows of this topic.
+    /// Returns a query whose result contains all rows that `self` subscribes to.
     pub fn query(&self) -> Query {
         match self {
             FeedTopic::Service(name) => Query::Catalog(CatalogQuery::service(name.clone())),
@@ -124,7 +128,7 @@ impl FeedTopic {
     }
 }
 
-/// One row that the feed delivers. Variants are appended, never reordered.
+/// One row that is sent to a subscriber to changes. Variants are appended, never reordered.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum Row {
     Key(Arc<KvRow>),
@@ -170,22 +174,25 @@ pub struct Change {
     pub after: Option<Row>,
 }
 
-/// The answer to a read of the feed. The changes of one index are never split between batches.
+/// The reply to a subscriber's request for row changes. The changes of one index are never split
+/// between two replies.
 #[derive(Clone, Debug, Default, Serialize, DeserializePositional)]
 pub struct Batch {
     /// The position from which the reader continues with its next read.
     pub end: Position,
-    /// When the token of the reader expires, in milliseconds since 1970.
+    /// When the subscriber's ACL token expires, in milliseconds since 1970.
     pub expires_ms: Option<u64>,
-    /// All rows as of `end`, which replace the reader's rows, and the reason for sending them.
+    /// If the subscriber must start over, this holds the reason and all current rows that it
+    /// subscribes to. They replace the rows that it has stored.
     pub snapshot: Option<(ResetCause, Vec<Row>)>,
     pub changes: Vec<Change>,
-    /// The index of the topic. Only a local view gets it, and only if it may have changed.
+    /// The index that a blocking query for the subscribed data would report. It is sent only to a
+    /// client agent's cache (`FeedQuery::is_for_view`), and only if it may have changed.
     pub topic_index: Option<TopicIndex>,
 }
 
 impl Batch {
-    /// True if the batch contains nothing, and only moves the reader's position forward.
+    /// True if this reply carries no data, and only tells the subscriber where to continue.
     pub fn is_empty(&self) -> bool {
         self.snapshot.is_none() && self.changes.is_empty() && self.topic_index.is_none()
     }
@@ -201,8 +208,9 @@ impl Batch {
             .chain(changed.flatten())
     }
 
-    /// True if the reader at this position must take the snapshot even if the snapshot has a lower
-    /// index, because the servers may have lost the writes that the reader has seen.
+    /// True if a subscriber that has read up to `reader` must accept the full set of rows in this
+    /// reply, even if they have a lower index than its own rows. That is the case when the servers
+    /// may have lost writes that the subscriber has seen.
     pub fn rewinds(&self, reader: Position) -> bool {
         match self.snapshot {
             Some((ResetCause::UnknownPosition, _)) => true,
@@ -211,14 +219,15 @@ impl Batch {
         }
     }
 
-    /// True if the reader was ahead of the server, which has only returned its position. Either the
-    /// server lags or the cluster has lost writes, and only the leader can tell which.
+    /// True if the subscriber asked for changes after an index that the server has not reached. The
+    /// server then sends no data, and echoes the subscriber's position. Either the server lags or
+    /// the cluster has lost writes, and only the leader can tell which.
     pub fn is_reader_ahead(&self, answer_index: Index) -> bool {
         self.snapshot.is_none() && answer_index > self.end.index
     }
 
-    /// Decides whether a reader at the position `reader` can use this batch, which was read from
-    /// the position `from`.
+    /// Decides whether this reply can be reused for a subscriber that has received all changes up
+    /// to `reader`. The reply was requested for the changes after `from`.
     pub fn fit(&self, from: Position, reader: Position) -> BatchReuse {
         let reader_has_first_change = self
             .changes
@@ -240,35 +249,40 @@ impl Batch {
     }
 }
 
-/// Says whether a batch that was read for one reader is of use to another reader.
+/// Says whether a batch of row changes that was fetched for one subscriber can be reused for
+/// another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchReuse {
-    /// The reader already has all changes in the batch.
+    /// The subscriber has already received all of these changes.
     Known,
-    /// The batch continues where the reader has stopped, so the reader can apply it.
+    /// The changes continue where the subscriber has stopped, so it can apply them.
     Next,
-    /// The batch does not fit the reader's position, so the reader needs a read of its own.
+    /// The changes do not continue where the subscriber has stopped, or were read from another
+    /// cluster or with other permissions. The subscriber must send a request of its own.
     Gap,
 }
 
-/// Why a reader gets a snapshot. Variants are appended.
+/// Why a subscriber is sent all current rows instead of only the changes. Variants are appended,
+/// never reordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum ResetCause {
-    /// The reader has not given a position.
+    /// This is the subscriber's first request, so it has named no index to continue from.
     Start,
-    /// The journal does not reach back to the reader's position, or the cluster has lost the state
-    /// at that position.
+    /// The server does not remember changes as far back as the subscriber's last index, or the
+    /// cluster has lost writes that the subscriber has seen.
     TooOld,
-    /// The reader's permissions have changed.
+    /// The subscriber's ACL permissions have changed since its last request.
     Permissions,
-    /// The reader's position is in another cluster, or is ahead of the leader.
+    /// The subscriber got its last index from another cluster, or that index is ahead of the
+    /// leader's.
     UnknownPosition,
 }
 
-/// The metadata of the answer that a query of a topic would get.
+/// The metadata that a client agent needs to answer blocking queries from its cached rows. It is
+/// what a server would report for the same query.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct TopicIndex {
     pub index: Index,
-    /// True if access control left rows out.
+    /// True if rows were left out of the query's result because the ACL token may not read them.
     pub is_filtered: bool,
 }

@@ -9,28 +9,32 @@ use tribune_positional::DeserializePositional;
 use super::Change;
 use crate::ids::Index;
 
-/// The point up to which a reader has received the changes in the feed.
+/// The point up to which a subscriber has received row changes, and from which it continues.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(from = "EncodedPosition", into = "EncodedPosition")]
 pub struct Position {
     pub index: Index,
-    /// The sequence number of the last change at `index` that the reader has received, or `None` if
-    /// it has received all changes at that index.
+    /// A write may change several rows at one index. This is the sequence number of the last of
+    /// those changes that the subscriber has received, or `None` if it has received them all.
     pub place: Option<u32>,
-    /// The cluster and permissions with which the reader got its rows, or `None` if the reader took
-    /// `index` from a read outside the feed.
+    /// The cluster from which the subscriber got its data, and its ACL permissions at that time. It
+    /// is `None` if the subscriber took `index` from an ordinary query.
     pub scope: Option<Scope>,
-    /// A hash of the epoch in which the server answered. It means nothing without a scope.
+    /// A hash that identifies the stretch of the Raft log in which the server answered. It changes
+    /// with each election, restore or recovery, which makes lost writes detectable. It is
+    /// meaningless if `scope` is `None`.
     pub epoch: u16,
 }
 
 impl Position {
-    /// Every server answers this position with a snapshot, because it is unknown.
+    /// An index that no server ever reaches. A subscriber that asks to continue from here is sent
+    /// all current rows.
     pub const UNKNOWN: Position = Position::at(Index(u64::MAX));
 
-    /// The position of a reader that knows only an index.
+    /// Creates a position from an index alone, such as that of an ordinary query. It does not
+    /// record the cluster or the ACL permissions with which the data was read.
     pub const fn at(index: Index) -> Position {
         Position {
             index,
@@ -65,8 +69,9 @@ pub struct Scope {
     pub permissions: u64,
 }
 
-/// A position as it is sent, saved and shown. Earlier versions of Tribune use the same form, and
-/// treat a position in another epoch as a position in another cluster.
+/// The form in which a `Position` is sent, saved and shown. Older versions of Tribune use the same
+/// form, but read the bits of `Position::epoch` as part of the cluster's id. So they take a change
+/// of that field for a change of cluster.
 #[derive(Serialize, DeserializePositional)]
 pub struct EncodedPosition {
     pub index: Index,
@@ -76,7 +81,8 @@ pub struct EncodedPosition {
 
 #[derive(Default, Serialize, DeserializePositional)]
 pub struct EncodedScope {
-    /// The high half is [`Scope::cluster`], and the low half is [`Position::epoch`].
+    /// Packs two 16-bit values: the start of the cluster's id ([`Scope::cluster`]) in the high
+    /// half, and the hash [`Position::epoch`] in the low half.
     pub origin: u32,
     pub permissions: u64,
 }

@@ -17,7 +17,8 @@ use crate::query::Body;
 use crate::view::View;
 use crate::watch::Topic;
 
-/// Returns the index and the batch that answer `query`, or `None` if a snapshot would be too large.
+/// Answers a subscriber's request for row changes, and returns the reply with its index. Returns
+/// `None` if the subscriber needs all current rows, and those are too large for one reply.
 pub(crate) fn answer(
     view: &View,
     query: &FeedQuery,
@@ -54,8 +55,9 @@ pub(crate) fn answer(
     let waking_index = Index(after.index.0.saturating_add(1));
     let may_be_same_cluster = |known: Scope| known.cluster == scope.cluster || cluster_id.is_nil();
     let cause = match after.scope {
-        // The reader is ahead, but this server may only be lagging. So the reader keeps its
-        // position, instead of being reset to this server's older state.
+        // The subscriber has seen a higher index than this server has, but this server may only be
+        // lagging. So the subscriber keeps its data and its index, instead of being reset to this
+        // server's older state.
         Some(known) if is_ahead && may_be_same_cluster(known) => {
             return Some((
                 waking_index,
@@ -72,7 +74,8 @@ pub(crate) fn answer(
         _ if view.journal().reaches(after, end.index) => {
             return Some(read.changes(after, batch));
         }
-        // The journal is too short, but no topic has changed, so no snapshot is needed.
+        // The server does not remember changes as far back as the subscriber's index. But none of
+        // the subscribed data has changed since then, so there is no need to resend all rows.
         _ if read.are_topics_unchanged(after.whole_index()) => {
             let topic_index = read.view_topic().map(|topic| read.index(topic));
             return Some((
@@ -89,8 +92,11 @@ pub(crate) fn answer(
     Some((index.max(waking_index), batch))
 }
 
-/// The newest index whose epoch is final. The empty entry of an election moves to the new epoch
-/// with the next entry, so a position at its index would then look like a lost write.
+/// Returns the newest index that can be given to a subscriber to continue from. That excludes a new
+/// leader's empty entry while it is the last one in the log.
+///
+/// A subscriber gets each index with an id for its stretch of the log (its epoch). The empty
+/// entry's id changes when the next entry is applied, which would later look like a lost write.
 fn settled_index(view: &View) -> Index {
     let is_last_empty = view
         .system()
@@ -100,20 +106,25 @@ fn settled_index(view: &View) -> Index {
     Index(view.index().0.saturating_sub(u64::from(is_last_empty)))
 }
 
-/// True if the present state follows from the state at `position`, with no write lost. A batch
-/// labels all its changes with the epoch of its end, so the position's epoch may have begun after
-/// the position's index.
+/// True if no write that a subscriber at `position` has seen was lost since.
+///
+/// `position.epoch` identifies the stretch of the log in which the server sent its reply. That
+/// stretch may have begun after `position.index`, so every stretch from that index on is tried.
 fn has_passed_through(view: &View, position: Position) -> bool {
     epoch_hashes(view, position.index).any(|epoch| epoch == position.epoch)
 }
 
-/// Returns the hashes of the epochs from `since` on, newest first. The first epoch of a cluster
-/// hashes to the number that earlier versions of Tribune put into all positions.
+/// Returns a 16-bit hash for each stretch of the log (epoch) from `since` on, newest first. Each
+/// election, restore or recovery begins a new stretch.
+///
+/// For compatibility, the cluster's first stretch hashes to the bits of the cluster id that older
+/// versions of Tribune send in place of this hash.
 fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
     let cluster_id = view.system().cluster_id;
     let [_, first_hash] = halves(cluster_id.as_fields().0);
     let (_, first_epoch) = cluster_id.as_u64_pair();
-    // A cluster that records no lineage yet is still in its first epoch.
+    // Until the cluster records where elections and restores fall in its log, the whole log counts
+    // as one stretch, whose id is `first_epoch`.
     let implied_epoch = if view.copies().has_begun() {
         None
     } else {
@@ -131,7 +142,8 @@ fn epoch_hashes(view: &View, since: Index) -> impl Iterator<Item = u16> {
         })
 }
 
-/// Returns the topics of blocking queries whose changes wake a reader of the feed.
+/// Returns the data that the server must watch while `query` blocks. A change to any of it wakes
+/// the subscriber.
 pub(crate) fn topics(view: &View, query: &FeedQuery) -> Vec<Topic> {
     let mut all: Vec<_> = query
         .topics
@@ -146,7 +158,8 @@ pub(crate) fn topics(view: &View, query: &FeedQuery) -> Vec<Topic> {
     all
 }
 
-/// One read of the feed: a query, the state that answers it, and the reader's permissions.
+/// A subscriber's request for row changes, with the state that answers it and the subscriber's ACL
+/// permissions.
 struct FeedRead<'a> {
     view: &'a View,
     query: &'a FeedQuery,
@@ -154,7 +167,8 @@ struct FeedRead<'a> {
 }
 
 impl FeedRead<'_> {
-    /// Returns the topic of a reader that is a local view. Only such a reader gets a `TopicIndex`.
+    /// If the subscriber is a client agent's cache, returns the one item that it subscribes to.
+    /// Other subscribers get no `TopicIndex` in their reply, so the result is `None` for them.
     fn view_topic(&self) -> Option<&FeedTopic> {
         if self.query.is_for_view {
             self.query.topics.first()
@@ -170,7 +184,8 @@ impl FeedRead<'_> {
             .all(|topic| self.index(topic).index <= since)
     }
 
-    /// Fills `batch` with all rows of the topics. A row that belongs to several appears only once.
+    /// Fills `batch` with all current rows that the query subscribes to. A row that matches several
+    /// of its subscriptions appears only once.
     fn snapshot(&self, cause: ResetCause, batch: Batch) -> Option<(Index, Batch)> {
         let topics = &self.query.topics;
         let mut rows = Vec::new();
@@ -200,22 +215,23 @@ impl FeedRead<'_> {
         ))
     }
 
-    /// Fills `batch` with the changes that the journal contains after the position `after`.
+    /// Fills `batch` with the recent changes to the subscribed rows that come after `after`.
     fn changes(&self, after: Position, batch: Batch) -> (Index, Batch) {
         let topics = &self.query.topics;
         let is_for_view = self.query.is_for_view;
         let journal = self.view.journal();
         let since = after.whole_index();
 
-        // Reaping tombstones may raise the index of a prefix to one that the reader has already
-        // passed, so a local view cannot rely on the indexes then.
+        // The shortcut below skips the reply if no index is above `since`. Reaping tombstones may
+        // raise the index of a prefix while leaving it at or below `since`. A client agent's cache
+        // must still learn that new index, so it cannot take the shortcut then.
         let is_reaped = is_for_view && journal.reaped > since;
         if !is_reaped && topics.iter().all(|topic| self.is_quiet(topic, since)) {
             return (journal.turned, batch);
         }
 
         let filter = RowFilter::new(self.permissions);
-        // A change counts here even if access control hides it from the reader.
+        // Set if any subscribed row has changed, even one that the ACL token may not read.
         let mut has_changed = false;
         let mut changes = Vec::new();
         for change in journal.after(after, topics) {
@@ -277,8 +293,11 @@ impl FeedRead<'_> {
             .is_some_and(|indexes| indexes.answer <= since)
     }
 
-    /// Hides the old values of a key whose history is off. Returns `None` if the change wrote a
-    /// value that is already outdated, since the batch also contains the later change.
+    /// Keeps old values from reaching a subscriber if the key is configured to keep no history. The
+    /// previous value is removed from `change`.
+    ///
+    /// Returns `None` if the value that `change` wrote has itself been overwritten or deleted. The
+    /// subscriber loses nothing, because the same reply contains the later change.
     fn without_old_value(&self, mut change: Change) -> Option<Change> {
         let history = self.view.history();
         if let Some(Row::Key(row)) = &change.after
@@ -297,13 +316,15 @@ impl FeedRead<'_> {
         Some(change)
     }
 
-    /// True if the index of a topic may have moved without a change of its rows.
+    /// True if the index that a blocking query for `topic` reports may have changed after `since`,
+    /// even though none of the rows in its result have.
     fn may_index_move_alone(&self, topic: &FeedTopic, since: Index) -> bool {
         let kv = self.view.kv();
         match topic {
             FeedTopic::Key(key) => kv.index > since && kv.get(key).is_none(),
             FeedTopic::Prefix(prefix) => {
-                // An empty prefix, or one without keys, may report the index of the whole table.
+                // A query for the empty prefix, or for a prefix without keys, may return the index
+                // of the whole KV table.
                 let may_have_table_index = prefix.is_empty() || kv.under(prefix).next().is_none();
                 let has_table_moved = may_have_table_index && kv.index > since;
                 self.view.journal().reaped > since || has_table_moved

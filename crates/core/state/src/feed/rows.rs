@@ -9,7 +9,8 @@ use crate::kv::{self, KvBody, KvQuery};
 use crate::query::{Body, Query};
 use crate::table::HotTable;
 
-/// The rows of one topic, in the same order as in the state. Clones share their memory.
+/// A subscriber's copy of the rows that it follows, such as the instances of one service. They are
+/// in the same order as on the servers. Clones share their memory.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "Vec<Row>", into = "Vec<Row>")]
 pub struct TopicRows {
@@ -35,8 +36,8 @@ impl TopicRows {
         self.rows.insert(id(&row), row)
     }
 
-    /// Answers a query of this topic from these rows. Returns `None` if that kind of query is not
-    /// supported.
+    /// Answers `query` from these rows, which must be the ones that the query reads. Returns `None`
+    /// if that kind of query is not supported.
     pub fn answer(&self, query: &Query) -> Option<Body> {
         let rows = || self.rows.values();
         let keys = rows().filter_map(|row| {
