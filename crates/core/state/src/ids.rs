@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 #[serde(transparent)]
 pub struct LogIndex(pub u64);
 
-/// The index that clients see: the log position plus the replicated `index_base`, below 2^53.
+/// The index that clients see, for example in `X-Consul-Index`. It is a position in the Raft log
+/// plus a cluster-wide offset (`index_base`). An index is always less than 2^53.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -32,10 +32,12 @@ pub enum Outcome {
 
 crate::codec::compile_once!(Outcome);
 
-/// Why a command was refused. Variants are only appended, never reordered. A released message is
-/// never reworded, because servers of different versions compare the hashes of refusals.
+/// Why a command was refused. New variants go at the end, because the order is part of the
+/// encoding. Never reword an error message once it has been released, because servers of different
+/// versions compare the hashes of these errors.
 ///
-/// Source: transcripts kv/errors, session/basic, catalog/basic for the texts behind them.
+/// Source: for the wording of the messages, Consul's recorded responses in kv/errors, session/basic
+/// and catalog/basic.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, DeserializePositional, thiserror::Error)]
 pub enum Refusal {
     /// A lock operation refers to a session that does not exist.
@@ -83,15 +85,16 @@ pub enum Refusal {
     /// The node's id or name is in use by another node.
     #[error("{0}")]
     NodeConflict(String),
-    /// The command needs a higher level than the cluster has.
+    /// The command needs a newer version of the log format than the cluster may write yet.
     #[error("the cluster's level {have} is below the command's level {need}")]
     Level {
-        /// The cluster's level.
+        /// The newest version of the log format that the cluster may write.
         have: u32,
-        /// The level the command needs.
+        /// The version of the log format that the command needs.
         need: u32,
     },
-    /// The command would raise the cluster's level to one that the leader cannot apply.
+    /// The command would upgrade the cluster to a version of the log format that the leader does
+    /// not support.
     #[error("the level cannot rise: {0}")]
     UnknownLevel(UnknownLevel),
     /// The write may be a duplicate of an earlier one whose result is no longer stored, so it was
@@ -106,7 +109,7 @@ pub enum Refusal {
     TooFewServers {
         /// The number of other voters that are running.
         running: u32,
-        /// The number of other voters.
+        /// The number of voters, not counting the server that wants to leave.
         voters: u32,
     },
     /// A restore failed without changing any data.
@@ -118,7 +121,8 @@ pub enum Refusal {
     /// ACLs are already bootstrapped: the first management token was created at this index.
     #[error("Permission denied: ACL bootstrap no longer allowed (reset index: {0})")]
     Bootstrapped(u64),
-    /// A push (a write of many keys) or an undo is not possible, for the given reason.
+    /// A bulk write of keys, or a reset of keys to earlier values, is not possible for the given
+    /// reason. Invalid writes of prepared queries are also refused with this variant.
     #[error("{0}")]
     Invalid(String),
     /// A push (a write of many keys) or an undo conflicts with another write.

@@ -12,18 +12,19 @@ use crate::view::View;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Seal {
-    /// The name of the service, in lower case.
+    /// The name of the service whose instances this statement describes, in lower case.
     pub service: ServiceName,
-    /// The index of a query answer that contains the sealed instances.
+    /// The index that a query for the service's instances returned when this statement was made.
     pub index: Index,
-    /// When the sealed instances were current, in milliseconds since 1970.
+    /// The time at which the list of instances was known to be current, in milliseconds since 1970.
     pub at_ms: u64,
     digest: [u8; 32],
 }
 
 impl Seal {
-    /// Seals the present instances of a service. Returns `None` if they have too many checks to fit
-    /// into an answer.
+    /// Records a digest of a service's current instances, against which a copy of the list can
+    /// later be verified. Returns `None` if the instances have too many checks to fit into a query
+    /// result.
     pub fn of(view: &View, service: &ServiceName, at_ms: u64) -> Option<Seal> {
         let answer = view.answer(
             &FeedTopic::Service(service.clone()).query(),
@@ -38,7 +39,8 @@ impl Seal {
         })
     }
 
-    /// True if `rows` are exactly the instances of `service` that this seal was made for.
+    /// Returns true if the name `service` and the instances in `rows` match the name and the digest
+    /// that are recorded in `self`.
     pub fn covers(&self, service: &ServiceName, rows: &[Row]) -> bool {
         self.service == service.folded() && self.digest == digest(&rows)
     }

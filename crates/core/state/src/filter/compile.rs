@@ -26,8 +26,8 @@ pub(super) enum Program {
 }
 
 impl Program {
-    /// Returns the only values that the string field at `path` can have in a matching row, or
-    /// `None` if the program does not restrict the field to a fixed list.
+    /// Returns the only values that the string field at `path` can have in a row that passes this
+    /// filter. Returns `None` if the filter does not restrict the field to a fixed list.
     pub fn possible_values(&self, path: &[&str]) -> Option<Vec<String>> {
         match self {
             Program::Or(parts) => {
@@ -65,11 +65,12 @@ pub(super) enum Step {
     Field(&'static str),
     /// Selects the entry of a map with this key.
     Key(String),
-    /// Selects every element of a list. The test passes if it passes for any of them.
+    /// Selects every element of a list. The filter's comparison is true if it is true for any
+    /// element.
     Each,
 }
 
-/// The condition that a test checks on the selected value.
+/// The condition that one comparison in a filter applies to a field, such as `== "prod"`.
 #[derive(Debug)]
 pub(super) enum Check {
     EqualText(String),

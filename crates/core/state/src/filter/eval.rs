@@ -14,8 +14,11 @@ use super::compile::{Check, Program, Step};
 use super::pattern::Budget;
 use crate::shared_strings::OTHER_FIELDS;
 
-/// Evaluates a compiled filter. `row` returns the row to test, given the number of steps in the
-/// selector of a test.
+/// Returns true if a row passes the compiled filter `program`.
+///
+/// For each comparison, `row` is called with the length of the field's path (2 for `Meta.env`), and
+/// returns the row to examine. This lets the caller supply different data for a whole map than for
+/// one of its entries.
 pub(super) fn matches<'a, R: Serialize + ?Sized + 'a>(
     program: &Program,
     row: &impl Fn(usize) -> &'a R,
@@ -56,12 +59,13 @@ enum Test<'a> {
     Check(&'a Check),
     /// Tests whether the value is exactly this string. It is used for list elements and map keys.
     Is(&'a str),
-    /// The value is a string of JSON, and the check applies to a value inside that JSON.
+    /// Parses a string field as JSON, follows the rest of the selector inside it, and applies this
+    /// condition to the value found there.
     Json(&'a Check),
 }
 
-/// The result of a test that is decided before the end of a row. It is returned as an error,
-/// because only an error makes serde stop serialising.
+/// The result of a filter's comparison, when it is known before serde has visited all fields of the
+/// row. It is returned as an error, because only an error makes serde stop serialising.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct EarlyAnswer(bool);
@@ -82,7 +86,8 @@ impl<'a> ValueTest<'a> {
         ValueTest { steps, ..self }.evaluate(value)
     }
 
-    /// Takes steps out of the budget. If the budget is exceeded, the test ends early as false.
+    /// Counts `steps` units of work against the limit on how much filtering one query may do. If
+    /// the limit is exceeded, the current comparison ends early as false.
     fn spend(&self, steps: usize) -> Result<(), EarlyAnswer> {
         let steps = u64::try_from(steps).unwrap_or(u64::MAX);
         if self.budget.spend(steps) {
@@ -96,8 +101,8 @@ impl<'a> ValueTest<'a> {
         Ok(holds != self.negated)
     }
 
-    /// Returns the result of the test if the selected value does not exist, or if no element of a
-    /// list or map has decided it.
+    /// Returns the result of this comparison when nothing was found: either the selected value does
+    /// not exist, or a whole list or map was searched without a hit.
     fn result_if_absent(self) -> bool {
         if matches!(self.steps, [Step::Each, ..]) {
             return false;
@@ -136,7 +141,8 @@ impl<'a> ValueTest<'a> {
         }
     }
 
-    /// Evaluates the test by following the steps through parsed JSON.
+    /// Follows the rest of the selector's path through parsed JSON, and evaluates the comparison on
+    /// the value at its end.
     fn evaluate_json(self, json: &Json) -> bool {
         let Some((step, rest)) = self.steps.split_first() else {
             return self.evaluate(json);
@@ -167,7 +173,8 @@ impl<'a> ValueTest<'a> {
         )
     }
 
-    /// Starts to visit a list, map or struct, and pays for its elements out of the budget.
+    /// Starts to visit a list, map or struct. Its elements count against the limit on how much
+    /// filtering work one query may do.
     fn enter_container(self, elements: Option<usize>) -> Result<Container<'a>, EarlyAnswer> {
         self.spend(1 + elements.unwrap_or_default())?;
         Ok(Container {
@@ -185,7 +192,8 @@ macro_rules! numbers {
     )*};
 }
 
-/// Implements the `Serializer` methods for types that no selector can reach.
+/// Implements the `Serializer` methods for types that no filterable field has, such as floats and
+/// tuples. A comparison with a value of these types is false, unless it is negated.
 macro_rules! not_in_rows {
     ($($method:ident($($argument:ty),*) -> $answer:ty),*) => {$(
         fn $method(self, $(_: $argument),*) -> Result<$answer, EarlyAnswer> {
@@ -305,7 +313,8 @@ impl<'a> Serializer for ValueTest<'a> {
     );
 }
 
-/// The state of a test while serde visits the elements of a list, a map or a struct.
+/// The state of one comparison of a filter while serde visits the elements of a list, map or
+/// struct.
 struct Container<'a> {
     test: ValueTest<'a>,
     /// True if the map key that was visited last is the one that the selector asks for.
@@ -395,7 +404,8 @@ impl ser::SerializeStruct for Container<'_> {
             ([Step::Field(wanted), rest @ ..], _) if *wanted == name => {
                 Err(EarlyAnswer(self.test.evaluate_nested(rest, value)))
             }
-            // No regular field has matched, so the selected field can only be in the row's JSON.
+            // A row keeps its remaining fields as a JSON string, which is serialised last. No
+            // earlier field had the wanted name, so look for it in that JSON.
             (_, Test::Check(check)) if name == OTHER_FIELDS => {
                 let test = ValueTest {
                     test: Test::Json(check),

@@ -13,7 +13,8 @@ use tribune_sorted::SortedMap;
 use super::pattern::{depth_max, source_of, to_filter_error};
 use super::{FILTER_REGEX_BYTES_MAX, FilterError};
 
-/// The maximum number of groups that capture in one run of the expression.
+/// The maximum number of capture groups that are extracted each time a regular expression is run.
+/// Larger expressions are run several times, to limit memory use.
 const BATCH_GROUPS: usize = 64;
 
 /// The capture groups of one regular expression in one string. Matching is not limited by a
@@ -22,10 +23,11 @@ pub struct Groups<'a> {
     source: String,
     text: &'a str,
     /// The byte ranges of `source` that open each group, such as `(` or `(?P<name>`. The list is
-    /// empty if all groups fit into one batch.
+    /// empty if there are at most `BATCH_GROUPS` groups, because one run then captures them all.
     openings: Vec<Range<usize>>,
-    /// The captures of each batch that has run: the whole match, followed by the batch's groups.
-    /// The list is empty if the expression did not match.
+    /// The captures found so far. Groups are extracted in batches of `BATCH_GROUPS`, and the key is
+    /// the batch's number. Each list holds the whole match followed by the batch's groups, or is
+    /// empty if the expression did not match.
     batches: SortedMap<usize, Vec<&'a str>>,
 }
 
@@ -61,8 +63,9 @@ impl<'a> Groups<'a> {
         let batch = number.saturating_sub(1) / BATCH_GROUPS;
         let skipped = batch * BATCH_GROUPS;
         if skipped < self.openings.len() && !self.batches.contains_key(&batch) {
-            // The size limit is higher here, because alternatives that lose their capturing groups
-            // are compiled in a different form, which may be larger.
+            // Allow three times the size limit that `new` has checked. `source_for` makes most
+            // groups non-capturing, and an alternation (`a|b`) without captures is compiled in a
+            // different form, which may be larger.
             let regex = compile(&self.source_for(batch), 3 * FILTER_REGEX_BYTES_MAX);
             let regex = regex.map_err(|error| to_filter_error(&self.source, &error))?;
             self.batches.insert(batch, captures(&regex, self.text));
@@ -74,7 +77,8 @@ impl<'a> Groups<'a> {
         Ok(found.copied().unwrap_or_default())
     }
 
-    /// Rewrites the expression so that only the groups of one batch capture.
+    /// Rewrites the regular expression so that at most `BATCH_GROUPS` groups remain capturing,
+    /// starting at position `batch * BATCH_GROUPS`. All other groups become `(?:...)`.
     fn source_for(&self, batch: usize) -> String {
         let mut source = String::new();
         let mut copied = 0;

@@ -34,8 +34,8 @@ use self::parse::Expression;
 pub use self::pattern::{Budget, Pattern};
 use crate::table::compare_by_key;
 
-/// A filter that has been parsed and checked against a model. Cloning it copies one pointer. Two
-/// filters are equal if their source strings and models are equal.
+/// A `filter=` expression that has been parsed and checked against the fields of one row type.
+/// Cloning it copies one pointer. Two filters are equal if they have the same text and row type.
 #[derive(Clone)]
 pub struct Filter(Arc<Inner>);
 
@@ -98,14 +98,17 @@ impl Filter {
         *self.0.program() = None;
     }
 
-    /// Returns true if a row of the filter's model matches. Once the budget is exceeded, no row
-    /// matches.
+    /// Returns true if `row` passes the filter. The row must be of the type that the filter was
+    /// compiled for. `budget` limits the filtering work of one query, and once it is exceeded, no
+    /// row passes.
     pub fn matches(&self, row: &impl Serialize, budget: &Budget) -> bool {
         self.matches_by_depth(|_| row, budget)
     }
 
-    /// Works like `matches`, but calls `row` for each test to choose the row to evaluate. The
-    /// argument of `row` is the number of steps in the test's selector.
+    /// Works like `matches`, but calls `row` before each comparison to get the data to examine. The
+    /// argument is the length of the field's path: 1 for `value`, and 2 for `value.name`. ACL
+    /// binding rules use this to treat a missing claim as absent in `name in value`, but as empty
+    /// in `value.name`.
     pub fn matches_by_depth<'a, R: Serialize + 'a>(
         &self,
         row: impl Fn(usize) -> &'a R,
@@ -123,8 +126,8 @@ impl Filter {
 }
 
 impl Inner {
-    /// Returns the program, and compiles it again if it was unloaded. That cannot fail in practice,
-    /// because the same filter compiled before.
+    /// Returns the compiled filter, and compiles it again if `Filter::unload` has freed it.
+    /// Compiling cannot fail in practice, because the same text has compiled before.
     fn loaded(&self) -> Option<Arc<compile::Program>> {
         let mut compiled = self.program();
         if compiled.is_none() {
@@ -145,7 +148,7 @@ fn parse_and_compile(
     compile::compile(&parse::parse(text)?, model).map(Arc::new)
 }
 
-/// A filter is serialised as the name of its model, followed by its source string.
+/// A filter is serialised as the name of the row type that it applies to, followed by its text.
 impl Serialize for Filter {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.key().serialize(serializer)

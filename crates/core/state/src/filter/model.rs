@@ -15,7 +15,8 @@ use tribune_api::schema::{Field, Schema};
 /// Describes the fields of one kind of row, which a filter can select.
 #[derive(Debug)]
 pub struct Model {
-    /// A unique name, which tells apart filters with the same text but different models.
+    /// A unique name for this kind of row. It distinguishes filters that have the same text but
+    /// apply to different kinds of rows.
     pub name: &'static str,
     /// The fields of the API type.
     pub schema: LazyLock<Schema>,
@@ -23,19 +24,21 @@ pub struct Model {
     pub(super) path: fn(&'static str) -> Vec<&'static str>,
 }
 
-/// The model of a node, for the endpoint `catalog/nodes`.
+/// The fields of a node that a filter can use, for the endpoint `catalog/nodes`.
 pub static NODE: Model = Model::new::<Node>("node", same_path);
-/// The model of a service on a node, for `catalog/node`, `catalog/node-services` and
-/// `agent/services`.
+/// The fields of a node's service that a filter can use, for `catalog/node`,
+/// `catalog/node-services` and `agent/services`.
 pub static NODE_SERVICE: Model = Model::new::<NodeService>("node service", same_path);
-/// The model of a check, for `health/node`, `health/checks`, `health/state` and `agent/checks`.
+/// The fields of a health check that a filter can use, for `health/node`, `health/checks`,
+/// `health/state` and `agent/checks`.
 pub static CHECK: Model = Model::new::<HealthCheck>("check", same_path);
-/// The model of an instance with its node and checks, for `health/service` and
-/// `internal/ui/services`.
+/// The fields that a filter can use on a service instance with its node and checks, for
+/// `health/service` and `internal/ui/services`.
 pub static INSTANCE: Model = Model::new::<CheckServiceNode>("instance", same_path);
-/// The model of an instance and its node as one flat object, for `catalog/service`,
-/// `catalog/connect` and `catalog/services`. It is evaluated on the same rows as [`INSTANCE`], so
-/// each flat field is mapped to its nested path.
+/// The fields that a filter can use for `catalog/service`, `catalog/connect` and
+/// `catalog/services`. These endpoints show an instance and its node as one flat object. The filter
+/// runs on the same nested rows as for [`INSTANCE`], so each flat field is mapped to its nested
+/// path.
 pub static SERVICE_NODE: Model = Model::new::<ServiceNode>("service node", |name| match name {
     "NodeMeta" => vec!["Node", "Meta"],
     "ServiceName" => vec!["Service", "Service"],
@@ -52,7 +55,8 @@ pub static NODE_INFO: Model = Model::new::<internal::NodeInfo>("node info", |nam
 /// The model of a member of the gossip pool, for `agent/members`.
 pub static MEMBER: Model = Model::new::<Member>("member", same_path);
 
-/// All models, so that a deserialised filter can find its model by name.
+/// Every kind of row that can be filtered. A serialised filter names its kind of row, and
+/// deserialisation looks that name up here.
 pub(super) static MODELS: [&Model; 7] = [
     &NODE,
     &NODE_SERVICE,

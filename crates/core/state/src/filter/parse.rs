@@ -7,7 +7,7 @@
 use super::scan::{Class, Scanner};
 use super::{FILTER_BYTES_MAX, FILTER_DEPTH_MAX, FILTER_TESTS_MAX, FilterError};
 
-/// The syntax tree of a filter, before it is checked against a model.
+/// The syntax tree of a filter, before its field names and types have been checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Expression {
     Or(Vec<Expression>),
@@ -26,7 +26,8 @@ pub(super) struct Test {
     pub value: String,
 }
 
-/// The operator of a comparison, without its negation.
+/// The operator of a comparison. `!=`, `not in` and the other negative forms use the same variants,
+/// with `Test::negated` set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Operator {
     Equal,

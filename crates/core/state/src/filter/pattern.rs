@@ -51,7 +51,8 @@ impl Budget {
         !self.is_exceeded()
     }
 
-    /// Returns true if the read has asked for more steps than it had. Its result is then invalid.
+    /// Returns true if the query needed more filtering work than its limit allows. Some rows may
+    /// then have been rejected unchecked, so the query's result is invalid.
     pub fn is_exceeded(&self) -> bool {
         self.is_exceeded.get()
     }
@@ -116,8 +117,9 @@ impl Pattern {
         FIXED_BYTES + bytes.min(3 * FILTER_REGEX_BYTES_MAX)
     }
 
-    /// Returns true if the pattern matches anywhere in `text`. Returns false without trying if the
-    /// match would exceed the budget.
+    /// Returns true if the pattern matches anywhere in `text`. The estimated cost is subtracted
+    /// from `budget`, the work that the query may still do. If too little is left, this returns
+    /// false without searching.
     pub fn is_match(&self, text: &str, budget: &Budget) -> bool {
         let bytes = u64::try_from(text.len())
             .unwrap_or(u64::MAX)

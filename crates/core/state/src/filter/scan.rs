@@ -16,8 +16,8 @@ pub(super) struct Scanner<'a> {
     errors: Vec<String>,
 }
 
-/// A terminal that an error message lists as expected. A character class is identified by the way
-/// that messages display it.
+/// A token that a syntax error lists after "expected:". For a character class, this stores the text
+/// to print, such as `[0-9]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ExpectedPart {
     Word(&'static str),
@@ -154,7 +154,7 @@ impl<'a> Scanner<'a> {
             match expected {
                 ExpectedPart::Word(text) => shown.push(format!("{text:?}")),
                 ExpectedPart::Class(class) => shown.push((*class).to_owned()),
-                // The end of the text is listed last, after the other terminals have been sorted.
+                // `EOF` comes last in the message, so it is added below, after sorting.
                 ExpectedPart::End => {}
             }
         }

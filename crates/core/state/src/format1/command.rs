@@ -14,7 +14,7 @@ use crate::session::{Behavior, SessionCommand, SessionCreate};
 use crate::system::SystemCommand;
 use crate::txn::{KvOp, MissingKv, TxnCommand, TxnOp, Verb};
 
-/// A write, as format 1 stored it in the log.
+/// A write command in the oldest log format (version 1), which is only read and converted.
 #[derive(DeserializePositional)]
 pub(super) enum Command {
     Kv(KvCommand),

@@ -17,10 +17,16 @@ use crate::system::System;
 
 #[derive(DeserializePositional)]
 enum Record {
-    /// The position of the last entry, the chain hash after it, and the number of records.
+    /// The log position of the last applied entry, the running hash of all entries up to it, and
+    /// the number of records in the snapshot.
     Header(LogIndex, u64, u64),
-    /// The cluster's id, its level, its `index_base`, the index of the last change to these
-    /// settings, and the cluster's time in milliseconds.
+    /// The cluster-wide settings, in this order:
+    ///
+    /// 1. the cluster's id
+    /// 2. the newest version of the log format that the cluster may write
+    /// 3. the offset from log positions to the indexes that clients see (`index_base`)
+    /// 4. the index of the last change to these settings
+    /// 5. the cluster's time in milliseconds
     System(uuid::Uuid, u32, u64, Index, u64),
     Indexes(OldIndexes),
     Kv(Kv),

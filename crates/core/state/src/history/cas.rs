@@ -6,7 +6,8 @@ use crate::outcome::Refusal;
 use crate::store::Tables;
 
 /// Returns each key of `target` with the index of its last change. A key may appear more than once.
-/// The history is included because it knows of deletions whose tombstones have been reaped.
+/// Besides current rows and tombstones, this reads the log of past KV changes (`tables.history`),
+/// which still records deletions after their tombstones have been reaped.
 pub(crate) fn last_changes<'a>(
     target: &'a KeyOrPrefix,
     tables: &'a Tables,

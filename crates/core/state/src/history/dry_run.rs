@@ -10,7 +10,8 @@ use crate::level::LEVEL_SAFETY;
 use crate::store::{Tables, Writer};
 use crate::{Index, Key, Outcome, Refusal, push};
 
-/// An undo or a push to try out as a dry run. Variants are appended, never reordered.
+/// A KV operation to simulate: an undo (resetting keys to earlier values) or a push (writing many
+/// keys at one index). New variants go at the end, because the order is part of the encoding.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum DryRunRequest {
     Undo {
@@ -18,7 +19,8 @@ pub enum DryRunRequest {
         index: Option<Index>,
         cas: Option<Index>,
     },
-    /// Checks whether a push is allowed. Its edits are left out, as they may not fit into a query.
+    /// Checks whether a bulk write of keys under `prefix` would be allowed. The keys and values to
+    /// write are left out, because they may be too large for a query.
     Push { prefix: Key, cas: Option<Index> },
 }
 

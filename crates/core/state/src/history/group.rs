@@ -15,18 +15,20 @@ use super::rows::{Change, PreviousState, Rule};
 use crate::ids::Index;
 use crate::kv::KvRow;
 
-/// The fixed overhead that each key counts against the history's size limit, in addition to its
-/// name and its changes.
+/// The estimated overhead of tracking one key. It is added to the size of the key's name and
+/// changes when the KV history's size limit is checked.
 const KEY_BYTES: u64 = 96;
 
 /// The histories of the keys that one rule covers.
 #[derive(Clone, Debug)]
 pub(super) struct Group {
     pub rule: Rule,
-    /// The size of all histories in this group, as counted against the rule's limit.
+    /// The total size of the changes recorded for these keys. It is compared with
+    /// `rule.limits.bytes`.
     pub bytes: u64,
     changed: OldestFirst<ChangeList>,
-    /// The rows of the keys that were written only once, whose creation note is their history.
+    /// The rows of keys that were written only once. They need no list of changes, because each row
+    /// stores the time and the author of its own creation.
     created: OldestFirst<KvRow>,
 }
 
@@ -105,7 +107,8 @@ impl Group {
         changed.into_iter().chain(created).min()
     }
 
-    /// Returns the row of the group's oldest key, if that key was written only once.
+    /// Finds the key with the oldest recorded change in `self`, and returns its row if the key was
+    /// written only once.
     pub fn oldest_created(&self) -> Option<Arc<KvRow>> {
         let (age, row) = self.created.first()?;
         if Some(age) == self.oldest() {
@@ -160,7 +163,8 @@ fn history_bytes(key: &[u8], changes: &[Change]) -> u64 {
     KEY_BYTES + key.len() as u64 + changes.iter().map(Change::bytes).sum::<u64>()
 }
 
-/// Expands the creation note in a row into the history that it represents.
+/// Builds the history of a key that was written only once, from the creation time and author that
+/// are stored in its row.
 pub(super) fn creation_of(row: &KvRow) -> KeyHistory<'_> {
     KeyHistory {
         key: row.key(),

@@ -9,11 +9,12 @@ use std::sync::Arc;
 use crate::ids::Index;
 use crate::table::{Order, RowSet, section};
 
-/// The sort key of a key's history: the date and index of its oldest change, and its name. A
-/// smaller value is older.
+/// The value by which KV keys are sorted when old changes must be dropped: the date and index of a
+/// key's oldest recorded change, then the key's name. A smaller value is older.
 pub(super) type Age<'a> = (u64, Index, &'a [u8]);
 
-/// Implemented by both forms of a key's history, so that either can be sorted by its `Age`.
+/// Lets the recorded changes of a KV key be sorted by `Age`. It is implemented by `ChangeList`, and
+/// by `KvRow` for keys that were written only once and thus have no list.
 pub(super) trait HasAge: Clone + Debug {
     fn age(&self) -> Age<'_>;
 }
@@ -30,7 +31,8 @@ impl<T: HasAge> OldestFirst<T> {
         OldestFirst::ByDate(RowSet::new())
     }
 
-    /// Sorts the histories by index from now on.
+    /// Switches this set from sorting keys by the date of their oldest recorded change to sorting
+    /// them by the index of that change.
     pub fn order_by_index(&mut self) {
         let OldestFirst::ByDate(by_date) = self else {
             return;
@@ -42,7 +44,8 @@ impl<T: HasAge> OldestFirst<T> {
         *self = OldestFirst::ByIndex(by_index);
     }
 
-    /// Returns the oldest history and its sort key. When sorted by index, the key's date is 0.
+    /// Returns the element with the oldest recorded change, and its `Age`. If the set is sorted by
+    /// index, the date in the returned `Age` is 0.
     pub fn first(&self) -> Option<(Age<'_>, &Arc<T>)> {
         match self {
             OldestFirst::ByDate(rows) => rows.first().map(|row| (row.age(), row)),
@@ -64,7 +67,7 @@ impl<T: HasAge> OldestFirst<T> {
         };
     }
 
-    /// Removes a history, and returns true if the set contained it.
+    /// Removes `row`, and returns true if it was in the set.
     pub fn remove(&mut self, row: &T) -> bool {
         let count = self.count();
         match self {

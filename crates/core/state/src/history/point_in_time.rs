@@ -61,7 +61,8 @@ pub(super) fn diff(
     let mut differences = Vec::new();
     for name in keys {
         let key = Key::from(*name);
-        // A key that has not changed after an index had its present row at that index.
+        // A key that is missing from `earlier` or `later` has not changed since the index in
+        // question, so its current row is used.
         let present = || tables.kv.get(&key).cloned();
         let before = earlier.get(name).cloned().unwrap_or_else(present);
         let after = later.get(name).cloned().unwrap_or_else(present);
@@ -121,8 +122,8 @@ fn changed_after<'a>(
         floor,
     };
     let mut changed = SortedMap::new();
-    // True once the state of some key at `index` is known. For a single key, that is enough even
-    // below the floor.
+    // Becomes true once the state of some key at `index` is known. A query for a single key can
+    // then be answered, even if other changes from that time have been dropped.
     let mut is_proven = false;
     for found in history.of(kv, target).filter(|found| is_visible(found.key)) {
         let next = found.changes.iter().find(|change| change.index > index);
@@ -154,7 +155,8 @@ fn changed_after<'a>(
     is_proven |= kv
         .get(&target.key)
         .is_some_and(|row| row.modify_index <= index);
-    // A key that was deleted below the floor may have been dropped from the history altogether.
+    // The history is complete only after the index `floor`. A key that was deleted before then may
+    // have left no trace, so the result for an older index could lack keys.
     let may_miss_keys = target.is_prefix || !is_proven;
     if index < floor && may_miss_keys {
         return Err(too_old());
@@ -162,7 +164,8 @@ fn changed_after<'a>(
     Ok(changed)
 }
 
-/// Returns the index after which the history knows of every changed key of `target`.
+/// Returns the index after which the KV history is complete for `target`. Every key of `target`
+/// that changed after this index still has at least its last change recorded.
 fn floor_of(history: &HistoryTables, target: &KeyOrPrefix) -> Index {
     let rules = history.groups.iter().map(|group| &group.rule);
     let below = rules.filter(|rule| target.has(&rule.prefix.0) && rule.limits.changes > 0);

@@ -25,8 +25,8 @@ pub enum HistoryQuery {
     },
     /// Returns the rows of the target as they were at an index.
     At(KeyOrPrefix, Index),
-    /// Returns the keys that differ between two indexes. `from` defaults to just before the last
-    /// change, and `to` defaults to the present.
+    /// Returns the keys of `target` that differ between the indexes `from` and `to`. By default,
+    /// `from` is just before the newest change to any of these keys, and `to` is the present.
     Diff {
         target: KeyOrPrefix,
         from: Option<Index>,
@@ -36,7 +36,8 @@ pub enum HistoryQuery {
     Rules,
     /// Returns what a write of keys would change, without applying it.
     DryRun(KvCommand),
-    /// Checks an undo or a push without applying it, and returns what the undo would change.
+    /// Checks whether an undo (a reset of keys to earlier values) or a push (a bulk write) would be
+    /// allowed, without applying it. For an undo, it also returns the keys that would change.
     Trial(DryRunRequest),
     /// Returns at most `limit` versions with an index above `after`, newest first.
     VersionsAfter {
@@ -45,8 +46,9 @@ pub enum HistoryQuery {
         limit: usize,
         has_values: bool,
     },
-    /// Returns the keys that were deleted after a recent index because their session ended. This
-    /// includes keys whose history is off.
+    /// Returns the keys that were deleted after the index `after` because the session that locked
+    /// them ended. Only recent deletions are remembered. This works even for keys whose changes are
+    /// otherwise not recorded.
     SessionDeletions { after: Index, cause: EndCause },
 }
 
@@ -55,9 +57,11 @@ pub enum HistoryBody {
     Versions(Vec<Version>),
     /// The error says why the history cannot answer.
     Rows(Result<Vec<Arc<KvRow>>, String>),
-    /// For a dry run, the error says why the write would not happen.
+    /// The keys that differ, in reply to `HistoryQuery::Diff` or `HistoryQuery::DryRun`. For a dry
+    /// run, the error says why the simulated write would not happen.
     Diff(Result<Vec<KeyDiff>, String>),
-    /// Each rule, with the number of bytes that the history uses under it.
+    /// The retention limits of each configured key prefix, with the number of bytes that its
+    /// recorded changes occupy.
     Rules(Vec<(Rule, u64)>),
     Trial(Result<Vec<KeyDiff>, Refusal>),
     SessionDeletions(Vec<SessionDeletion>),
@@ -70,6 +74,7 @@ pub struct Version {
     pub index: Index,
     /// The time and the author of the change, or `None` if only the value is known.
     pub made: Option<(u64, Arc<Authorship>)>,
-    /// The key's value in this version. `Purged` also marks a value that the history has dropped.
+    /// The key's value in this version. It is `Purged` if the value is unavailable, either because
+    /// it was erased on request or because the history has dropped it.
     pub value: PreviousState,
 }

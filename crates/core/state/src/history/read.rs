@@ -25,8 +25,9 @@ pub(crate) fn answer(
     | HistoryQuery::At(target, _)
     | HistoryQuery::Diff { target, .. } = query
     {
-        // This call marks the answer as filtered if the permissions could hide a key of the target.
-        // The mark thus does not reveal whether hidden keys exist.
+        // This call is made for its side effect: it marks the result as filtered by ACLs unless the
+        // token may read every possible key of `target`. The mark depends only on the token, so it
+        // does not reveal whether hidden keys exist.
         filter.shows_all_of(target);
     }
 
@@ -83,7 +84,8 @@ pub(crate) fn answer(
     }
 }
 
-/// Compares two indexes. Without `from`, the comparison starts just before the last change.
+/// Returns the keys of `target` that differ between the indexes `from` and `to`. By default, `from`
+/// is just before the newest change to any of these keys.
 fn diff(
     tables: &Tables,
     target: &KeyOrPrefix,
@@ -112,8 +114,9 @@ fn require_past(index: Index, now: Index) -> Result<(), HistoryError> {
     Ok(())
 }
 
-/// Returns each rule with the bytes in use under it. The size limit of the empty prefix applies to
-/// the whole history, so that rule reports the total.
+/// Returns the retention limits of each configured key prefix, with the number of bytes that its
+/// recorded changes occupy. The size limit of the empty prefix applies to the whole KV history, so
+/// its entry reports the total.
 fn rules_with_usage(tables: &Tables) -> Vec<(Rule, u64)> {
     let mut rules = Vec::with_capacity(tables.history.groups.len());
     for group in tables.history.groups.iter() {

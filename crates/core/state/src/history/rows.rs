@@ -41,7 +41,8 @@ impl KeyOrPrefix {
         }
     }
 
-    /// True if some key that begins with `prefix` may belong to this target.
+    /// Returns true if `self` covers any key name that begins with `prefix`, whether or not that
+    /// key exists.
     pub fn overlaps(&self, prefix: &Key) -> bool {
         self.has(&prefix.0) || self.key.0.starts_with(&prefix.0)
     }
@@ -143,15 +144,18 @@ pub struct Rule {
     pub floor: Index,
 }
 
-/// A part of the history in a snapshot or a backup. Rules come first, then the changes of each key
-/// from old to new. Variants are appended, never reordered.
+/// One record of the KV change history in a snapshot or a backup. The retention limits (`Rule`)
+/// come first, then the changes of each key from old to new. New variants go at the end, because
+/// the order is part of the encoding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum HistoryRow {
     Rule(Rule),
-    /// The prefix and the floor of a rule that was removed.
+    /// A key prefix whose retention limits were removed, and the index up to which the history of
+    /// its keys may be incomplete.
     Gap(Key, Index),
     Change(Key, Change),
-    /// Records that a restore at the second index has undone everything after the first index.
+    /// `Restored(from, to)` records that a backup taken at index `from` was restored at index `to`,
+    /// which discarded the changes in between.
     Restored(Index, Index),
 }
 

@@ -14,40 +14,48 @@ use crate::ids::{Index, Key};
 use crate::kv::{KeyChanges, KvRow, KvTables};
 use crate::table::{Tree, compare_by_key, section};
 
-/// Limits the number of rules, because each write compares its key with all of them.
+/// The maximum number of key prefixes that can have their own retention limits. It is small,
+/// because each write compares its key with all of these prefixes.
 pub(super) const RULES_MAX: usize = 64;
-/// Limits the changes that a rule may keep per key, because each write copies the key's list.
+/// The most past changes that can be configured to be kept for one key. It is limited because each
+/// write of a key copies the list of its recorded changes.
 pub(super) const CHANGES_MAX: u32 = 1000;
 /// A change is *quick* if it follows the key's previous change by less than this time.
 const QUICK_MS: u64 = 1000;
-/// In a series of quick changes, only this many of the newest are kept, along with the change that
-/// began the series.
+/// If a key keeps changing at intervals below `QUICK_MS`, the history keeps only the first change
+/// of that burst and this many of the newest.
 const QUICK_KEPT: usize = 5;
-/// Limits how many changes one log entry drops because of their age.
+/// The most expired changes that are removed from the KV history while one log entry is applied.
 const EXPIRED_MAX: usize = 256;
-/// The longest reason that a creation note may hold. A note stays in memory as long as its row,
-/// outside the history's limits, so it must be short.
+/// A writer can attach a text that explains its change. For a new key, a text up to this length is
+/// stored in the key's row. It must be short, because it then stays in memory as long as the row,
+/// regardless of the history's limits.
 const NOTE_REASON_BYTES_MAX: usize = 32;
 
-/// The history of all keys. It stays empty until the cluster's level allows a history.
+/// The recorded changes of all KV keys. Recording begins only when all servers support it
+/// (`LEVEL_HISTORY`).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HistoryTables {
-    /// The lists of changes, by key. Keys that were written only once have a creation note in their
-    /// row instead: see the module `group`.
+    /// The lists of changes, by key. A key that was written only once usually has no list, because
+    /// its row stores the time and the author of its creation: see the module `group`.
     keys: Tree<ByKey>,
-    /// One group for each rule, sorted by prefix. The first group has the empty prefix.
+    /// One element for each key prefix that has its own retention limits, holding the changes to
+    /// which those limits apply. Sorted by prefix, so the empty prefix comes first.
     pub(super) groups: Arc<Vec<Group>>,
-    /// The prefix and the floor of each rule that was removed.
+    /// The key prefixes whose retention limits were removed, each with the index up to which the
+    /// history of its keys may be incomplete.
     pub(super) gaps: Arc<Vec<(Key, Index)>>,
-    /// For each restore, the index of its backup and its own index. The history knows nothing about
-    /// the indexes in between.
+    /// One pair for each restore: the index at which the backup was taken, and the index at which
+    /// it was restored. The state of the keys between these two indexes is unknown.
     pub(super) restores: Arc<Vec<(Index, Index)>>,
     /// The authorship of the last change. Consecutive changes by one author share this allocation.
     last_by: Option<Arc<Authorship>>,
-    /// Every creation note in a current row above this index is still part of the history. For
-    /// such rows, a scan can skip the lookup in their group.
+    /// The row of a new key stores who created it and when, even after the history has dropped that
+    /// change. No creation of a current row above this index has been dropped, so a scan can trust
+    /// these newer rows without a lookup in `groups`.
     notes_dropped_through: Index,
-    /// True if changes are dropped by index and not by date, as they are from `LEVEL_EXPIRY` on.
+    /// True if the oldest changes are chosen for removal by their index instead of their date. It
+    /// is set when the cluster reaches `LEVEL_EXPIRY`.
     is_ordered_by_index: bool,
 }
 
@@ -56,7 +64,8 @@ impl HistoryTables {
         !self.groups.is_empty()
     }
 
-    /// Returns an empty history that has the rules of this one, and knows nothing before `floor`.
+    /// Returns a history with the same retention limits but no recorded changes. It is marked as
+    /// complete only after the index `floor`.
     pub fn emptied(&self, floor: Index) -> HistoryTables {
         let mut new = HistoryTables {
             notes_dropped_through: floor,
@@ -76,7 +85,8 @@ impl HistoryTables {
         new
     }
 
-    /// From now on, the change with the lowest index counts as the oldest, whatever its date.
+    /// Makes the history drop changes in the order of their indexes instead of their dates when it
+    /// exceeds a limit.
     pub fn order_by_index(&mut self) {
         if !self.is_ordered_by_index {
             self.is_ordered_by_index = true;
@@ -90,8 +100,9 @@ impl HistoryTables {
         self.groups.iter().map(|group| group.bytes).sum()
     }
 
-    /// Adds the changes of one entry, and drops what is beyond the limits. Without `ages`, dates
-    /// decide what is too old.
+    /// Records the KV changes of one Raft log entry, and drops older changes that exceed the
+    /// retention limits. The age of a change is looked up in `ages` if that is given, and is
+    /// otherwise computed from the change's wall-clock time.
     pub fn record(
         &mut self,
         kv: &KvTables,
@@ -100,7 +111,8 @@ impl HistoryTables {
         by: Authorship,
         keys: &KeyChanges,
     ) {
-        // The authorship is moved into `last_by` with the first change that is recorded.
+        // `by` (the author and reason of this write) is stored in `last_by` only when the loop
+        // first records a change.
         let mut pending_by = Some(by);
         let has_age_clock = ages.is_some();
         for (before, after) in keys {
@@ -155,8 +167,9 @@ impl HistoryTables {
         }
     }
 
-    /// Drops the oldest changes until each group is within its limits of size and age, and the
-    /// whole history is within the size limit of the empty prefix.
+    /// Drops the oldest changes until each configured key prefix is within its limits of size and
+    /// age. Then drops more until the total size is within the overall limit, which is the one
+    /// configured for the empty prefix.
     fn drop_oldest(&mut self, wall_ms: u64, ages: Option<RowAges<'_>>) {
         let age_ms = |(date_ms, index, _): Age<'_>| match ages {
             Some(ages) => ages.age_ms(index),
@@ -195,7 +208,8 @@ impl HistoryTables {
         Some(group_index)
     }
 
-    /// Drops the oldest change of a group.
+    /// Drops the oldest change among the keys whose retention limits are in
+    /// `self.groups[group_index]`.
     fn drop_first(&mut self, group_index: usize) {
         let Some(group) = Arc::make_mut(&mut self.groups).get_mut(group_index) else {
             return;
@@ -212,7 +226,8 @@ impl HistoryTables {
             let mut list = ChangeList::clone(list);
             list.changes.remove(0);
             self.put(list);
-            // The key's last change remains, so the floor does not rise.
+            // The key's newest change is still recorded. So there is no need to raise `floor`, the
+            // index up to which whole keys may be missing from the history.
             return;
         } else if let Some(ByKey(list)) = self.keys.remove(key) {
             group.remove(list);
@@ -229,7 +244,8 @@ impl HistoryTables {
         group.put(new, old);
     }
 
-    /// Stores the changes of a key, as a creation note if possible. `row` is the key's current row.
+    /// Stores the changes of a key, whose current row is `row`. If the only change is the key's
+    /// creation, it is stored in the row itself where possible, which saves allocating a list.
     fn store(&mut self, key: &[u8], row: Option<&Arc<KvRow>>, changes: Changes) {
         if let (Some(row), [change]) = (row, &*changes) {
             let is_noted = Self::note_creation(row, change);
@@ -250,8 +266,9 @@ impl HistoryTables {
         });
     }
 
-    /// Tries to store `change` as the creation note of `row`, and returns true if that worked. Only
-    /// the change that created this very row, with a short reason, can be stored that way.
+    /// Tries to store the time and the author of `change` in `row` itself, and returns true on
+    /// success. This works only if the change created this very row, and the author's explanation
+    /// is at most `NOTE_REASON_BYTES_MAX` bytes long.
     fn note_creation(row: &KvRow, change: &Change) -> bool {
         let Change {
             index,
@@ -273,8 +290,8 @@ impl HistoryTables {
         *row.creation.0.get_or_init(|| creation.clone()) == creation
     }
 
-    /// Replaces the creation note of `row` with a list of changes, if the note is still part of the
-    /// history.
+    /// If the history of a key consists only of the creation time and author stored in `row`,
+    /// copies them into a separate list, to which further changes can be added.
     pub fn convert_to_list(&mut self, row: &Arc<KvRow>) {
         if self.is_created(row)
             && let Some(group) = group_of(&mut self.groups, row.key())
@@ -284,7 +301,8 @@ impl HistoryTables {
         }
     }
 
-    /// True if `row` has a creation note that is still part of the history.
+    /// Returns true if `row` stores the time and the author of its key's creation, and the history
+    /// has not dropped that change or moved it into a list.
     fn is_created(&self, row: &Arc<KvRow>) -> bool {
         row.creation.0.get().is_some()
             && self
@@ -326,8 +344,8 @@ impl HistoryTables {
         })
     }
 
-    /// Returns the lists of changes for the keys of `target`, sorted by key. Keys that have only a
-    /// creation note are left out.
+    /// Returns the lists of changes for the keys of `target`, sorted by key. This skips keys that
+    /// were written only once and record that write in their own row.
     pub(super) fn lists<'a>(
         &'a self,
         target: &'a KeyOrPrefix,
@@ -343,8 +361,8 @@ impl HistoryTables {
             .rfind(|group| key.starts_with(&group.rule.prefix.0))
     }
 
-    /// Returns the rule that applies to a key. Before the history has begun, that is a rule that
-    /// keeps nothing.
+    /// Returns the retention limits for a key, which are those of the longest configured prefix
+    /// that matches it. If the cluster does not record KV changes yet, all limits are zero.
     pub(super) fn rule_of(&self, key: &[u8]) -> &Rule {
         static NONE: Rule = Rule {
             prefix: Key(bytes::Bytes::new()),
@@ -363,7 +381,7 @@ impl HistoryTables {
         self.has_begun() && self.rule_of(key).limits.changes == 0
     }
 
-    /// Returns the prefixes whose rule turns the history off.
+    /// Returns the key prefixes that are configured to record no changes.
     pub fn prefixes_off(&self) -> impl Iterator<Item = &Key> {
         self.groups
             .iter()
@@ -371,14 +389,16 @@ impl HistoryTables {
             .map(|group| &group.rule.prefix)
     }
 
-    /// Turns the history off wherever it is off in `earlier`.
+    /// Disables the recording of changes for all keys for which `earlier` has it disabled. A
+    /// restore calls this, so that the settings in a backup do not enable recording again.
     pub fn keep_off(&mut self, index: Index, earlier: &Self) {
         let rule_prefixes: Vec<_> = self
             .groups
             .iter()
             .map(|group| group.rule.prefix.clone())
             .collect();
-        // A rule of this history could turn the history on again below a prefix that was off.
+        // The longest matching prefix decides. If `earlier` disables `a/` and `self` has limits for
+        // `a/b/`, then `a/b/` must be disabled too.
         let overriding = rule_prefixes
             .iter()
             .filter(|prefix| earlier.is_off(&prefix.0));
@@ -443,7 +463,8 @@ impl HistoryTables {
             earlier.floor
         };
 
-        // Take the affected histories out of their present group.
+        // Changes are stored with the prefix whose limits apply to them. Take out those for which
+        // that prefix may change, so that they can be inserted again below.
         let target = KeyOrPrefix::prefix(prefix.clone());
         let is_moved = |history: &&ChangeList| self.rule_of(&history.key).prefix == earlier.prefix;
         let moved: Vec<ChangeList> = self.lists(&target).filter(is_moved).cloned().collect();
@@ -478,7 +499,8 @@ impl HistoryTables {
             None => {}
         }
 
-        // Put the histories into the group that covers them now, unless its rule keeps nothing.
+        // Insert the changes that were taken out above, under the limits that apply after this
+        // update. If those limits allow no changes, discard them.
         let changes_max = self.rule_of(&prefix.0).limits.changes as usize;
         if changes_max == 0 {
             for row in &created {
@@ -499,8 +521,9 @@ impl HistoryTables {
         }
     }
 
-    /// Remembers the floor of a removed rule. If there are too many gaps, the two oldest are merged
-    /// into one that applies to all keys.
+    /// Remembers that the history under `prefix` may be incomplete up to the index `floor`, after
+    /// the prefix's retention limits are removed. If there are too many of these records, the two
+    /// oldest are merged into one that applies to all keys.
     fn add_gap(&mut self, prefix: Key, floor: Index) {
         let gaps = Arc::make_mut(&mut self.gaps);
         gaps.push((prefix, floor));
@@ -632,8 +655,9 @@ impl HistoryTables {
 
 /// Returns the time between two changes of a key.
 ///
-/// A previous change that is dated in the future is not a recent one. Earlier versions treated it
-/// as recent, and without the age clock this server must reach the same state as they do.
+/// If the clock was set back, `last_ms` lies in the future. Older versions of Tribune return 0 in
+/// that case. All servers must compute the same state, so the absolute difference is used only once
+/// they all support it, which `has_age_clock` indicates.
 fn pause_ms(last_ms: u64, now_ms: u64, has_age_clock: bool) -> u64 {
     if has_age_clock {
         now_ms.abs_diff(last_ms)
@@ -642,8 +666,9 @@ fn pause_ms(last_ms: u64, now_ms: u64, has_age_clock: bool) -> u64 {
     }
 }
 
-/// Thins out a series of quick changes at the end of the list, and then keeps only the newest
-/// `changes_max` changes.
+/// Removes changes from a key's list after a new one was added. If the list ends with more than
+/// `QUICK_KEPT` changes that each came within `QUICK_MS` of the one before, the oldest of those is
+/// removed. Then only the newest `changes_max` changes are kept.
 fn trim_changes(changes: &mut Changes, changes_max: usize) {
     let quick_count = changes
         .iter()

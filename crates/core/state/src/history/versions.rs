@@ -14,7 +14,8 @@ use crate::feed::{FeedJournal, FeedTopic, Position, Row};
 use crate::ids::{Index, Key};
 use crate::store::Tables;
 
-/// The version limit for one response, enough for the largest push.
+/// The maximum number of key versions in one response. It is large enough to list all keys of the
+/// largest bulk write.
 pub const VERSIONS_MAX: usize = tribune_api::push::PUSH_KEYS_MAX;
 /// A list of versions is cut off before the total size of its values exceeds this limit.
 const VALUES_BYTES_MAX: usize = 16 << 20;
@@ -77,8 +78,12 @@ impl<'a> Search<'a> {
         versions
     }
 
-    /// Finds the recently changed keys in the feed's journal, which avoids a scan of the history.
-    /// Returns `None` if the journal does not reach back far enough, or does not suit the search.
+    /// Finds the recently changed keys in `journal`, the server's buffer of its latest changes,
+    /// which avoids scanning the history of every key.
+    ///
+    /// Returns `None` if the buffer does not reach back far enough. It also returns `None` unless
+    /// the search is for the newest versions under a prefix, and either covers all keys or sets
+    /// `after`.
     fn recent_keys(&self, journal: &FeedJournal, now: Index) -> Option<Vec<KeyHistory<'a>>> {
         let is_worthwhile = self.target.key.is_empty() || self.after.0 > 0;
         if !is_worthwhile || !self.target.is_prefix || self.before <= now {
@@ -146,8 +151,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Returns the index of the key's newest version below `before`. That may be the version that its
-/// oldest recorded change has replaced.
+/// Returns the index of the key's newest version below `before`. Each change also describes the
+/// version that it replaced, so the result can be older than the oldest recorded change.
 fn newest_version_before(history: &KeyHistory<'_>, before: Index) -> Option<Index> {
     if let Some(change) = history.changes.iter().rfind(|change| change.index < before) {
         return Some(change.index);

@@ -16,8 +16,9 @@ use crate::store::{Tables, Writer};
 /// A write that uses or changes the history of keys. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum HistoryCommand {
-    /// Writes keys back as they were at `index`, or else as they were before the last change. With
-    /// `cas`, none of the keys may have changed after that index. Held locks are left unchanged.
+    /// Resets keys to the values that they had at `index`, which defaults to just before their
+    /// newest change. If `cas` is given, the command fails if a key has changed after the index
+    /// `cas`. Keys that are in use as locks are left unchanged.
     Undo {
         target: KeyOrPrefix,
         index: Option<Index>,
@@ -32,7 +33,9 @@ pub enum HistoryCommand {
 }
 
 impl HistoryCommand {
-    /// True if the feed must not replay values that were written before this command.
+    /// Returns true if this command may erase old values of keys. The server must then clear its
+    /// buffer of recent changes, or clients that stream changes could still receive the erased
+    /// values.
     pub(crate) fn forgets_values(&self) -> bool {
         !matches!(self, HistoryCommand::Undo { .. })
     }
@@ -109,8 +112,8 @@ pub(super) fn undo(
     let mut differences = point_in_time::diff(tables, target, index, None, &|_| true)?;
     let is_held = |difference: &KeyDiff| locks::is_held(tables, &difference.key.0);
     if target.is_prefix {
-        // A key that was held at the earlier index is skipped too, so that the key of an ended
-        // session does not return.
+        // Skip keys that are locked, and also keys that were locked at `index`. Otherwise the undo
+        // could recreate a lock key that was deleted when its session ended.
         let was_held = |difference: &KeyDiff| {
             difference
                 .before

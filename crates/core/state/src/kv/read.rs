@@ -39,9 +39,11 @@ pub enum KvBody {
 }
 
 impl KvQuery {
-    /// The topics whose changes wake this query when it blocks. As in Consul, an empty list has the
-    /// index of the whole table and also wakes for neighbouring keys. Clients that read several
-    /// prefixes one after the other rely on that.
+    /// Returns the key or prefix whose changes wake this query when it blocks.
+    ///
+    /// As in Consul, a list of a prefix without keys reports the index of the whole KV table. It
+    /// also wakes when a key with a similar name changes: see `shared_with_neighbours`. Clients
+    /// that read several prefixes one after the other rely on this behaviour of Consul.
     pub(crate) fn topics(&self, tables: &KvTables) -> Vec<Topic> {
         match self {
             KvQuery::Get(key) => vec![Topic::KvKey(key.clone())],
@@ -74,8 +76,9 @@ pub(crate) fn answer(
             rows.retain(|row| filter.shows(Resource::Key, row.key()));
             (prefix_index(tables, prefix, newest), KvBody::Rows(rows))
         }
-        // Only this case can skip rows. The index of a non-empty prefix depends on all of its rows,
-        // and so does `is_filtered` if the caller may not read every key.
+        // Listing the top-level names with full read access does not need to visit every row. Other
+        // lists do, either to find the highest modify index under the prefix, or to find out
+        // whether ACLs hide a key.
         KvQuery::Keys { prefix, separator }
             if prefix.is_empty() && filter.shows_all(Resource::Key) =>
         {
@@ -104,8 +107,8 @@ pub fn list_index(tables: &KvTables, prefix: &Key) -> Index {
 /// Returns the index of the newest change under a prefix, including deletions. `newest` is the
 /// highest modify index among the prefix's keys.
 ///
-/// The empty prefix has the index of the whole table, and so does a prefix with neither keys nor
-/// tombstones. Tombstones from the recursive delete of a shorter prefix do not count in that test.
+/// The index of the whole table is returned in two cases: if the prefix is the empty string, and if
+/// it has no keys and no tombstones except those left by a recursive delete of a shorter prefix.
 ///
 /// Source: recordings random/kv1, random/kv2.
 fn prefix_index(tables: &KvTables, prefix: &Key, newest: Option<Index>) -> Index {

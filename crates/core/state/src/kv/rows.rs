@@ -25,7 +25,8 @@ pub struct KvRow {
     bytes: Box<[u8]>,
     pub create_index: Index,
     pub modify_index: Index,
-    /// A note that the history attaches to the row of a newly created key. It is not serialised.
+    /// Who created the key and when. The KV history stores this here for a new key, instead of
+    /// allocating a list of changes. It is not serialised.
     pub(crate) creation: CreationSlot,
 }
 
@@ -46,7 +47,7 @@ const SESSION_END: u8 = 32;
 
 const OFFSET_BYTES: usize = size_of::<u32>();
 
-/// The length of the tenancy, which is stored in front of each key.
+/// The length of the id of the namespace and partition, which is stored in front of each key.
 const TENANCY_BYTES: usize = 4;
 
 impl KvRow {
@@ -97,7 +98,7 @@ impl KvRow {
         self.attribute(FLAGS_END).map_or(0, u64::from_ne_bytes)
     }
 
-    /// Returns a copy of the row whose lock has been released. The lock index is kept.
+    /// Returns a copy of this row that no session holds. The lock index is kept.
     #[must_use]
     pub(crate) fn without_session(&self) -> KvRow {
         let tenancy = self.full_key().get(..TENANCY_BYTES).unwrap_or_default();
@@ -132,7 +133,8 @@ impl KvRow {
         }
     }
 
-    /// The tenancy followed by the key, which is how the table orders its rows.
+    /// The id of the namespace and partition, followed by the key. The table sorts its rows by
+    /// these bytes.
     #[inline]
     fn full_key(&self) -> &[u8] {
         self.bytes
@@ -147,7 +149,9 @@ impl KvRow {
             .map_or(0, |offset| u32::from_ne_bytes(*offset) as usize)
     }
 
-    /// Returns the attribute that ends at offset `end`, or `None` if the row omits it.
+    /// Reads the flags, the lock index or the session, which are packed together after the key.
+    /// `end` is the offset at which the wanted field ends within that section. Returns `None` if
+    /// the field is not stored.
     fn attribute<const BYTES: usize>(&self, end: u8) -> Option<[u8; BYTES]> {
         let (attributes, _) = self.after_key();
         attributes.get(..usize::from(end))?.last_chunk().copied()
@@ -315,7 +319,8 @@ impl KvTables {
     pub(crate) fn scan(&self, prefix: &Key) -> impl Iterator<Item = &Arc<KvRow>> + use<'_> {
         let first = full_key(prefix.as_bytes());
         let rows = self.rows.starting_at(first.as_slice()).map(|item| &item.0);
-        // `key_end` reads both allocations of a row, so both are loaded into the processor's cache.
+        // Prefetch the upcoming rows. Calling `key_end` loads both the `KvRow` and its separately
+        // allocated `bytes` into the processor's cache.
         let rows = read_ahead(rows, |row| row.key_end());
         rows.take_while(move |row| row.full_key().starts_with(&first))
     }
@@ -341,8 +346,9 @@ impl KvTables {
         names
     }
 
-    /// For a prefix without keys, returns the shorter prefix that covers its neighbours. These are
-    /// the keys that have the most leading bytes in common with it, and the next closest keys.
+    /// Shortens a prefix that has no keys, so that it covers existing keys with similar names. The
+    /// result covers the keys that share the most leading bytes with `prefix`, and also those that
+    /// share the second most, if they share any.
     pub(crate) fn shared_with_neighbours(&self, prefix: &Key) -> Key {
         let shared = self.longest_match_outside(prefix.as_bytes(), prefix.as_bytes());
         if shared == 0 {
@@ -350,13 +356,16 @@ impl KvTables {
         }
         let nearest = prefix.as_bytes().get(..shared).unwrap_or_default();
         let next_shared = self.longest_match_outside(nearest, prefix.as_bytes());
-        // Keep at least one byte: a key with nothing in common with the prefix is not a neighbour.
+        // Keep at least one byte, because an empty prefix would also cover completely unrelated
+        // keys.
         Key(prefix.0.slice(..next_shared.max(1)))
     }
 
-    /// Returns the greatest number of leading bytes that `name` has in common with any key that
-    /// does not start with `excluded`. `excluded` must be a prefix of `name`, so that only the keys
-    /// directly before and after its range need to be compared.
+    /// Compares `name` with the keys that do not start with `excluded`, and returns the length of
+    /// the longest common prefix.
+    ///
+    /// `excluded` must be a prefix of `name`. In sorted order, the best match is then directly
+    /// before or after the excluded keys, so only two keys need to be compared.
     fn longest_match_outside(&self, excluded: &[u8], name: &[u8]) -> usize {
         let first_row = KvRow::new(
             Tenancy::default(),

@@ -225,7 +225,8 @@ fn write(writer: &mut Writer<'_>, set: &KvSet, lock: Option<Lock>) {
 
 fn put(writer: &mut Writer<'_>, key: &Key, mut row: KvRow) {
     row.modify_index = writer.index;
-    // A row copied from an earlier version must not keep that version's note from the history.
+    // `row` may be a copy of an earlier version of the key. Clear the creation time and author
+    // stored in it, because they describe that earlier write.
     row.creation.0.take();
     let row = Arc::new(row);
     let old = writer.tables.kv.put(row.clone());

@@ -95,8 +95,9 @@ impl<'a> Listing<'a> {
         })
     }
 
-    /// Lists services with their sidecars folded in. An instance gets the worse of its own health
-    /// and its sidecar's. Sidecars keep a row of their own only if their service has no row.
+    /// Lists services, showing each service and its sidecars in one row. An instance gets the worse
+    /// of its own health and its sidecar's. Sidecars get a separate row only if their service is
+    /// not listed.
     pub fn folded_services(mut self) -> Option<Page<(ListedService, HealthCounts)>> {
         self.add_failing_sidecars();
         let has_mesh = !self.tables.by_connect.is_empty();
@@ -274,8 +275,8 @@ impl<'a> Listing<'a> {
 
     /// Returns true if the token may read the service with this lower-case name.
     fn shows_service(&self, name: &ServiceName) -> bool {
-        // ACL rules are case-sensitive. If any instance spells the name with capitals, the
-        // lower-case name cannot decide, and the instances have to be checked one by one.
+        // ACL rules are case-sensitive. If any instance spells the name with capitals, checking the
+        // permission for the lower-case name is not enough, so each instance is checked.
         let has_capitalised_instance = seconds_of(&self.tables.capitalised, name.clone())
             .next()
             .is_some();
@@ -437,8 +438,9 @@ impl<'a> Listing<'a> {
         Some(nodes.collect_set())
     }
 
-    /// Returns true if the query lists no passing rows and counts all of them. Their number can
-    /// then be computed without visiting them.
+    /// Returns true if passing rows are needed only for their total: the query lists only failing
+    /// rows, and neither ACLs nor a search exclude any row. The total can then be computed without
+    /// visiting the passing rows.
     fn only_counts_passing(&self) -> bool {
         use StatusSelection::{Failing, Only};
         let lists_only_failing = matches!(
@@ -448,8 +450,9 @@ impl<'a> Listing<'a> {
         lists_only_failing && self.shows_all && !self.is_narrowed()
     }
 
-    /// Counts the rows, and builds the requested page. Rows are ranked with exact matches first and
-    /// then by health. Of each rank, only as many rows are kept as could reach the page.
+    /// Counts the rows, and builds the requested page. Exact matches of the search come first, and
+    /// rows are then ordered by health. To save memory, rows that are sure to sort after the
+    /// requested page are counted but not kept.
     fn page<T, R: Serialize>(
         &self,
         found: impl Iterator<Item = Found<T>>,
@@ -640,8 +643,8 @@ pub(crate) fn health_counts(tables: &CatalogTables) -> BTreeMap<&str, HealthCoun
     all
 }
 
-/// Summarises a client agent's local copy of a service. Returns `None` if the token may not read
-/// any of its instances.
+/// Summarises the health of a service from the instances that a client agent has cached. Returns
+/// `None` if the token may not read any of them.
 pub fn known_service(rows: TopicRows, filter: &RowFilter<'_>, age_ms: u64) -> Option<KnownService> {
     let mut name = None;
     let mut instances = HealthCounts::default();

@@ -90,8 +90,11 @@ pub enum Listed {
     FoldedServices(Page<(ListedService, HealthCounts)>),
 }
 
-/// The tables from which a list is built. A client blocks on the index of these tables, and then
-/// requests the list, because rebuilding a list on every change would delay other blocking queries.
+/// The tables from which a paginated list is built.
+///
+/// To watch a list, a client makes a blocking query for only the index of these tables, and fetches
+/// the list when that index changes. The list itself does not block, because rebuilding it on every
+/// change would delay other blocking queries.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional,
 )]

@@ -27,9 +27,9 @@ impl<T> Sidecars<T> {
         Sidecars(all)
     }
 
-    /// Keeps only the lowest value among the sidecars that serve the same instances. A node may
-    /// have thousands of sidecars without a destination id, and each instance would otherwise visit
-    /// all of them.
+    /// Where several sidecars serve the same instances, keeps only the one for which `key` is
+    /// lowest. This keeps lookups fast: a node may have thousands of sidecars without a destination
+    /// id, and `of` would return all of them for every instance of their service.
     #[must_use]
     pub fn keep_lowest_by<K: Ord>(mut self, key: impl Fn(&T) -> K) -> Self {
         for values in self.0.values_mut() {
@@ -43,7 +43,8 @@ impl<T> Sidecars<T> {
         self.0.is_empty()
     }
 
-    /// Returns the values of all sidecars that serve an instance.
+    /// Finds the sidecars that serve `instance`, and returns the `T` that was passed to `new` with
+    /// each.
     pub fn of(&self, instance: &ServiceRow) -> impl Iterator<Item = &T> + use<'_, T> {
         let lookup = |id| {
             self.0

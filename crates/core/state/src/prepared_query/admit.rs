@@ -67,7 +67,8 @@ fn check_new_row(
     validate(&query)?;
     check_fits(tables, row)?;
 
-    // A restore can leave the table above its size limit, so only growth is refused.
+    // After a restore, the stored queries may already exceed `QUERIES_BYTES_MAX`. Enforce the limit
+    // only on writes that increase the total, so that queries can still be made smaller.
     let growth = row
         .bytes()
         .saturating_sub(old.map_or(0, PreparedRow::bytes));
@@ -85,8 +86,8 @@ fn check_new_row(
     Ok(())
 }
 
-/// Returns the reason why any cluster would refuse to write this query, if there is one. A restore
-/// accepts such a query anyway.
+/// Returns an error message if the query's definition is invalid in itself, regardless of what the
+/// cluster stores. A normal write refuses an invalid definition, but a restore accepts it.
 pub fn complaint(row: &PreparedRow) -> Option<String> {
     let query = row.query();
     if let Err(error) = validate(&query) {

@@ -39,7 +39,8 @@ pub(super) enum QueryWriteError {
     InvalidSession(String),
 }
 
-/// The kinds of refused writes that a caller treats differently.
+/// Says whether a write of a prepared query was refused for exceeding a limit. The HTTP API reports
+/// that case as a bad request, and all others as internal errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PreparedRefusal {
     /// The query, or all queries together, would exceed a limit.
@@ -48,7 +49,8 @@ pub enum PreparedRefusal {
 }
 
 impl PreparedRefusal {
-    /// Decodes the message of a [`Refusal::Invalid`], which is all that servers send.
+    /// Classifies a [`Refusal::Invalid`] by its message. The text has to be compared, because
+    /// servers send no error code.
     pub fn decode(message: &str) -> PreparedRefusal {
         let limits = [
             QueryWriteError::TooMany,

@@ -41,7 +41,8 @@ pub struct Execution {
     pub instances: Vec<Instance>,
     /// The DNS TTL from the query's definition, as an unparsed duration.
     pub dns_ttl: String,
-    /// The datacenter of the instances. If there are none, this is the last one that answered.
+    /// The datacenter in which the instances were found. If no instances were found, this is the
+    /// last datacenter that answered the query.
     pub datacenter: String,
     /// The number of other datacenters that were queried during failover.
     pub failovers: usize,

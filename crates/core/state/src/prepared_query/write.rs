@@ -52,8 +52,9 @@ fn try_apply(writer: &mut Writer<'_>, command: &PreparedCommand) -> Result<(), Q
     Ok(())
 }
 
-/// Returns the stored query that a command updates or deletes, or `None` if it creates a query.
-/// Fails if that query does not exist, or if a new query has a used id or exceeds the limit.
+/// Returns the stored query that a command updates or deletes, or `None` if it creates a query. An
+/// update or deletion fails if the query does not exist. A creation fails if the id is in use, or
+/// if there are already `PREPARED_QUERIES_MAX` queries.
 pub(super) fn replaced<'a>(
     tables: &'a PreparedTables,
     command: &PreparedCommand,
@@ -79,7 +80,8 @@ pub(super) fn replaced<'a>(
 pub(super) const NOT_AN_ID: &str =
     "failed prepared query lookup: index error: UUID must be 36 characters";
 
-/// Checks that no other query has the row's name as its name or id, and that its session exists.
+/// Checks that `row.name` is not the name or id of another query, and that `row.session`, if set,
+/// names an existing session.
 pub(super) fn check_fits(tables: &Tables, row: &PreparedRow) -> Result<(), QueryWriteError> {
     let PreparedRow { name, session, .. } = row;
     if tables.prepared.conflicting_row(row).is_some() {

@@ -10,32 +10,37 @@ use crate::acl::{Resource, RowFilter};
 use crate::history::KeyOrPrefix;
 use crate::store::Tables;
 
-/// The start of the error of a rollout that an operator has stopped.
+/// When an operator stops a rollout (a KV change that reaches the nodes in steps), its error
+/// message begins with this text.
 pub const STOPPED_BY_HAND: &str = "it was stopped by hand";
-/// The error of a rollout that a restore has ended.
+/// The error message for a rollout (a KV change that reaches the nodes in steps) that was cancelled
+/// by a restore.
 pub(super) const RESTORED: &str = "a backup was restored";
 
 const HIDDEN: &str =
     "a node has failed. Details are hidden: the token cannot read the node or some of its keys";
 const PURGED: &str = "the error may contain values that are purged or have no history";
 
-/// Why a rollout has ended. The log and the snapshots store only the error message.
+/// Why a rollout (a KV change that reaches the nodes in steps) has ended. The log and the snapshots
+/// store only an error message, so this value is parsed from that message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EndReason<'a> {
-    /// All steps have passed.
+    /// The KV change has been rolled out to all nodes without an error.
     Completed,
-    /// An operator has ended the rollout, directly or with a restore.
+    /// An operator has cancelled the KV change, either by stopping it or by restoring a backup.
     Requested,
-    /// Another write has changed one of the rollout's keys.
+    /// One of the keys that were being rolled out to the nodes was changed by an unrelated write.
     Conflict,
-    /// The node with this name has failed.
+    /// The node with this name failed while a KV change was being rolled out to it.
     NodeFailed(&'a str),
-    /// The rollout has failed, and the message does not start with a name.
+    /// Rolling out the KV change failed, but the stored error message names no node and no known
+    /// cause.
     Unknown,
 }
 
 impl<'a> EndReason<'a> {
-    /// Returns `None` while the rollout is running.
+    /// Returns why the step-by-step deployment of a KV change has ended, or `None` if it is still
+    /// running.
     fn of(rollout: &'a Rollout) -> Option<EndReason<'a>> {
         let end = rollout.end.as_ref()?;
         Some(EndReason::decode(&end.error))
@@ -58,7 +63,8 @@ impl<'a> EndReason<'a> {
     }
 }
 
-/// True if a rollout has ended early for any reason other than a manual stop or a restore.
+/// Returns true if a rollout (a KV change that reaches the nodes in steps) has ended early, for any
+/// reason other than a manual stop or a restore.
 pub fn has_failed(rollout: &Rollout) -> bool {
     match EndReason::of(rollout) {
         Some(EndReason::Conflict | EndReason::NodeFailed(_) | EndReason::Unknown) => true,
@@ -66,7 +72,9 @@ pub fn has_failed(rollout: &Rollout) -> bool {
     }
 }
 
-/// Returns a copy of the rollout without the nodes and the error that the caller may not read.
+/// Returns a copy of a rollout (a KV change that reaches the nodes in steps) for showing to a
+/// caller. Node names that the caller's token may not read are removed. A node's error message is
+/// hidden unless the token may read the node and its keys.
 pub(super) fn filtered(rollout: &Rollout, filter: &RowFilter<'_>) -> Rollout {
     let mut shown = rollout.clone();
     if !filter.shows_all(Resource::Node) {
@@ -86,7 +94,9 @@ pub(super) fn filtered(rollout: &Rollout, filter: &RowFilter<'_>) -> Rollout {
     shown
 }
 
-/// Removes the errors that may contain a value of `target`, or of a key whose history is off.
+/// Erases the stored error messages of failed rollouts (KV changes that reach the nodes in steps)
+/// if they may quote a value that must not be kept. This applies to the keys of `target`, and to
+/// keys that are configured to keep no old values.
 pub(crate) fn purge(tables: &mut Tables, target: Option<&KeyOrPrefix>) {
     if !tables.has_safety_rules() {
         return;
@@ -110,12 +120,14 @@ pub(crate) fn purge(tables: &mut Tables, target: Option<&KeyOrPrefix>) {
     }
 }
 
-/// Returns the message that replaces a purged error. It still starts with the node's name.
+/// Returns the placeholder for a node's error message that `purge` erases. It starts with the
+/// node's name, like the original, so the failed node can still be identified.
 fn purged_error(node: &str) -> String {
     format!("{node}: {PURGED}")
 }
 
-/// True if `scope`, which the rollout's nodes apply, contains a key whose history is off.
+/// Returns true if `scope` contains a key that is configured to keep no old values. The key must
+/// either exist or be changed by `rollout`.
 fn applies_keys_without_history(tables: &Tables, rollout: &Rollout, scope: &KeyOrPrefix) -> bool {
     tables.history.prefixes_off().any(|off| {
         // Of two overlapping prefixes, the longer one sorts last.
@@ -127,7 +139,8 @@ fn applies_keys_without_history(tables: &Tables, rollout: &Rollout, scope: &KeyO
     })
 }
 
-/// Returns the name of the node that the rollout's error comes from, if it comes from a node.
+/// If a rollout (a KV change that reaches the nodes in steps) ended because a node failed, returns
+/// that node's name.
 fn failed_node(rollout: &Rollout) -> Option<&str> {
     let EndReason::NodeFailed(node) = EndReason::of(rollout)? else {
         return None;
@@ -135,7 +148,9 @@ fn failed_node(rollout: &Rollout) -> Option<&str> {
     Some(node)
 }
 
-/// Returns the keys whose values the rollout's error may contain. If that is unknown, all keys.
+/// Returns the prefix of the keys that nodes read when they receive the KV change `rollout`. A
+/// node's error message may quote the value of any of these keys. If the prefix is unknown, the
+/// result covers all keys.
 fn scope(rollout: &Rollout) -> KeyOrPrefix {
     KeyOrPrefix::prefix(rollout.scope.clone().unwrap_or_default())
 }

@@ -46,7 +46,8 @@ pub(super) fn allows(tables: &Tables, edit: &Edit) -> bool {
     !(tables.has_lock_rule() && is_held(tables, edit.row.key()))
 }
 
-/// Returns the held keys below `prefix`, which a push leaves unchanged.
+/// Returns the keys under `prefix` that are in use as locks or semaphores. A bulk write leaves
+/// these keys unchanged.
 pub(super) fn held_rows<'a>(
     tables: &'a Tables,
     prefix: &Key,

@@ -6,12 +6,13 @@ use super::{Edit, PushCommand, RolloutPlan};
 use crate::Key;
 use crate::codec::encoded_bytes;
 
-/// The size at which a push is split into several log entries, so that heartbeats and other writes
-/// can pass between them.
+/// A bulk write of keys is split into log entries of about this size, so that heartbeats and other
+/// writes can pass between them.
 const PART_BYTES: usize = 512 << 10;
 
-/// Returns the commands of a push, in order. `id` must be random. Only the last command writes
-/// keys.
+/// Splits a bulk write of keys into Raft commands, which must be proposed in order. The earlier
+/// commands only buffer their edits under `id`, which must be random. The keys do not change before
+/// the last command.
 pub fn commands(
     id: u64,
     prefix: Key,
@@ -30,7 +31,7 @@ pub fn commands(
         parts.reserve(encoded_bytes(&edit));
         parts.edits.push(edit);
     }
-    // The last command also carries the plan.
+    // Leave room for `plan`, which is sent in the `Finish` command below.
     parts.reserve(encoded_bytes(&plan));
 
     let mut commands = parts.commands;
@@ -44,22 +45,23 @@ pub fn commands(
     commands
 }
 
-/// A push that is being split into parts.
+/// The state for splitting a bulk write of keys into several log entries.
 struct Parts {
     id: u64,
     prefix: Key,
-    /// The commands of the parts that are complete.
+    /// The commands that are already full, one for each log entry.
     commands: Vec<PushCommand>,
-    /// The number of edits in the complete parts.
+    /// The total number of key writes and deletions in `commands`.
     offset: u64,
-    /// The edits of the part that is being filled.
+    /// The key writes and deletions collected for the next command.
     edits: Vec<Edit>,
-    /// The size of the part that is being filled.
+    /// The encoded size of what has been collected for the next command.
     bytes: usize,
 }
 
 impl Parts {
-    /// Makes room for `bytes` more, and completes the present part first if they do not fit in it.
+    /// Adds `bytes` to the size of the next command. If that would exceed `PART_BYTES`, the edits
+    /// collected so far are first moved into a command of their own.
     fn reserve(&mut self, bytes: usize) {
         if self.bytes + bytes > PART_BYTES && !self.edits.is_empty() {
             let edits = std::mem::take(&mut self.edits);

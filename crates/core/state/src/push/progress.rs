@@ -14,7 +14,8 @@ use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
 use crate::history::KeyOrPrefix;
 use crate::ids::{Index, Key, NodeName};
 
-/// An agent's report of the keys that it has applied, and of the clients that follow keys there.
+/// An agent's report to the leader about how its node uses KV keys. It says which version of the
+/// keys was delivered to local files or programs, and which clients watch keys through the agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct NodeReport {
     pub node: NodeName,
@@ -22,18 +23,22 @@ pub struct NodeReport {
     pub listeners: Vec<Listener>,
 }
 
-/// A node's report as the leader holds it in memory, together with its age.
+/// A node's report of the KV keys that it uses, as the leader holds it in memory, together with the
+/// report's age.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct HeldReport {
     pub report: Arc<NodeReport>,
-    /// The time since the `syncs` of the report last changed.
+    /// The time since the node last reported a change in the status of its KV syncs
+    /// (`report.syncs`).
     pub age_ms: u64,
 }
 
 impl HeldReport {
-    /// Keeps only the parts of the report that concern `prefix` and that the caller may read.
-    /// Returns false if nothing remains. A sync is shown only if the caller may read all of its
-    /// keys, because its error may contain a value.
+    /// Removes the parts of `self.report` that do not concern `prefix`, or that the caller may not
+    /// read. Returns false if nothing remains.
+    ///
+    /// The status of a sync (a task that delivers keys to files or a program) is kept only if the
+    /// caller may read all of its keys, because its error message may quote a value.
     pub fn keep(&mut self, prefix: &Key, filter: &RowFilter<'_>) -> bool {
         let NodeReport {
             node,
@@ -70,18 +75,19 @@ impl HeldReport {
     }
 }
 
-/// A node that applies keys. A follower without a name is a placeholder for all nodes that access
-/// control hides from the caller.
+/// A node that syncs KV keys to local files or programs. This is unrelated to a Raft follower. An
+/// empty node name is a placeholder for all nodes that ACLs hide from the caller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Follower {
     pub node: NodeName,
     pub is_down: bool,
     /// True if one of the node's checks is critical. Only `PushQuery::Followers` sets this field.
     pub is_critical: bool,
-    /// The prefixes that the node applies and that overlap the queried prefix, each with the index
-    /// of the newest change among the keys that both cover.
+    /// The key prefixes that the node syncs to local files or programs, limited to those that
+    /// overlap the queried prefix. Each maps to the index of the newest change within the overlap.
     pub prefixes: SortedMap<Key, Index>,
-    /// The ids of the running rollouts, whose values the node may have applied.
+    /// The ids of the running rollouts (KV changes that reach the nodes in steps). The node may
+    /// already be using their new values.
     pub running: Vec<Index>,
 }
 
@@ -112,18 +118,20 @@ impl Follower {
 /// The version of the keys that a node is expected to have applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetVersion {
-    /// The node should have applied all changes up to this index.
+    /// The node is expected to have synced all changes to its keys up to this index.
     Index(Index),
-    /// The node should have applied the values of the rollout with this id.
+    /// The node is expected to use the new values from the rollout (a KV change that reaches the
+    /// nodes in steps) with this id.
     Rollout(Index),
-    /// The node should have applied the keys exactly as they were at this index, although later
-    /// writes have replaced some of them.
+    /// The node is expected to use the keys exactly as they were at this index. A newer version
+    /// does not count, because later writes have overwritten some of the values.
     Replaced(Index),
 }
 
 impl TargetVersion {
-    /// Returns the goal for a push or an undo. `intact` says how many of the keys that it wrote are
-    /// still unchanged.
+    /// Returns the version of the keys that a node must have synced to count as having received a
+    /// write of several keys. `intact` is the number of written keys that have not changed again
+    /// since.
     pub fn written(Written { index, keys }: Written, intact: u64) -> TargetVersion {
         if intact < keys {
             TargetVersion::Replaced(Index(index))
@@ -132,8 +140,9 @@ impl TargetVersion {
         }
     }
 
-    /// True if a node that has applied `version` of a prefix meets this goal. `newest` is the index
-    /// of the prefix's newest change, and `running` lists the rollouts that are still running.
+    /// Returns true if a node that has synced `version` of a key prefix has the version that `self`
+    /// expects. `newest` is the index of the newest change under the prefix. `running` holds the
+    /// ids of the KV changes that are still being rolled out in steps.
     fn is_reached_by(self, version: &KeysVersion, newest: Index, running: &[Index]) -> bool {
         match self {
             TargetVersion::Index(index) => {
@@ -149,8 +158,9 @@ impl TargetVersion {
     }
 }
 
-/// Determines whether a node has reached `goal` for all prefixes that it applies. The result has
-/// the worst state among the node's syncs.
+/// Determines whether a node has synced the version `goal` of its KV keys to its local files and
+/// programs. A node can sync several prefixes to several destinations, and the worst state among
+/// them is returned.
 pub fn progress(
     follower: &Follower,
     held: Option<&HeldReport>,

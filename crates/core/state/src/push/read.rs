@@ -16,21 +16,26 @@ use crate::ids::{Index, Key, NodeName};
 use crate::kv::KvRow;
 use crate::store::Tables;
 
-/// A query about pushes to one prefix of keys. Variants are appended, never reordered.
+/// A query about bulk writes to one key prefix, and about their delivery to the nodes. New variants
+/// go at the end, because the order is part of the encoding.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum PushQuery {
-    /// Returns the rollouts that overlap the prefix, newest first.
+    /// Returns the rollouts (KV changes that reach the nodes in steps) that overlap the given
+    /// prefix, newest first.
     Rollouts(Key),
-    /// Returns how rollouts affect the keys of the prefix on one node.
+    /// Returns the changes under the given key prefix that the given node receives ahead of other
+    /// nodes, because they are being rolled out in steps.
     Steps(Key, NodeName),
-    /// Returns the nodes that apply some keys of the prefix.
+    /// Returns the nodes that sync keys under the given prefix to local files or programs.
     Followers(Key),
-    /// Counts the keys that the log entry with this index wrote or deleted, and that no later write
-    /// or running rollout has changed since.
+    /// Counts the keys under the given prefix whose last write or deletion has the given index.
+    /// Keys for which a newer change is still being rolled out to the nodes are not counted.
     Intact(Key, Index),
-    /// Returns the cluster that the keys of the prefix come from.
+    /// Returns the id of the cluster and the index of its last restore or recovery. A node uses
+    /// them to tell whether missing keys under the given prefix were deleted or lost.
     Origin(Key),
-    /// Returns the held keys of the prefix, which a push, an undo or a partial restore skips.
+    /// Returns the keys under the given prefix that are in use as locks or semaphores. Bulk writes,
+    /// undos and partial restores skip these keys.
     Held(Key),
 }
 
@@ -44,8 +49,11 @@ pub enum PushBody {
     Held(Vec<Arc<KvRow>>),
 }
 
-/// Says which cluster the keys of a prefix come from. A node reads the keys in a separate query,
-/// possibly from an earlier cluster, so the proof includes a key to compare them with.
+/// Identifies the cluster that holds the keys of a prefix.
+///
+/// A node fetches the keys in a separate query, and the cluster may be rebuilt or restored between
+/// the two queries. To detect that, `first` is compared with the first key that the node has
+/// fetched.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct OriginProof {
     origin: KeysOrigin,
@@ -70,7 +78,9 @@ impl OriginProof {
         }
     }
 
-    /// Returns the origin of `rows`, or an unknown origin if they were read from another state.
+    /// Returns the identity of the cluster that `rows` were read from. If the first row does not
+    /// match `self.first`, the rows may come from a different cluster, and the default value
+    /// (unknown) is returned.
     pub fn of(&self, rows: &[Arc<KvRow>]) -> KeysOrigin {
         if rows.first().map(creation) == self.first {
             self.origin.clone()
@@ -84,21 +94,25 @@ fn creation(row: &Arc<KvRow>) -> (Key, Index) {
     (row.key_owned(), row.create_index)
 }
 
-/// Describes how rollouts affect the keys of a prefix on one node.
+/// The changes under a key prefix that one node receives ahead of other nodes, because they are
+/// being rolled out in steps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct NodeSteps {
-    /// The id and the edits of each rollout that has selected the node, but not yet written its
-    /// keys.
+    /// The id and the edits of each rollout (a KV change that reaches the nodes in steps) that has
+    /// reached this node, but is not yet written to the KV store.
     pending: Vec<(Index, Vec<Edit>)>,
-    /// The last index at which a rollout has written its keys. Keys that were read at a lower index
-    /// would take the node back to values from before that rollout.
+    /// The index at which a change that this node received early was last written to the KV store.
+    /// The node must not use keys read at a lower index, because it would revert to the old values.
     pub keys_index_min: Index,
 }
 
 impl NodeSteps {
-    /// Applies the pending rollouts to `rows`, and returns the keys that the node should use.
-    /// `rows` and `index` come from another read, which may be older or newer than this one.
-    /// Returns `None` if the rows are too old.
+    /// Returns the keys as this node should see them: the stored `rows`, with the edits in
+    /// `self.pending` applied on top.
+    ///
+    /// `rows` were read at `index` by a separate query, which may be older or newer than `self`.
+    /// Returns `None` if `index` is below `keys_index_min`, because the rows then lack a change
+    /// that the node has already received.
     pub fn apply(
         &self,
         index: Index,
@@ -110,7 +124,9 @@ impl NodeSteps {
         let mut keys: SortedMap<&[u8], _> = rows.iter().map(|row| (row.key(), row)).collect();
         let mut pushes = Vec::new();
         for (id, edits) in &self.pending {
-            // If an edit does not fit, the rollout has ended or will fail, or the rows predate it.
+            // Skip this set of edits if a key does not have the modify index that its edit expects.
+            // Either `rows` are older than the edits, or the key has been written since, in which
+            // case the edits are already stored or will be rejected.
             let fits = edits
                 .iter()
                 .all(|edit| edit.fits(keys.get(edit.row.key()).copied()));
@@ -175,8 +191,9 @@ fn visible_rollouts(
     prefix: &Key,
     filter: &RowFilter<'_>,
 ) -> (Index, Vec<Arc<Rollout>>) {
-    // This call marks the answer as filtered if the permissions could hide a key of the prefix,
-    // whether or not hidden rollouts exist.
+    // `shows_prefix` is called for its side effect: it marks the result as filtered by ACLs unless
+    // the token may read the whole prefix. The mark depends only on the token, so it does not
+    // reveal whether anything was actually hidden.
     shows_prefix(filter, prefix);
 
     let mut index = tables.pushes.floor;
@@ -197,7 +214,8 @@ fn visible_rollouts(
     (index, rollouts)
 }
 
-/// Returns the index of the answer, and how rollouts affect the keys of `prefix` on `node`.
+/// Returns the index for a blocking query, and the changes under `prefix` that `node` receives
+/// ahead of other nodes because they are being rolled out in steps.
 fn node_steps(
     tables: &Tables,
     prefix: &Key,
@@ -233,8 +251,8 @@ fn node_steps(
     (index, steps)
 }
 
-/// Returns the followers of `prefix` that the caller may read. If any are hidden, the list ends
-/// with one follower without a name.
+/// Returns the nodes that sync keys under `prefix` to local files or programs. Nodes that ACLs hide
+/// from the caller are replaced by a single nameless entry at the end.
 fn visible_followers(tables: &Tables, prefix: &Key, filter: &RowFilter<'_>) -> Vec<Follower> {
     let mut found = followers(tables, prefix);
     let count = found.len();
@@ -271,7 +289,7 @@ fn intact(tables: &Tables, prefix: &Key, written: Index, filter: &RowFilter<'_>)
 }
 
 fn followers(tables: &Tables, prefix: &Key) -> Vec<Follower> {
-    // Many nodes apply the same prefix, so its newest change is looked up only once.
+    // Many nodes sync the same key prefix, so the index of its newest change is cached here.
     let mut newest_by_prefix: SortedMap<&Key, Index> = SortedMap::new();
     let critical: SortedSet<_> = critical_checks(&tables.catalog)
         .map(|(node, _)| node)

@@ -15,7 +15,7 @@ use crate::ids::{CheckId, Index, Key, NodeName, ServiceName};
 use crate::kv::{KvRow, KvTables};
 use crate::table::{Table, section};
 
-/// One write or deletion of a key in a push.
+/// The write or deletion of one key, as part of a bulk write that changes many keys at one index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Edit {
     /// The row to write. Only its key, value and flags are used.
@@ -44,41 +44,47 @@ impl Edit {
 /// The steps and the timing of a staged rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct RolloutPlan {
-    /// The lower-case names of the nodes that each step adds. After these steps, a final step
-    /// writes the keys.
+    /// For each step, the lower-case names of the nodes that start to receive the new values. After
+    /// these steps, a final step writes the values to the KV store, where all nodes see them.
     pub steps: Vec<BTreeSet<NodeName>>,
-    /// How long to wait after the last report of a step before the health checks are examined.
+    /// How long to wait before examining health checks, once all nodes of a step have confirmed
+    /// that they use the new values.
     pub hold_ms: u64,
-    /// The longest wait for the reports of a step.
+    /// The longest time to wait for the nodes of a step to confirm that they use the new values.
     pub timeout_ms: u64,
 }
 
-/// A staged rollout.
+/// A change to KV keys that reaches the nodes in steps. Each step gives the new values to more
+/// nodes, and the final step writes them to the KV store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollout {
-    /// The index at which the rollout began, which also identifies it.
+    /// The index at which this KV change began to be rolled out. It also serves as a unique id.
     pub id: Index,
     pub prefix: Key,
     pub plan: Arc<RolloutPlan>,
     pub wall_ms: u64,
     pub by: Authorship,
     pub keys: u64,
-    /// The index at which each step so far began.
+    /// The index at which each step of `plan` began, for the steps that have begun so far.
     pub begun: Vec<Index>,
     pub end: Option<End>,
-    /// The checks that were already critical when the rollout began.
+    /// The health checks that were already critical before any node received the new values. Their
+    /// failure is not blamed on this change.
     #[serde(skip)]
     pub critical: Arc<SortedSet<(NodeName, CheckId)>>,
-    /// The edits, sorted by key. Once the keys are written, this holds the edits that undo the
-    /// write. When the rollout ends, their values are removed.
+    /// The key writes and deletions to roll out, sorted by key. Once they are written to the KV
+    /// store, they are replaced by the edits that would undo them. When `end` is set, the values
+    /// are dropped and only the key names remain useful.
     #[serde(skip)]
     pub edits: Arc<Vec<Edit>>,
-    /// The nodes that have received the rollout's values, by lower-case name, each with the
-    /// services that it had at that moment. The map is emptied when the rollout ends.
+    /// The nodes that have received the new KV values, by lower-case name. Each maps to the
+    /// services that it had at that moment, so that a service that disappears afterwards is
+    /// noticed. The map is emptied when `end` is set.
     #[serde(skip)]
     pub witnesses: Arc<SortedMap<NodeName, Instances>>,
-    /// The shortest prefix through which any node applies the rollout's keys, or `None` if that is
-    /// unknown. The rollout's error may contain any value below this prefix.
+    /// The shortest key prefix that some node syncs and that contains the changed keys, or `None`
+    /// if it is unknown. A failing node's error message may quote any value under this prefix, so
+    /// the prefix decides who may read the message.
     #[serde(skip)]
     pub scope: Option<Key>,
 }
@@ -93,18 +99,20 @@ pub struct End {
 }
 
 impl Rollout {
-    /// Returns the index at which the final step has written the keys, if that has happened.
+    /// Returns the index at which the new values were written to the KV store, or `None` if they
+    /// have not been. That happens only after all steps in `plan` have passed.
     pub fn written(&self) -> Option<Index> {
         self.begun.get(self.plan.steps.len()).copied()
     }
 
-    /// Returns the nodes of all steps that have begun so far.
+    /// Returns the nodes that `plan` has selected so far to receive the new KV values ahead of
+    /// other nodes.
     pub fn selected(&self) -> impl Iterator<Item = &NodeName> {
         self.plan.steps.iter().take(self.begun.len()).flatten()
     }
 
-    /// Returns the index at which the step that includes `node` began, if it has begun. The name
-    /// must be in lower case.
+    /// Returns the index at which `node` was selected to receive the new KV values ahead of other
+    /// nodes, or `None` if it has not been. The name must be in lower case.
     pub(super) fn selected_at(&self, node: &NodeName) -> Option<Index> {
         let mut steps = self.plan.steps.iter().zip(&self.begun);
         steps
@@ -120,25 +128,30 @@ impl Rollout {
             .take_while(|edit| edit.row.key().starts_with(prefix))
     }
 
-    /// True if the rollout changes a key with this prefix.
+    /// Returns true if `self.edits` writes or deletes a key that begins with `prefix`.
     pub fn concerns(&self, prefix: &[u8]) -> bool {
         self.edits_under(prefix).next().is_some()
     }
 
-    /// True if the rollout changes a key of `target`.
+    /// Returns true if `self.edits` writes or deletes a key of `target`.
     pub(super) fn changes(&self, target: &KeyOrPrefix) -> bool {
         self.edits_under(&target.key.0)
             .next()
             .is_some_and(|edit| target.has(edit.row.key()))
     }
 
-    /// Returns an error message if another write has changed one of the rollout's keys.
+    /// Returns an error message if a key in `self.edits` has been changed by an unrelated write in
+    /// the meantime.
     pub fn conflict(&self, kv: &KvTables) -> Option<String> {
         conflict(&self.edits, |key| kv.get(key))
     }
 
-    /// Returns the nodes whose reports the present step waits for. In the final step, these are all
-    /// nodes that apply the rollout's keys, except those that have been down since before it began.
+    /// Returns the nodes that must confirm that they use the new KV values before the current step
+    /// can pass.
+    ///
+    /// Until the values are written to the KV store, these are the nodes selected so far.
+    /// Afterwards, all other nodes that sync the changed keys are included too, unless they have
+    /// been down since before the first step.
     pub fn followers(&self, catalog: &CatalogTables, pushes: &PushTables) -> Vec<Follower> {
         let mut followers = Vec::new();
         if self.written().is_none() {
@@ -163,8 +176,8 @@ impl Rollout {
         followers
     }
 
-    /// Describes `node` as a follower of this rollout. If the node applies no prefix that the
-    /// rollout changes, it is expected to apply `fallback`.
+    /// Describes which key prefixes `node` must confirm as up to date: those that it syncs and that
+    /// contain a changed key. If there are none, `fallback` is used instead.
     fn follower(
         &self,
         catalog: &CatalogTables,
@@ -186,7 +199,8 @@ impl Rollout {
         Follower::new(catalog, pushes, node, prefixes)
     }
 
-    /// True if the node is down, and was down when the rollout began.
+    /// Returns true if the node is down, and was already down before this KV change began to be
+    /// rolled out.
     fn was_already_down(&self, follower: &Follower) -> bool {
         follower.is_down
             && self
@@ -194,8 +208,8 @@ impl Rollout {
                 .contains(&(follower.node.clone(), SERF_HEALTH.into()))
     }
 
-    /// Returns an error message if a check of one of these nodes has turned critical since the
-    /// rollout began.
+    /// Returns an error message if a node in `followers` has a critical check that was not yet
+    /// critical when this KV change began to be rolled out.
     pub fn new_critical(&self, catalog: &CatalogTables, followers: &[Follower]) -> Option<String> {
         let nodes: SortedSet<_> = followers.iter().map(|follower| &follower.node).collect();
         let (node, check) = critical_checks(catalog).find(|(node, check)| {
@@ -206,7 +220,7 @@ impl Rollout {
 }
 
 /// Returns the critical checks, each with the lower-case name of its node. Maintenance checks are
-/// left out, because they say nothing about the effect of a push.
+/// left out, because they do not show whether a KV change has broken a node.
 pub(super) fn critical_checks(
     catalog: &CatalogTables,
 ) -> impl Iterator<Item = (&NodeName, &CheckId)> {
@@ -216,7 +230,8 @@ pub(super) fn critical_checks(
     critical.map(|(node, check)| (node, &check.id))
 }
 
-/// Returns an error message for the first edit whose key does not have the expected index.
+/// Checks that the key of each write or deletion in `edits` has the modify index given in
+/// `Edit::expected`. Returns an error message for the first key that does not.
 pub(super) fn conflict<'a>(
     edits: &[Edit],
     row_of: impl Fn(&Key) -> Option<&'a Arc<KvRow>>,
@@ -230,11 +245,12 @@ pub(super) fn conflict<'a>(
     ))
 }
 
-/// The parts of a push that is too large for one entry.
+/// The buffered parts of a bulk write of keys that is too large for one Raft log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Staged {
     pub prefix: Key,
-    /// When the last part arrived, on the clock of [`crate::system::System::running_ms`].
+    /// When the most recent log entry of this bulk write arrived, on the clock of
+    /// [`crate::system::System::running_ms`].
     pub wall_ms: u64,
     pub bytes: u64,
     #[serde(skip)]
@@ -243,18 +259,23 @@ pub(crate) struct Staged {
 
 #[derive(Clone, Debug, Default)]
 pub struct PushTables {
-    /// The pushes whose parts are still arriving, by their random ids.
+    /// The bulk writes that span several log entries and are still waiting for their last one, by
+    /// their random ids.
     pub(super) staged: Table<u64, Staged>,
-    /// The running rollouts and the most recently ended ones, by id.
+    /// The running and the most recently ended rollouts (KV changes that reach the nodes in steps),
+    /// by id.
     pub(super) rollouts: Table<Index, Arc<Rollout>>,
-    /// The index at which the last rollout that was dropped from `rollouts` had ended. No answer
-    /// about pushes has a lower index.
+    /// Old entries are evicted from `rollouts`, and this is the index at which the last evicted one
+    /// ended. Queries of that table report at least this index, so that an eviction cannot make
+    /// their index go backwards.
     pub(super) floor: Index,
-    /// The prefixes that each node applies. Names are in lower case.
+    /// The key prefixes that each node syncs to local files or programs. Node names are in lower
+    /// case.
     pub(super) follows: Table<NodeName, Arc<BTreeSet<Key>>>,
 }
 
-/// One piece of `PushTables` in a snapshot. Variants are appended, never reordered.
+/// One piece of `PushTables` in a snapshot. New variants go at the end, because the order is part
+/// of the encoding.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub(crate) enum PushRecord {
     Floor(Index),
@@ -279,7 +300,8 @@ impl PushTables {
         self.rollouts.descending().map(|(_, rollout)| rollout)
     }
 
-    /// Returns the prefixes that a node applies. The name must be in lower case.
+    /// Returns the key prefixes that a node syncs to local files or programs. The name must be in
+    /// lower case.
     pub fn follows(&self, node: &NodeName) -> impl Iterator<Item = &Key> {
         self.follows
             .get(node)

@@ -7,8 +7,9 @@ use crate::history::{Change, KeyDiff, KeyOrPrefix, require_unchanged};
 use crate::store::Tables;
 use crate::{Index, Key, Refusal};
 
-/// Refuses a push while a rollout overlaps `prefix`. With `cas`, also refuses it if a key of the
-/// prefix has changed after that index. Held locks are exempt from that check.
+/// Refuses a bulk write under `prefix` while another change that overlaps the prefix is being
+/// rolled out to the nodes. If `cas` is given, also refuses it if a key under the prefix has
+/// changed after that index. Changes to keys that are in use as locks are ignored.
 pub(crate) fn allow_push(tables: &Tables, prefix: &Key, cas: Option<Index>) -> Result<(), Refusal> {
     let target = KeyOrPrefix::prefix(prefix.clone());
     require_no_rollout(tables, &target)?;
@@ -22,8 +23,9 @@ pub(crate) fn require_no_rollout(tables: &Tables, target: &KeyOrPrefix) -> Resul
     refuse_running(tables, |rollout| target.overlaps(&rollout.prefix))
 }
 
-/// Refuses a purge while a running rollout has written keys of `target`. That rollout holds their
-/// old values, and may write them back.
+/// Refuses to erase the old values of `target` while a rollout (a KV change that reaches the nodes
+/// in steps) has overwritten them and is still running. The rollout keeps a copy of the old values,
+/// and writes them back if it fails.
 pub(crate) fn allow_purge(tables: &Tables, target: &KeyOrPrefix) -> Result<(), Refusal> {
     refuse_running(tables, |rollout| {
         rollout.written().is_some() && rollout.changes(target)
@@ -49,9 +51,11 @@ fn refuse_running(
     )))
 }
 
-/// Checks an undo that has no index, and so reverts the change `last`. A failed rollout undoes
-/// itself. A script such as `kv push || kv undo` must then neither revert the last good change nor
-/// bring the failed values back.
+/// Checks a `kv undo` without `-index`, which reverts the newest change, `last`.
+///
+/// A rollout (a KV change that reaches the nodes in steps) reverts itself when it fails. In a
+/// script such as `kv push || kv undo`, the undo would then revert an earlier, good change, or
+/// bring the failed values back. This function refuses both.
 pub(crate) fn allow_undo_of_last(
     tables: &Tables,
     target: &KeyOrPrefix,
@@ -66,15 +70,17 @@ pub(crate) fn allow_undo_of_last(
             return Err(undo_refusal(rollout.id, obstacle, last));
         }
     }
-    // Only a few ended rollouts are kept. For older ones, the reason in the history is the only
-    // record that the last change was a rollout undoing itself.
+    // The loop above sees only recent rollouts (KV changes that reach the nodes in steps). If
+    // `last` is the rollback of an older one, only the reason text stored with `last` shows that.
     if let ChangeReason::RolloutUndo(id) = ChangeReason::decode(&last.by.reason) {
         return Err(undo_refusal(id, ALREADY_UNDONE, last));
     }
     Ok(())
 }
 
-/// If `rollout` has failed and makes the undo of `last` unsafe, returns the explanation.
+/// Returns an explanation if the change `last` must not be undone because `rollout` (a KV change
+/// that reaches the nodes in steps) has failed. Either the failed change is already reverted, or
+/// the undo would bring its values back.
 fn undo_obstacle(
     rollout: &Rollout,
     target: &KeyOrPrefix,
@@ -86,7 +92,8 @@ fn undo_obstacle(
         return None;
     }
 
-    // The last change either predates the rollout, or is the rollout's own undo.
+    // True if the keys have not changed since `rollout` failed: their newest change is either older
+    // than `rollout`, or is the write that reverted it.
     let is_unchanged_since = last.index < rollout.id || last.index == end.index;
     if end.is_undone && is_unchanged_since {
         return Some(ALREADY_UNDONE);
@@ -111,28 +118,30 @@ fn undo_refusal(rollout_id: Index, obstacle: &str, last: &Change) -> Refusal {
     ))
 }
 
-/// Returns the reason that the history records when a stopped rollout writes the old values back.
+/// Returns the reason text for the KV history when a rollout (a KV change that reaches the nodes in
+/// steps) is stopped and reverted.
 ///
-/// A change in the history has no field for a rollout, and snapshots and backups fix its format. So
-/// the id is stored in the reason, from which [`ChangeReason::decode`] reads it back.
+/// The text contains the rollout's id, which [`ChangeReason::decode`] reads back. `Change` cannot
+/// get a separate field for the id, because existing snapshots and backups depend on its encoding.
 pub(super) fn undo_reason(rollout_id: Index) -> String {
     format!("{UNDO_REASON_PREFIX}{}", rollout_id.0)
 }
 
-/// What the reason in the history says about a change.
+/// The meaning of the free-form reason text that is stored with each change of a KV key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChangeReason {
-    /// The rollout with this id has written the old values back.
+    /// The change reverted the rollout (a KV change that reaches the nodes in steps) with this id.
     RolloutUndo(Index),
     Other,
 }
 
 impl ChangeReason {
-    /// Decodes what [`undo_reason`] writes.
+    /// Parses a reason text that [`undo_reason`] has produced.
     ///
-    /// A client can give its own write the same reason. The author cannot tell the two apart,
-    /// because a rollout that is stopped by hand has the operator as its author. The only
-    /// consequence is that undoing such a write needs an index.
+    /// A client can attach the same text to an ordinary write, which is then mistaken for an
+    /// automatic rollback. Checking the write's author would not help, because a rollback that an
+    /// operator triggers has that operator as its author. The mistake is harmless: `kv undo` merely
+    /// requires `-index` to revert that write.
     fn decode(reason: &str) -> ChangeReason {
         let Some(id) = reason.strip_prefix(UNDO_REASON_PREFIX) else {
             return ChangeReason::Other;
