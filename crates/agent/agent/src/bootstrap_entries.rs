@@ -18,7 +18,8 @@ use tribune_replica::AutomaticEntries;
 use tribune_server::{Server, copies};
 use tribune_state::Caller;
 
-/// How often a server checks whether it has become the leader, which writes the entries.
+/// How often a server checks whether it has become the leader. Only the leader writes the
+/// configuration entries that are listed in `config_entries.bootstrap`.
 const LEADER_PAUSE: Duration = Duration::from_millis(100);
 /// An entry that cannot be written is tried again after this time.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);

@@ -360,8 +360,11 @@ fn port_access(config: &RuntimeConfig, parts: &AgentParts) -> Arc<PortAccess> {
     access
 }
 
-/// Converts the reason for which the server stopped itself into the agent's error. If another
-/// cluster replaces the server's, the error is a `Successor`, which makes the agent restart.
+/// Converts the reason for which the server stopped itself into the agent's error.
+///
+/// A server also stops if it leads a new cluster without user data, and finds an established
+/// cluster in its gossip pool. The error is then a `Successor`, which makes the agent restart and
+/// join the established cluster.
 fn server_stopped(failure: ServerFailure) -> Failure {
     let text = format!("the server stopped: {failure}");
     match failure.successor() {

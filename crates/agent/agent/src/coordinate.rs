@@ -11,8 +11,9 @@ use tribune_state::{NodeName, query};
 
 /// The lower bound for `sync_coordinate_interval_min`, so that zero does not cause a busy loop.
 const PERIOD_MIN: Duration = Duration::from_millis(100);
-/// How many agents of the pool check their coordinate per second, at most. In a large pool, each
-/// agent therefore checks less often.
+/// The most agents per second, in the whole gossip pool, that compare their measured network
+/// coordinate with the one in the catalog. In a large pool, each agent therefore compares less
+/// often.
 ///
 /// Source: Consul 2.1 documentation, "Agent configuration reference",
 /// `sync_coordinate_rate_target`.

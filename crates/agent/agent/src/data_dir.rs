@@ -118,7 +118,8 @@ pub async fn refuse_consul_servers(
         if !identity.is_complete {
             return error.into();
         }
-        // This agent has used Tribune servers before, and they may come back, so it keeps running.
+        // All live servers run Consul, which this agent cannot use. It keeps running anyway,
+        // because it has used Tribune servers before, and they may come back.
         tracing::error!("{error}");
     }
     pending().await

@@ -108,8 +108,9 @@ impl ConfigFiles {
             balancer_files.push(&balancer.key_file);
             balancer_files.push(&balancer.instance_ca_file);
         }
-        // A front door picks up changes to the certificates that it serves without a reload, so
-        // only its other files are watched here.
+        // A front door (a load balancer that takes its routes from settings and service tags)
+        // notices by itself when the certificates that it serves change. Only its remaining files,
+        // such as CA certificates, are watched here.
         for front_door in &config.front_doors {
             let settings = &front_door.settings;
             balancer_files.push(&front_door.balancer.instance_ca_file);

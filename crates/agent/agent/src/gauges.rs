@@ -25,8 +25,8 @@ use tribune_replica::agents::is_server;
 use tribune_sorted::SortedMap;
 use tribune_state::{Index, View};
 
-/// Registers the gauges that describe the replicated state, which only a server has. `state`
-/// returns the server's newest view.
+/// Registers the gauges that describe the replicated state, which only a server has. The `state`
+/// closure returns the server's current state.
 pub fn register_state(
     registry: &Registry,
     config: Arc<RuntimeConfig>,
@@ -216,7 +216,8 @@ impl StateGauges {
         gauges
     }
 
-    /// Counts the catalog only if it has changed.
+    /// Returns the numbers of nodes, services and instances in the catalog. They are counted again
+    /// only if the catalog has changed.
     fn usage(&mut self, view: &View) -> &CatalogUsage {
         let catalog = view.catalog();
         let index = Some(view.catalog_index());

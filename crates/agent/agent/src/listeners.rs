@@ -110,8 +110,9 @@ impl Listeners {
         }
         if let Some(tls) = &self.grpc_tls {
             for address in &config.network.grpc_tls {
-                // A TLS port that is only on by default must not be reachable at more IP
-                // addresses than the HTTP API is.
+                // Unless the operator has explicitly asked for the gRPC TLS port, open it only on
+                // IP addresses where the HTTP API listens too. A default must not expose the agent
+                // on further addresses.
                 if config.grpc.is_tls_requested || has_api_on_same_ip(address, config) {
                     ports.push((address, Some(tls.clone())));
                 }

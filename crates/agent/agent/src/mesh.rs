@@ -103,7 +103,8 @@ pub async fn run_sidecars(api: Arc<Api>, local: Local) {
             Ok(()) = changes.changed() => {}
             Ok(()) = tokens.changed() => {}
             Some(_) = proxies.join_next() => {}
-            // Registering a service again with only a different token signals no change, so poll.
+            // Also poll, because `changes` does not fire when a service is registered again with
+            // only its token changed.
             () = sleep(RETRY_PAUSE * 10) => {}
             () = api.lifecycle.ending.cancelled() => {}
         }
@@ -154,8 +155,8 @@ impl Sidecar {
     }
 }
 
-/// Forwards the updates for the proxy `id` to `sender`, and reopens the feed when it fails. Returns
-/// when the proxy is no longer registered.
+/// Subscribes to the configuration updates for the proxy `id`, and forwards them to `sender`.
+/// Subscribes again after a failure. Returns when the proxy is no longer registered.
 async fn pass_updates(
     api: Arc<Api>,
     id: String,
@@ -182,8 +183,9 @@ async fn pass_updates(
         match updater::of_registered(api.mesh(), id.clone(), request).await {
             Ok(mut updates) => {
                 is_running = true;
-                // Once the whole plan fits in memory again, the feed is reopened, because a new
-                // feed resends everything that the proxy had to ignore.
+                // A proxy that is short of memory gets only part of its configuration. Once all of
+                // it fits again, leave this loop and subscribe anew, because a new subscription
+                // resends everything that the proxy has missed.
                 while !memory.recover() {
                     let next = timeout(RETRY_PAUSE * 10, updates.recv());
                     let Ok(update) = next.await else { continue };
@@ -210,21 +212,23 @@ async fn pass_updates(
     }
 }
 
-/// A sidecar's share of the mesh's memory budget, which covers the compiled regular expressions of
-/// its plan and one thread for each listener.
+/// The memory that one sidecar has reserved from the mesh's memory budget. The reservation pays for
+/// the compiled regular expressions in the sidecar's configuration, and for one thread per
+/// listener.
 struct SidecarMemory {
     reservation: Reservation,
-    /// The memory for the proxy's current routes and listeners, which a partial plan leaves in
-    /// place.
+    /// The memory for the proxy's current routes and listeners. It stays reserved when an update
+    /// replaces only the proxy's intentions.
     route_bytes: usize,
-    /// The memory that the newest complete plan needs. This is set from the moment that a plan did
-    /// not fit until `recover` succeeds.
+    /// The memory that the proxy's newest complete configuration needs. It is set when a
+    /// configuration exceeds the mesh's memory budget, and is cleared when `recover` succeeds.
     wanted_bytes: Option<usize>,
 }
 
 impl SidecarMemory {
-    /// Reserves the memory for a plan. If the plan does not fit, this reduces it to its intentions
-    /// and returns an error.
+    /// Reserves the memory for `plan`, a new configuration for the proxy. If that exceeds the
+    /// memory budget, this cuts `plan` down so that it updates only the proxy's intentions, and
+    /// returns an error.
     fn fit(&mut self, plan: &mut Plan) -> Result<(), OverBudget> {
         let intention_bytes = intention_regex_bytes(plan);
         let mut result = Ok(());
@@ -241,8 +245,8 @@ impl SidecarMemory {
                 return result;
             }
             plan.make_partial();
-            // Clear the version, so that the proxy does not confirm a plan that it only partly
-            // runs.
+            // The proxy reports `version` back to say that it has applied this configuration. Clear
+            // it, because the proxy will apply only a part.
             plan.version = 0;
         }
         let intentions_fit = self
@@ -255,8 +259,9 @@ impl SidecarMemory {
         result
     }
 
-    /// Tries again to reserve the memory for a plan that did not fit. Returns true once, when that
-    /// succeeds.
+    /// Tries again to reserve the memory for a proxy configuration that exceeded the memory budget.
+    /// Returns true if this call has reserved it, and false if it failed or there was nothing to
+    /// retry.
     fn recover(&mut self) -> bool {
         let Some(bytes) = self.wanted_bytes else {
             return false;

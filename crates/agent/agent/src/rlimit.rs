@@ -17,7 +17,8 @@ fn connections_within(descriptors: Option<u64>) -> usize {
     let Some(descriptors) = descriptors else {
         return CONNECTIONS_MAX;
     };
-    // If the limit is too low for the full reserve, connections still get half of the descriptors.
+    // Set `DESCRIPTORS_KEPT` file descriptors aside for other work, but always leave at least half
+    // of all descriptors for connections.
     let left = descriptors
         .saturating_sub(DESCRIPTORS_KEPT)
         .max(descriptors / 2);

@@ -155,8 +155,8 @@ async fn serve(
     let node_id = data.identity.node_id.to_string();
     let long_work = LongWork(threads.long_work.handle().clone());
 
-    // The gossip label is not checked or recorded for an agent that has replaced a Consul agent,
-    // because such an agent never has a label by default.
+    // `keep_label` guards against an accidental change of the default gossip label. Skip it for an
+    // agent that has replaced a Consul agent, because its default label is always empty.
     if !tribune_takeover::has_taken_over(&config) {
         tribune_membership::pool_marks::keep_label(&config)?;
     }
@@ -265,8 +265,9 @@ fn secure(config: &RuntimeConfig, pool: &LanPool) -> Result<Security, Failure> {
 
 async fn report_end(ended: &Result<(), Failure>, pool: &LanPool) {
     match ended {
-        // Another cluster replaces this server's. The agent restarts immediately, so it saves the
-        // addresses of the other agents in order to rejoin them.
+        // This server is giving up its new, empty cluster to join an established one. The agent
+        // restarts immediately, so it saves the addresses of the other agents in order to rejoin
+        // them.
         Err(error) if error.is::<Successor>() => {
             tracing::warn!("{error}. It does so now");
             pool.record_agents_now().await;

@@ -81,8 +81,8 @@ async fn sample_services(server: &Server, registry: &Registry) {
         let view = server.view();
         let trends = trends_of(server).clone();
         let index = view.catalog_index();
-        // Skip the sample without a leader: a server that has not joined yet would record that
-        // all services are gone.
+        // Record the service counts only while a leader is known. A server that has not joined the
+        // cluster yet would otherwise record that all services are gone.
         if server.contact().known_leader && counted != Some(index) {
             counted = Some(index);
             let count =

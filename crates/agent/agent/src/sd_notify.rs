@@ -31,7 +31,8 @@ const EXTEND_INTERVAL: Duration = Duration::from_secs(20);
 const EXTEND_TIME: Duration = Duration::from_secs(60);
 
 /// Keeps the service manager from killing an agent that takes long to become ready. The agent may
-/// be replaying a large Raft log, or serving its machine while no server is reachable.
+/// be replaying a large Raft log. It may also be waiting for a server to become reachable, while it
+/// already answers local requests.
 pub async fn extend_start() {
     extend(notify).await;
 }

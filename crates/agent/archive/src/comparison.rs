@@ -34,14 +34,18 @@ const PUBLIC_CA_SETTINGS: [&str; 8] = [
 #[derive(Debug, Default)]
 pub struct Comparison {
     hasher: RandomState,
-    /// The hash of each item: first in the file, then in the cluster.
+    /// Two hashes for each compared item (a row, or a part of a row): that of its content in the
+    /// backup file, and that of its content in the running cluster.
     hashes: BTreeMap<ItemName, [Option<u64>; 2]>,
-    /// The displayed value of the few items that show one: first in the file, then in the cluster.
+    /// The values to print next to a difference, as `[value in the backup file, value in the
+    /// cluster]`. Only intentions and non-secret CA settings have their values printed.
     values: HashMap<ItemName, [Option<String>; 2]>,
-    /// The optional parts of a backup that the file contains.
+    /// The optional categories of data, such as ACLs or the CA, that the backup file contains. A
+    /// restore replaces such a category only if the file contains it.
     saved_parts: Vec<BackupPart>,
-    /// The history limits that currently disable a history in the cluster. A restore leaves them in
-    /// place, so that it does not enable the history again.
+    /// The settings with which the running cluster has turned off the history of changes, either
+    /// entirely or for a key prefix. A restore keeps these settings, so that it never turns the
+    /// recording of changes back on.
     disabled_histories: HashSet<ItemName>,
 }
 
@@ -51,7 +55,7 @@ pub enum Side {
     Cluster,
 }
 
-/// A row, or a part of one, that is not the same on both sides.
+/// A row, or a part of a row, that differs between the backup file and the running cluster.
 #[derive(Debug)]
 pub struct Difference {
     pub kind: &'static str,
@@ -253,7 +257,8 @@ impl Comparison {
             return;
         };
         let name = match prefix.to_string() {
-            // Every cluster starts with the default rule, so that rule is not worth listing.
+            // Every cluster starts with the default limits on its history of changes, so they are
+            // not worth listing as a difference.
             all if all.is_empty() && *limits == Limits::default() => return,
             all if all.is_empty() => "history limits".to_owned(),
             prefix => format!("history limits of {prefix}"),
@@ -304,7 +309,8 @@ impl ItemName {
     }
 }
 
-/// Returns the optional part that a restore replaces if the file contains this row.
+/// Some categories of data, such as ACLs, are replaced by a restore only if the backup file
+/// contains them. If this row shows that the file contains such a category, returns that category.
 fn optional_part(row: &Row) -> Option<BackupPart> {
     match row {
         Row::Acl(row) if row.kind() == AclKind::Token => Some(BackupPart::Acl),
@@ -326,7 +332,8 @@ fn acl_name(row: &AclRow) -> ItemName {
     ItemName::new(row.kind().noun(), &name, BackupPart::Acl)
 }
 
-/// Returns the secret of an ACL row. [`to_json`] hides it, so it has to be hashed separately.
+/// Returns the secret of an ACL row. Rows are compared by the hash of their JSON, but [`to_json`]
+/// hides secrets. The secret is therefore hashed in addition, so that a changed secret is detected.
 fn acl_secret(row: &AclRow) -> Value {
     match &row.details {
         Details::Token(token) => token.secret.expose().into(),

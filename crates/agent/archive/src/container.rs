@@ -138,6 +138,7 @@ pub(crate) fn read(input: &mut dyn Read, state: &mut StateReader<'_>) -> io::Res
     let mut start = Vec::new();
     input.take(2).read_to_end(&mut start)?;
     if start != [0x1f, 0x8b] {
+        // The input is not gzipped. The message about the invalid header is worded as in Consul.
         // Source: transcripts/status/basic.txt.
         let reason = if start.is_empty() {
             "it is empty"

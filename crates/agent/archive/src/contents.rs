@@ -10,7 +10,8 @@ use crate::{Meta, Row};
 pub const INTERNAL_RECORDS: &str = "internal records";
 /// The label in `RestoreReport::left_out` for the roots of a CA that Tribune cannot take over.
 pub const CA_ROOTS: &str = "CA roots";
-/// The label in `RestoreReport::taken` for auth methods that are restored but allow no login.
+/// The key under which `RestoreReport::taken` counts auth methods that were restored, but that
+/// Tribune cannot use for logins, such as those of the type `aws-iam`.
 pub const UNUSABLE_AUTH_METHODS: &str =
     "ACL auth methods among these cannot be used to log in: see the agent's log";
 

@@ -103,8 +103,8 @@ fn read_rows(
     while let part @ [_, ..] = state.fill_buf()? {
         let visited = decoder.decode(part, |row| {
             contents.count_record(record_name(&row), row.bytes() as u64);
-            // Lineage is internal bookkeeping rather than user data, so a restore does not report
-            // it.
+            // `Lineage` rows track how far replication between datacenters has progressed. They are
+            // not user data, so the report of a restore does not count them.
             if !matches!(row, Row::Lineage(_)) {
                 contents.count_taken(&row);
             }

@@ -31,8 +31,11 @@ impl Origin {
         }
     }
 
-    /// Returns the archive's datacenter, unless it is `target`. A datacenter with servers wins over
-    /// one without, whose nodes may be left from an earlier restore of another datacenter's backup.
+    /// Returns the datacenter that the archive comes from, or `None` if that is `target`.
+    ///
+    /// An archive may list nodes of several datacenters, because restoring another datacenter's
+    /// backup leaves its nodes behind. In that case, a datacenter whose nodes include a server is
+    /// preferred.
     pub fn other_than(&self, target: &str) -> Option<String> {
         let rank = |(name, nodes): &(&String, &Vec<NodeName>)| {
             let has_server = nodes.iter().any(|node| self.servers.contains(node));

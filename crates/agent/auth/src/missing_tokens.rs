@@ -10,11 +10,12 @@ use tribune_state::acl::{AgentTokens, Need, Resource};
 
 use crate::agent_tokens::FILES;
 
-/// The most missing tokens that one agent lists in a report to the leader.
+/// An agent reports to the leader which of its services, checks and own token settings lack a valid
+/// ACL token. This limits the length of that list.
 const MISSING_MAX: usize = 64;
 
-/// Lists what lacks a valid token: first the names of the agent's own tokens, then the labels of
-/// its services and checks.
+/// Lists the parts of this agent that have no valid ACL token. The list starts with the affected
+/// token settings, such as `agent` or `dns`, and continues with the affected services and checks.
 pub(super) async fn all(
     config: &RuntimeConfig,
     tokens: &AgentTokens,

@@ -20,7 +20,8 @@ use crate::missing_tokens;
 /// How often the agent looks for changes to report to the leader, such as a permission that is used
 /// for the first time.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the report is sent to the leader if only the usage counts have changed.
+/// How often the agent reports its use of ACL permissions to the leader if nothing but the usage
+/// counts has changed.
 const COUNTS_INTERVAL: Duration = Duration::from_secs(60);
 /// How often the agent looks for services and checks that lack a valid token.
 const MISSING_INTERVAL: Duration = Duration::from_secs(5);
@@ -89,8 +90,9 @@ pub async fn run(
     }
 }
 
-/// Submits and deletes the bootstrap reset file, if there is one. The file lets anyone who can
-/// write to a server's data directory bootstrap access control again.
+/// If the bootstrap reset file exists, proposes its reset index to the cluster, and deletes the
+/// file. This lets anyone who can write to a server's data directory bootstrap access control
+/// again.
 pub async fn allow_bootstrap(config: &RuntimeConfig, cluster: &dyn Cluster) {
     if !config.role.server {
         return;

@@ -6,11 +6,14 @@ use tokio::time::sleep;
 use tribune_state::View;
 use tribune_state::history::VAULT_PREFIX;
 
-/// The interval between two checks of the history doubles until it reaches this limit.
+/// The server periodically checks whether the KV history holds old values that Vault has written.
+/// The interval between these checks doubles until it reaches this limit.
 const INTERVAL_MAX: Duration = Duration::from_secs(600);
 const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// Logs a warning once a day while the history keeps old values of Vault's keys. Never returns.
+/// Logs a warning once a day while the history of KV changes holds old values under Vault's key
+/// prefix. Those values may include secrets that Vault has destroyed. Never returns.
+///
 /// `view` returns the current state of this server.
 pub async fn warn_of_history(view: impl Fn() -> View) {
     let mut interval = Duration::from_secs(1);

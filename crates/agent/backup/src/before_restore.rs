@@ -20,8 +20,8 @@ use super::restore::RestoreError;
 use super::{destination, save};
 
 const DIRECTORY: &str = "before-restore";
-/// How many of these backups are kept. An operator may try several restores before going back to
-/// the original state.
+/// How many of the backups that are saved automatically before a restore are kept. An operator may
+/// try several restores before going back to the original state.
 const KEPT: u32 = 5;
 const SAVE_TIME_MAX: Duration = Duration::from_secs(3600);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -46,7 +46,8 @@ pub fn start(config: &RuntimeConfig, long_work: Handle) -> Option<mpsc::Sender<B
         let mut last_id = None;
         let mut outcome = CallOutcome::Pending;
         while let Some((id, server, reply)) = requests.recv().await {
-            // A restore polls with the same id, so only its first request saves a backup.
+            // A restore repeats its request, with the same `id`, until it learns whether the backup
+            // was saved. Only the first request saves one, and repeats get the same outcome.
             if last_id != Some(id) {
                 last_id = Some(id);
                 destination::prepare(&settings).await;

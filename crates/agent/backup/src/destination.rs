@@ -144,7 +144,8 @@ async fn to_command(command: Command, mut parts: ArchiveParts) -> io::Result<()>
     };
     if let Some(status) = status.filter(|status| !status.success()) {
         let output = String::from_utf8_lossy(&output);
-        // The output may contain secrets and any client can read the error, so it is only logged.
+        // The command's output may contain secrets. Log it, but keep it out of the returned error,
+        // which any client can read.
         tracing::warn!(output = output.trim(), "the backup command has failed");
         return Err(io::Error::other(status.to_string()));
     }

@@ -17,12 +17,14 @@ use tribune_state::acl::{AclKind, AclQuery, AclTables, Denial};
 use tribune_state::backup::tokens::{TokenUse, at_risk, fingerprint, keep_needed};
 use tribune_state::{Caller, Index, query};
 
-/// How long a restore waits for agents to report their tokens. Gossip reaches every member of a
-/// large pool in less time.
+/// How long a restore waits for agents to tell the leader which ACL tokens they use, so that it can
+/// keep those tokens. The request travels by gossip, which reaches every member of a large pool in
+/// less time.
 const TOKEN_REPORT_WAIT_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a restore waits if the servers are too old to say which agents have reported their
-/// tokens. An agent that has just found the leader reports within this time.
+/// Before a restore, agents tell the leader which ACL tokens they use, so that the restore keeps
+/// them. Servers of older Tribune versions cannot say which agents have done so, and the restore
+/// then waits for this fixed time. It is enough for an agent that has just found the leader.
 pub(crate) const BLIND_WAIT: Duration = Duration::from_millis(2500);
 
 /// Adds the tokens that must survive the restore to `restored`, the ACL rows of a backup. Returns
@@ -41,8 +43,9 @@ pub(crate) async fn keep(
         Err(ClusterError::Denied(Denial::Disabled)) => return Ok(None),
         tables => tables?,
     };
-    // Once it has restored another cluster's rows, a secondary no longer follows its primary, so
-    // it cannot count on copying tokens back.
+    // A secondary datacenter normally gets global tokens back from its primary after a restore.
+    // That does not hold if the backup comes from a different cluster, because the secondary then
+    // stops replicating from its primary.
     let is_related = present.origin() == restored.origin();
     let source = if is_related {
         token_source(cluster, caller).await
@@ -66,18 +69,21 @@ pub(crate) async fn keep(
     let mut missing = Some(Vec::new());
     if !wanted.is_empty() {
         missing = await_reports(cluster, access, caller, &wanted, &mut usage.of_agents).await?;
-        // The leader's full list adds the tokens that other datacenters use to copy from this one.
+        // Also fetch the leader's full list of tokens in use. It includes the tokens with which
+        // other datacenters replicate from this one.
         match cluster.signal(Signal::Tokens, caller.clone()).await {
             Ok(SignalOutcome::Tokens(tokens)) => usage.of_agents.extend(tokens),
             Ok(_) | Err(ClusterError::UnknownRequest) => {}
             Err(error) => return Err(error),
         }
-        // Read the tables again: an agent may have reported a token created during the wait.
+        // Read the ACL tables again. A token may have been created while we waited for the agents
+        // to say which tokens they use, and an agent may already be using it.
         present = read_tables(cluster, caller).await?;
         usage.copied = copied(&present);
     }
 
-    // Tokens that will be copied from the primary again do not count as lost.
+    // Find the tokens that the restore may remove. Leave out those that replication will bring back
+    // from the primary datacenter afterwards.
     let mut lost = at_risk(&present, restored, &usage);
     let returning = usage
         .copied
@@ -138,9 +144,10 @@ async fn read_tables(cluster: &dyn Cluster, caller: &Caller) -> Result<AclTables
     Ok(tables)
 }
 
-/// Adds token fingerprints to `reported` until it contains all `wanted` ones, all agents have
-/// reported, or the time is up. Returns the agents that have not reported, or `None` if the servers
-/// cannot tell.
+/// Asks all agents which ACL tokens they use, and adds the hashes of those tokens to `reported`.
+/// Stops when all `wanted` hashes are there, all agents have answered, or the time is up.
+///
+/// Returns the agents that have not answered, or `None` if the servers are too old to track that.
 async fn await_reports(
     cluster: &dyn Cluster,
     access: &AgentAccess,
@@ -155,7 +162,8 @@ async fn await_reports(
         }
         outcome => outcome?,
     };
-    // Wake this agent's own reporter directly, since without gossip it would receive no event.
+    // Other agents are asked for their tokens by a gossip event. Ask this agent directly, because
+    // it receives no events if gossip is disabled.
     access.report_request.notify_one();
     let mut until = Instant::now() + TOKEN_REPORT_WAIT_MAX;
     let mut first_term = Some(cluster.status().term);
@@ -165,10 +173,12 @@ async fn await_reports(
         else {
             return Ok(None);
         };
-        // Accumulate the reports, as a new leader lacks those of agents that are now unreachable.
+        // Keep the tokens from earlier polls too. After an election, the new leader does not know
+        // the tokens of agents that have become unreachable.
         reported.extend(reports.tokens);
-        // A new leader needs the full waiting time again. The deadline is extended only once, so
-        // that repeated elections cannot delay a restore forever.
+        // After an election, the agents must report their tokens again to the new leader, so
+        // restart the timeout. Do this only once, so that repeated elections cannot delay a restore
+        // forever.
         if first_term.is_some_and(|term| term != cluster.status().term) {
             first_term = None;
             until = Instant::now() + TOKEN_REPORT_WAIT_MAX;
@@ -195,7 +205,8 @@ struct TokenSource {
 }
 
 impl TokenSource {
-    /// Returns the accessors of the global tokens in `present` that the primary also has.
+    /// Returns the accessor ids of those global tokens in `present` that also exist in the primary
+    /// datacenter.
     fn tokens(&self, present: &AclTables) -> BTreeSet<String> {
         let global = present.list(AclKind::Token).filter(|row| row.is_global());
         global
@@ -205,8 +216,9 @@ impl TokenSource {
     }
 }
 
-/// Returns `None` if this datacenter does not copy tokens, or if it is unknown which tokens would
-/// be copied back after a restore.
+/// Finds out which global tokens this datacenter would get back from the primary datacenter, by
+/// replication, after a restore. Returns `None` if it does not replicate tokens, or if the answer
+/// cannot be determined.
 async fn token_source(cluster: &dyn Cluster, caller: &Caller) -> Option<TokenSource> {
     let status = match cluster.call(ServerCall::Replication, caller.clone()).await {
         Ok(CallOutcome::Replication(status)) if status.last_success_ms > 0 => status,

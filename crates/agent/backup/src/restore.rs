@@ -27,12 +27,13 @@ use crate::{before_restore, kept_tokens};
 
 /// The most bytes of rows in one log entry. Other writes can proceed between two such entries.
 const PART_BYTES: usize = 256 << 10;
-/// Rows are buffered by rank, which is the order in which they are restored. Up to this many bytes
-/// per rank stay in memory instead of going to a temporary file.
+/// A restore sorts rows into groups by `Row::rank`, and restores one group after another. Each
+/// group stays in memory up to this many bytes, and moves to a temporary file beyond that.
 const MEMORY_BYTES_MAX: usize = 2 << 20;
 /// How long one log entry is retried while the cluster has no leader or is overloaded.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
-/// How long the cluster's format level may take to rise after the last server is upgraded.
+/// How long a restore waits for all servers to announce support for the data format that the
+/// archive needs. That announcement can lag behind the upgrade of the last server.
 const LEVEL_TIME_MAX: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 const EARLIER_VERSION: &str = "a server runs an older version, which cannot restore: upgrade it";
@@ -41,16 +42,21 @@ const EARLIER_VERSION: &str = "a server runs an older version, which cannot rest
 pub struct CheckedArchive {
     pub report: RestoreReport,
     scope: RestoreScope,
-    /// True if the archive contains rows that only servers with access control can read.
+    /// True if the archive contains rows that a server can read only if its version of Tribune
+    /// supports ACLs.
     has_acl: bool,
-    /// True if the archive records which of its writes other datacenters have copied.
+    /// True if the archive comes from a datacenter that takes part in replication between
+    /// datacenters, and contains the rows that track its progress.
     has_lineage: bool,
-    /// The format level that all servers must support to read the archive's non-ACL rows, if any.
+    /// The version of the data format that all servers must support to read the archive's non-ACL
+    /// rows. It is `None` if every version of Tribune can read them.
     level: Option<Level>,
-    /// The archive's ACL rows. They are sent last, along with the tokens that must survive.
+    /// The archive's ACL rows. They are written to the Raft log last, together with the existing
+    /// tokens that the restore keeps because they are still needed.
     acl: AclTables,
     rows: Box<dyn Read + Send>,
-    /// If true, the restore fails unless the cluster is in standby.
+    /// If true, the restore fails unless the cluster is in standby, a mode in which it accepts no
+    /// writes except restores.
     pub needs_standby: bool,
 }
 
@@ -63,7 +69,8 @@ pub enum RestoreError {
     /// The archive's rows are inconsistent, so the same archive would fail again.
     #[error("{0}. Nothing was changed")]
     Refused(String),
-    /// The final step may or may not have been applied.
+    /// It is unknown whether the restore's last Raft entry, which replaces the cluster's data, has
+    /// been applied.
     #[error(
         "{0}. The cluster has either its old data or that of the snapshot: compare them with \
          `tribune snapshot diff`"
@@ -161,8 +168,9 @@ impl CheckedArchive {
     /// restore are above that value.
     ///
     /// # Errors
-    /// If other datacenters may have copied writes after the backup's own index. They would then
-    /// not notice that the restore has lost them.
+    /// If the index would have to rise, and the backup comes from a datacenter that shares rows
+    /// with others. Those datacenters may have replicated writes that are newer than the backup. A
+    /// raised index would hide from them that the restore has undone these writes.
     pub fn continue_above(&mut self, lowest: Index) -> Result<(), RestoreError> {
         let RestoreScope::All(index) = &mut self.scope else {
             return Ok(());
@@ -191,8 +199,8 @@ impl CheckedArchive {
         })
     }
 
-    /// Writes the rows to the log, and then replaces the cluster's data with them. If `saves` is
-    /// true, a server first saves a backup of the current data.
+    /// Writes the archive's rows to the Raft log, and then replaces the cluster's data with them.
+    /// If `saves` is true, a server first saves a backup of the current data.
     pub fn restore<'a>(
         self,
         cluster: &'a dyn Cluster,
@@ -213,7 +221,8 @@ impl CheckedArchive {
         let id = random_u64();
         let caller = &options.caller;
         if self.has_acl {
-            // This write is a probe: the leader refuses it unless all servers can read ACL rows.
+            // Use a harmless ACL write to test whether all servers run a version that supports
+            // ACLs. If one does not, the leader refuses the write, and the restore stops here.
             write(cluster, options, Command::Acl(AclCommand::RemoveExpired)).await?;
         }
         if let Some(level) = self.level {
@@ -237,7 +246,9 @@ impl CheckedArchive {
             let rows = Box::new(io::Cursor::new(rows));
             let bytes = send_parts(cluster, options, id, offset, rows).await?;
             if self.needs_standby {
-                // Checking once is enough: leaving standby later cancels the staged restore.
+                // This restore requires standby, the mode in which the cluster accepts only
+                // restores. One check is enough: if the cluster leaves standby later, it discards
+                // the rows that were uploaded, and the restore fails.
                 require_standby(cluster, caller).await?;
             }
             Ok(bytes)
@@ -252,10 +263,12 @@ impl CheckedArchive {
                 write(cluster, options, Command::Backup(finish)).await?
             }
             Err(error) => {
-                // If the cancellation fails too, the leader discards the staged parts later.
+                // Tell the leader to discard the rows that were uploaded so far. If this request
+                // fails, the leader discards them later by itself.
                 let cancel = Command::Backup(BackupCommand::Cancel { id });
                 let _ = cluster.propose(cancel, options.clone()).await;
-                // `Finish` was never sent, so the data is unchanged whatever became of the parts.
+                // Only `BackupCommand::Finish` replaces the cluster's data, and it was never sent.
+                // So the data is unchanged, even if the outcome of an upload is unknown.
                 return Err(match error {
                     RestoreError::Unknown(reason) => RestoreError::Unchanged(reason),
                     error => error,
@@ -266,7 +279,8 @@ impl CheckedArchive {
         if let Some(changes) = &self.report.tokens {
             kept_tokens::log_warnings(changes);
         }
-        // Ignore errors here: the restore has succeeded, even if the caller may not read the mode.
+        // Tell the caller if the cluster is still in standby, where it refuses ordinary writes.
+        // Ignore errors: the restore has succeeded, even if the caller may not query this.
         self.report.is_in_standby =
             !self.needs_standby && is_in_standby(cluster, caller).await.unwrap_or(false);
         Ok(self.report)
@@ -283,7 +297,8 @@ fn is_in_scope(row: &Row, scope: &RestoreScope) -> bool {
     }
 }
 
-/// Returns the format level that a server must support to read this row, if it needs one.
+/// Returns the version of the data format that a server must support to read this row, or `None` if
+/// the row needs no particular version.
 fn required_level(row: &Row) -> Option<Level> {
     match row {
         Row::History(_) => Some(LEVEL_HISTORY),
@@ -337,7 +352,7 @@ async fn is_in_standby(cluster: &dyn Cluster, caller: &Caller) -> Result<bool, C
     }
 }
 
-/// Waits until all servers support the given format level.
+/// Waits until all servers support version `level` of the data format.
 async fn await_level(
     cluster: &dyn Cluster,
     caller: &Caller,

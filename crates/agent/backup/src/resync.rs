@@ -14,7 +14,9 @@ use tribune_membership::LanPool;
 pub const EVENT: &str = "tribune:restored";
 /// The delay before an agent syncs, which gives all servers time to apply the restore.
 const DELAY: Duration = Duration::from_secs(2);
-/// Syncs are spread over this much time per agent, so that a large pool does not flood the servers.
+/// After a restore, each agent waits for a random time before it registers its services and checks
+/// again, so that the servers are not flooded. The longest wait is this many milliseconds times the
+/// number of agents.
 const SPREAD_MS_PER_AGENT: u64 = 5;
 
 pub async fn announce(pool: &LanPool, local: Option<Local>) {
@@ -30,7 +32,8 @@ pub fn begin(pool: &LanPool, local: Option<Local>) {
     let delay = DELAY + Duration::from_millis(random_u64() % (agents * SPREAD_MS_PER_AGENT));
     tokio::spawn(boxed(async move {
         tokio::time::sleep(delay).await;
-        // A failed sync is logged by the task that runs it.
+        // Ignore the result. If writing the services and checks to the catalog fails, the
+        // anti-entropy task logs the error itself.
         let _ = local.request(Request::SyncNow).await;
     }));
 }

@@ -65,7 +65,9 @@ pub(super) fn delete_old(
         let by_date = path.metadata()?.modified()?.elapsed().unwrap_or_default();
         let estimated_age = config.interval.saturating_mul(newer_count);
         let by_running_time = running_age(clock, *index, estimated_age);
-        // Use the lower age: a wrong clock can inflate the age by date, but not the running time.
+        // There are two measures of the backup's age: its file's date, and how long the cluster has
+        // run since. Use the lower one, because a wrong system clock can make a file look old, but
+        // cannot inflate the cluster's running time.
         let age = by_date.min(by_running_time);
         let is_old = !config.keep_for.is_zero() && age > config.keep_for;
         let is_surplus = config.keep > 0 && newer_count >= config.keep;
@@ -76,8 +78,9 @@ pub(super) fn delete_old(
     Ok(())
 }
 
-/// Returns how long the cluster has run since the backup with this index. If the cluster's age
-/// clock does not reach back that far, the result is `estimated_age`.
+/// Returns how long the cluster has run since the backup with this index. `clock` records the
+/// cluster's running time at past log entries. If it does not reach back to the backup, the result
+/// is `estimated_age`.
 fn running_age(clock: Option<&AgeClock>, index: u64, estimated_age: Duration) -> Duration {
     // The backup predates the next log entry, so it is at least as old as that entry.
     let next_entry = Index(index.saturating_add(1));

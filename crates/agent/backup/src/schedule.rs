@@ -79,8 +79,9 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
         }
         let last = server.view().backup_schedule();
         let interval_ms = whole_ms(config.interval);
-        // Only an interval of "0s" removes the schedule. A leader that merely lacks the `backup`
-        // block leaves the schedule in place, and warns that the backup is late.
+        // The backup schedule is stored in the replicated state, and only an explicit interval of
+        // "0s" deletes it. If the leader's configuration has no `backup` block at all, the leader
+        // keeps the schedule and warns that the backup is late.
         if !needs_timer(config, interval_ms == 0 && leads_schedule(server)) {
             await_change(configs, config, &mut leader_changes).await;
             continue;
@@ -105,7 +106,8 @@ async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, l
                 let new = || registry.counter("backup.failed", Vec::new());
                 failures.get_or_insert_with(new).incr();
             }
-            // Also remember the pause locally, in case the cluster fails to record the result.
+            // Also remember locally when the next backup may start. Otherwise, if the cluster
+            // failed to record this attempt, the next one would start immediately.
             let pause_max = if next.error.is_empty() {
                 Duration::MAX
             } else {
@@ -150,8 +152,8 @@ async fn config_changed(configs: &Configs, config: &BackupConfig) {
     }
 }
 
-/// Waits until the backup configuration or the leader changes. Only the leader writes the schedule,
-/// so until then a server whose backups are disabled has nothing to do.
+/// Waits until the backup configuration or the leader changes. A server with backups disabled has
+/// nothing to do in the meantime, because only the leader updates the replicated backup schedule.
 async fn await_change(
     configs: &Configs,
     config: &BackupConfig,
@@ -167,13 +169,16 @@ fn leads_schedule(server: &Server) -> bool {
     server.status().is_leader && server.view().backup_schedule().is_some()
 }
 
-/// Returns false while backups are disabled, unless this server must handle an earlier schedule.
+/// Returns true if the backup task has periodic work to do. That is so if backups are enabled, or
+/// if this server is the leader and the replicated state still holds a schedule from an earlier
+/// configuration.
 fn needs_timer(config: &BackupConfig, has_earlier_schedule: bool) -> bool {
     is_on(config) || has_earlier_schedule
 }
 
-/// Warns if this server has backups enabled but none was ever recorded, for example because only
-/// the leader lacks the `backup` block. Without a first backup, no backup would ever count as late.
+/// Warns if this server has backups enabled, but the cluster has never recorded one. This happens,
+/// for example, if the leader's configuration has no `backup` block. The usual warning about an
+/// overdue backup cannot cover this case, because it needs the time of a previous backup.
 async fn warn_if_none(server: &Server, configs: &Configs) {
     loop {
         let config = configs.borrow().backup.clone();

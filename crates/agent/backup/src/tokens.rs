@@ -13,15 +13,19 @@ use tribune_ordering::Order as _;
 use tribune_state::backup::tokens::fingerprint;
 use tribune_watch::ConfiguredWatch;
 
-/// How often the agent checks whether its tokens or the leader have changed, and reports if so.
+/// How often the agent checks whether the ACL tokens that it uses, or the leader, have changed.
+/// After a change, it tells the leader again which tokens it uses.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The longer pause between reports, used once the servers have kept refusing them.
+/// If the servers keep refusing the agent's list of the tokens that it uses, the agent slows its
+/// retries from `CHECK_INTERVAL` to this interval.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// For this long, a refused report is retried quickly, since the refusal may stop at any moment,
-/// for example while a cluster is being recovered.
+/// When the servers start to refuse the agent's list of the tokens that it uses, the agent retries
+/// every `CHECK_INTERVAL` for this long. The refusals may end at any moment, for example once the
+/// cluster has been recovered.
 const RECOVERY_TIME: Duration = Duration::from_secs(3600);
 
-/// Keeps the leader informed of the fingerprints of this agent's tokens. Never returns.
+/// Keeps the leader informed of the ACL tokens that this agent uses, so that a restore does not
+/// remove them. Only hashes of the tokens' secrets are sent. Never returns.
 pub async fn report(
     configs: watch::Receiver<Arc<RuntimeConfig>>,
     access: Arc<AgentAccess>,
@@ -35,8 +39,9 @@ pub async fn report(
         let tokens = used_token_fingerprints(&config, &access, &local).await;
         let term = cluster.status().term;
         let mut pause = CHECK_INTERVAL;
-        // Report again after losing the leader: the next one may belong to a new cluster that
-        // happens to have the same term.
+        // A change of leader is normally detected by its Raft term, but the leader of a new cluster
+        // may happen to have the same term as the old one. So also send the list of tokens again
+        // after any period without a leader.
         if reported.is_some() && !cluster.contact().known_leader {
             reported = None;
         }

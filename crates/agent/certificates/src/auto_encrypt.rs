@@ -112,8 +112,9 @@ impl AutoEncrypt {
                 () = self.port.certificate_refused.notified() => {}
                 () = self.await_token_loss() => {}
             }
-            // Pause for a random time: all agents learn of a new root at once, and a refusal may
-            // have a cause that a new certificate does not fix.
+            // Pause for a random time before requesting the next certificate. All agents learn of a
+            // new CA root at once, and should not all ask together. The pause also prevents a busy
+            // loop if a server keeps refusing this agent's certificates.
             let [random] = random_bytes();
             sleep(SILENT_DELAY_MAX.mul_f64(1.0 + f64::from(random) / 256.0)).await;
         }
@@ -194,8 +195,9 @@ impl AutoEncrypt {
         Ok(())
     }
 
-    /// Waits until the servers no longer know the agent's token, for example after they have lost
-    /// their data. Requesting a certificate may then create the token again.
+    /// Waits until the servers no longer know the agent's ACL token, for example because they have
+    /// lost their data. The caller then requests a new certificate, because with
+    /// `auto_encrypt.token` that request can also make the servers create the agent's token again.
     async fn await_token_loss(&self) {
         loop {
             sleep(RETRY_DELAY_MAX).await;

@@ -23,16 +23,21 @@ use super::AgentTls;
 const DAY_S: i64 = 24 * 3600;
 /// Warnings start this many days before expiry. Most renewal tools have acted by then.
 const WARNING_DAYS: i64 = 30;
-/// More CAs than this indicate a bundle such as the system's, most of which is never used. Only the
-/// issuers of the agent's own certificates are then listed.
+/// If the configuration trusts more CA certificates than this, they probably come from a bundle
+/// such as the system's, most of which is never used. In that case, the agent lists and warns about
+/// only the CAs that issued its own certificates.
 const LISTED_CAS_MAX: usize = 16;
-/// Expiry is polled instead of timed, because the clock may be changed or the machine suspended.
+/// How often the agent checks whether a certificate is about to expire. A timer set to the expiry
+/// date would be unreliable, because the clock may be changed or the machine suspended.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The `usage` of a certificate that the agent renews by itself.
+/// The label in `UsedCertificate::usage` for a certificate that the agent obtains and renews
+/// through `auto_encrypt`.
 const AUTOMATIC: &str = "auto_encrypt";
-/// The `usage` of an ingress gateway's certificate, whose file is read again when it changes.
+/// The label in `UsedCertificate::usage` for the certificate of an ingress gateway. The gateway
+/// reloads the certificate whenever its file changes.
 pub const INGRESS_GATEWAY: &str = "ingress gateway";
-/// The `usage` of a front door's certificate, whose file is read again when it changes.
+/// The label in `UsedCertificate::usage` for the certificate of a front door (a load balancer with
+/// a routing table). The balancer reloads the certificate whenever its file changes.
 pub const FRONT_DOOR: &str = "front door";
 /// The `usage` of the certificates for connections between agents.
 pub(super) const INTERNAL_RPC: &str = "internal_rpc";
@@ -91,8 +96,9 @@ pub(super) fn of_files(config: &RuntimeConfig) -> Vec<UsedCertificate> {
     all
 }
 
-/// Lists the certificates that a load balancer reads at startup and on reload. For a front door
-/// these are only CAs, because it watches the files of the certificates that it presents by itself.
+/// Lists the certificates that a load balancer reads at startup and on reload. For a front door (a
+/// load balancer with a routing table), this lists only CAs. Its server certificates are handled
+/// separately, because they are reloaded whenever their files change.
 pub fn of_balancer(config: &BalancerConfig) -> Vec<UsedCertificate> {
     let mut instance_files = TlsFiles {
         ca_file: optional_path(&config.balancer().instance_ca_file),
@@ -231,9 +237,12 @@ pub async fn warn_in_log(certificates: Vec<UsedCertificate>) {
     }
 }
 
-/// Logs expiry warnings for the certificates in a store, which reloads files when they change.
-/// Other programs often renew these, so a short-lived one is reported only once its renewal is
-/// overdue. Never returns.
+/// Logs expiry warnings for the certificates in `store`, which reloads its files when they change.
+/// Never returns.
+///
+/// Other programs often renew the files, usually when a third of a certificate's lifetime is left.
+/// Warnings therefore start only in the last quarter of the lifetime, and at most 30 days before
+/// expiry.
 pub async fn warn_of_store(store: Arc<CertificateStore>, usage: &'static str) {
     let mut warned = Warned::new();
     let mut changes = store.changes();

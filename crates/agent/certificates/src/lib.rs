@@ -42,9 +42,11 @@ impl AgentTls {
     /// Reads the certificate files of a configuration, without using them yet.
     ///
     /// # Errors
-    /// If the files are unusable. This is only a warning if TLS is optional and not in use so far,
-    /// because the files may be meant for something else. A server also refuses to replace a
-    /// working certificate with one that other servers would reject.
+    /// If the files are unusable, and TLS between agents is required or already in use. Otherwise,
+    /// unusable files only cause a warning, because they may be meant for something else.
+    ///
+    /// A server also refuses to replace a working certificate with one that other servers would
+    /// reject.
     pub fn prepare(&self, config: &RuntimeConfig) -> Result<PreparedTls, Failure> {
         let is_required = config.rpc_tls.is_required(config.role.server);
         let port = match self.load_port_tls(config) {
@@ -67,7 +69,8 @@ impl AgentTls {
         Ok(PreparedTls(port, expiry::of_files(config)))
     }
 
-    /// Uses the prepared settings for new connections, and closes the connections that they forbid.
+    /// Switches to the TLS settings that `AgentTls::prepare` has read. New connections use them,
+    /// and existing connections that they forbid are closed.
     pub fn replace(&self, PreparedTls(port, certificates): PreparedTls) {
         self.port.send_replace(port.into());
         self.of_files.send_replace(certificates);
@@ -157,7 +160,8 @@ pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failur
     }
 
     if !rpc.is_required(is_server) {
-        // A fault is only a warning here, because the files may be meant for HTTPS alone.
+        // TLS between agents is optional here, so certificates that do not work for it only cause a
+        // warning. They may be meant for HTTPS alone.
         let fault = match tls.load_port_tls(config) {
             Ok(port) if is_server => trial(&port, true),
             _ => None,
@@ -177,7 +181,8 @@ pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failur
     if fault.is_none() && is_server {
         fault = port.own_fault();
     }
-    // A client agent only gets a warning, since it cannot know which CAs its servers trust.
+    // A certificate that would not work between agents is an error only on a server that has peers.
+    // A client agent gets a warning, because it cannot know which CAs its servers trust.
     match fault {
         Some(fault) if is_server && has_peers => Err(fault.into()),
         warning => Ok(warning.or(https_warning)),

@@ -206,7 +206,8 @@ struct Run {
     prober: SocketProber,
     probe: DockerProbe,
     exec: Exec,
-    /// The `MARK` variable with its value for this run, or `None` once the program has exited.
+    /// The environment variable, as `NAME=value`, by which the processes of this check run can be
+    /// found in the container and killed. It is `None` once the program has exited.
     mark: Option<String>,
 }
 
@@ -263,9 +264,9 @@ async fn kill(
     }
 }
 
-/// Kills the local process with this id, and returns true on success. A process with other
-/// arguments is left alone, because the engine may run elsewhere, such as in a virtual machine on a
-/// Mac.
+/// Kills the local process `id`, and returns true on success. Does nothing unless the process's
+/// command line matches `args`. The Docker engine may run elsewhere, such as in a virtual machine
+/// on a Mac, and the id that it reports may then belong to an unrelated local process.
 fn kill_here(id: i32, args: &[String]) -> bool {
     let Some(id) = Pid::from_raw(id) else {
         return false;
@@ -380,7 +381,8 @@ struct Parts {
     tail: Tail,
     /// The bytes received so far of the next part's header.
     head: Vec<u8>,
-    /// How many bytes of the current part are still to come.
+    /// The Docker engine sends the program's output in chunks, each with a length header. This is
+    /// how many bytes of the current chunk are still to come.
     left: usize,
 }
 

@@ -14,7 +14,8 @@ const STATUS_FIELD: u64 = 1;
 /// The largest size of a varint.
 const VARINT_BYTES_MAX: usize = 10;
 
-// The gRPC status codes that checks report themselves.
+// The gRPC status codes for failures that the health check detects on its own side, such as a
+// timeout or a malformed response.
 pub(super) const UNKNOWN: u32 = 2;
 pub(super) const DEADLINE_EXCEEDED: u32 = 4;
 pub(super) const RESOURCE_EXHAUSTED: u32 = 8;

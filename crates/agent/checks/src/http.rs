@@ -31,8 +31,9 @@ const REDIRECTS_MAX: usize = 10;
 /// The size limit for a response's status line and headers, which are small for a health check.
 const HEAD_BYTES_MAX: usize = 64 * 1024;
 
-/// The largest part of a body that a check reads. It reads more than it keeps, so that the checked
-/// program can send its answer: otherwise the program reports an error at every check.
+/// The most bytes of a response body that a check reads. A check keeps only a small part as its
+/// output, but reads the rest too. If it closed the connection early, the checked program would
+/// report a write error on every check.
 const BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Why a check got no response. The messages are worded like those of Go's HTTP client.
@@ -140,14 +141,16 @@ enum SentHeaders {
     All,
     /// All headers except `Host`. This applies after a redirect, whose URL determines the host.
     WithoutHost,
-    /// Neither `Host` nor credentials. This applies after a redirect to another host.
+    /// All headers except `Host` and those with credentials. This applies after a redirect to
+    /// another host.
     WithoutSecrets,
 }
 
-/// The headers that only the check's own host and its subdomains receive.
+/// The headers with credentials. When a check follows a redirect, it sends them only to the
+/// original host and its subdomains.
 ///
-/// Source: the documentation of `Client` in Go's package net/http, which lists three; the other
-/// two are the proxies' forms of them.
+/// Source: the documentation of `Client` in Go's package net/http, which lists the first three. The
+/// last two are their counterparts for proxy authentication.
 const SECRETS: [HeaderName; 5] = [
     header::AUTHORIZATION,
     header::WWW_AUTHENTICATE,
@@ -200,7 +203,9 @@ async fn exchange(
     send(stream, request, read).await.map_err(broken)
 }
 
-/// Sends a request on a connection of its own. The answer must be read before this returns.
+/// Sends a request over `stream`, and passes the response to `read`. The `read` callback must
+/// consume as much of the body as it needs, because the connection closes when this function
+/// returns.
 pub(super) async fn send<T>(
     stream: Box<dyn Stream>,
     request: Request<Full<Bytes>>,

@@ -42,12 +42,14 @@ pub struct SocketProber {
     engine: docker::Engine,
     /// True to refuse redirects to another host.
     stays_at_host: bool,
-    /// True to send HTTP requests through the client for external servers, which supports proxies.
+    /// True if the HTTP requests are the webhooks of watches rather than health checks. Webhooks
+    /// are sent with a different HTTP client, which supports proxies.
     is_for_webhooks: bool,
 }
 
 impl SocketProber {
-    /// A prober for the HTTP handlers of watches, which follow redirects in the same way as checks.
+    /// Creates a `SocketProber` that calls the HTTP handlers (webhooks) of watches. These requests
+    /// follow redirects in the same way as HTTP health checks.
     pub fn for_webhooks() -> SocketProber {
         SocketProber {
             is_for_webhooks: true,
@@ -66,7 +68,8 @@ impl SocketProber {
         })
     }
 
-    /// Makes the prober refuse link-local addresses, and redirects to another host.
+    /// Restricts health checks for the agent's hardened mode. They refuse to connect to link-local
+    /// addresses, and they refuse to follow a redirect to another host.
     #[must_use]
     pub fn hardened(mut self) -> SocketProber {
         self.resolver.refuses_link_local = true;

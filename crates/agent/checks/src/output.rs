@@ -32,7 +32,8 @@ impl Tail {
         self.kept.extend(end);
     }
 
-    /// The text, with a preamble if the beginning is missing.
+    /// Returns the end of the program's output. If the start was dropped to stay within the size
+    /// limit, the text begins with a line such as `Captured 4096 of 9000 bytes`.
     pub fn text(&self) -> String {
         let bytes: Vec<u8> = self.kept.iter().copied().collect();
         let text = String::from_utf8_lossy(&bytes);

@@ -32,8 +32,9 @@ type SystemResolver = dyn Fn(&str) -> io::Result<Vec<IpAddr>> + Send + Sync;
 #[derive(Default)]
 struct Lookups {
     by_host: HashMap<String, Lookup>,
-    /// Lookups go on when the checks that started them have ended. The next check of the name waits
-    /// for the same lookup, so that a name without an answer never blocks more than one thread.
+    /// The running DNS lookups. A lookup continues after the health check that started it has
+    /// ended, and the next check for the same host waits for it instead of starting another. A host
+    /// whose lookup hangs therefore blocks only one thread.
     tasks: JoinSet<()>,
 }
 

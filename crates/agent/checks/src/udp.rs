@@ -36,9 +36,11 @@ pub(super) enum UdpError {
     },
 }
 
-/// Sends a datagram and waits for an answer or a refusal. The caller treats a silent target as
-/// passing, but a silent name server is an error, so the lookup fails after `lookup_time_max`. If
-/// all addresses fail, the error is that of the resolver's first choice.
+/// Sends a datagram, and waits for a reply or a refusal. If the address resolves to several IP
+/// addresses and all of them fail, this returns the error of the first.
+///
+/// The caller treats a timeout as a passing check, because a UDP service need not reply. A DNS
+/// lookup that hangs must not pass in that way, so it fails after `lookup_time_max`.
 pub(super) async fn probe(
     address: &str,
     resolver: &Resolver,

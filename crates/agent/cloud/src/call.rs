@@ -20,8 +20,8 @@ const LIMITS: Limits = Limits {
     time: Duration::from_secs(60),
     bytes: 64 << 20,
 };
-/// The timeout for a metadata service. It is short because outside a cloud, nothing answers at the
-/// metadata address.
+/// The timeout for a request to a cloud's instance metadata service. It is short because, on a
+/// machine outside that cloud, the request is never answered.
 pub(crate) const METADATA_TIME_MAX: Duration = Duration::from_secs(10);
 /// The pauses between the attempts of a throttled request. If the last attempt is throttled too,
 /// the search fails and is started again later.

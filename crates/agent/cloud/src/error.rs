@@ -48,7 +48,8 @@ pub enum CloudError {
 }
 
 impl CloudError {
-    /// How long to wait before the next search, if the cloud has asked for a pause.
+    /// How long the cloud's API has asked us to wait before the next attempt to find agents to
+    /// join. It is zero if the API has asked for no pause.
     pub fn retry_after(&self) -> Duration {
         match self {
             Self::Throttled { retry_after, .. } => *retry_after,

@@ -46,8 +46,9 @@ pub fn discover<'a>(
     Box::pin(async move { search(join, &Environment::of_process(), log).await })
 }
 
-/// Returns the credential variables that only some of a provider's tools read. If one of them is
-/// set, it may be meant for another program on this machine, and not for the agent.
+/// Returns the environment variables for credentials that may have been set for another program on
+/// this machine rather than for the agent. These are the variables that some of the cloud
+/// provider's own tools read and others ignore.
 fn shared_variables(provider: Provider) -> &'static [&'static str] {
     match provider {
         Provider::Aws => &["AWS_DEFAULT_PROFILE", "AWS_ACCESS_KEY", "AWS_SECRET_KEY"],
@@ -60,8 +61,10 @@ fn shared_variables(provider: Provider) -> &'static [&'static str] {
     }
 }
 
-/// Searches the cloud. If that fails while one of the `shared_variables` is set, the search is
-/// repeated without them. An outage says nothing about the credentials, so it causes no repetition.
+/// Asks the cloud for the addresses of agents to join. If that fails while one of the
+/// `shared_variables` is set, it may have selected another program's credentials, so this tries
+/// again without those variables. It does not try again after an outage, which is not caused by
+/// credentials.
 async fn search(
     join: &CloudJoin,
     environment: &Environment,

@@ -17,7 +17,7 @@ pub(crate) struct Machine {
     home: TempDir,
 }
 
-/// The outcome of one search.
+/// The outcome of one attempt to discover agents' addresses in the mock cloud.
 pub(crate) struct Attempt {
     /// The addresses that were found, separated by spaces, or else the error message.
     pub result: String,
@@ -69,8 +69,9 @@ impl Machine {
         SearchLog::new(&self.join)
     }
 
-    /// Runs a search, which must send exactly one request for each of the `responses`. A response
-    /// that is a number is sent with that HTTP status, and any other with the status 200.
+    /// Runs cloud auto-join discovery against the mock cloud, and expects exactly one request for
+    /// each of the `responses`. A response that is a number is sent with that HTTP status, and any
+    /// other with the status 200.
     pub async fn search(&self, responses: &[&str]) -> Attempt {
         let serving = async {
             let mut requests = Vec::new();

@@ -37,7 +37,8 @@ pub fn check(path: &str, value: &Value, complaints: &mut ErrorCollector) -> Json
 
 const SERVICE: &str = "ServiceDefinition";
 const CHECK: &str = "CheckRegistration";
-/// The field that holds a service's single check in the API. A file may repeat this block.
+/// The API's field for a service's check. It holds only one check, but a configuration file may
+/// have several `check` blocks, which are then moved to the `Checks` list.
 const ONE_CHECK: &str = "Check";
 
 const CHECK_OF_SERVICE: &str = "CheckDefinition";
@@ -214,7 +215,7 @@ fn nearest(key: &str, fields: &[Field]) -> Option<String> {
     advice::most_like(&in_file_case(key), names)
 }
 
-/// The name of a field as files write it.
+/// Returns the name of a field as it is spelled in configuration files, in snake case.
 fn file_name(field: &Field) -> String {
     let snake_case = field.names.iter().find(|name| name.contains('_'));
     snake_case.map_or_else(|| in_file_case(api_name(field)), |name| (*name).to_owned())

@@ -104,8 +104,9 @@ fn without_logins(value: Json) -> Json {
     }
 }
 
-/// Hides the login of the URL in a string, or returns `None` if there is nothing to hide. Text in
-/// front of the URL is kept, unless it contains a `user:password@` too.
+/// Hides the `user:password` part of a URL in `text`, or returns `None` if there is nothing to
+/// hide. Whatever precedes the URL's `://` stays unchanged, unless it also contains a
+/// `user:password@`.
 fn without_login(text: &str) -> Option<String> {
     let (start, rest) = text.split_once("://")?;
     let has_password = |word: &str| {

@@ -37,7 +37,8 @@ pub struct ConfigErrors(pub Vec<ConfigError>);
 pub struct Findings {
     pub errors: Vec<ConfigError>,
     pub warnings: Vec<String>,
-    /// Descriptions of correct settings, which leave the operator nothing to fix.
+    /// Informational messages about the configuration, such as how many servers it expects. Unlike
+    /// warnings, they do not ask the operator to fix anything.
     pub remarks: Vec<String>,
     /// The number of unknown keys found so far, across all files.
     pub unknown_keys: usize,
@@ -95,8 +96,9 @@ pub fn shortened(text: String, chars_max: usize) -> String {
     format!("{start}[{} characters left out]{end}", count - 2 * half)
 }
 
-/// A single broken rule is printed as just its message. Otherwise, errors of sources and keys get a
-/// paragraph each, followed by a counted list of the invalid values and broken rules.
+/// Prints a lone `Rule` or `NoDataDir` error as just its message. Otherwise, each `Source` or
+/// `Keys` error gets its own paragraph, and all remaining errors follow in one list that starts
+/// with their number.
 impl fmt::Display for ConfigErrors {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let [rule @ (ConfigError::Rule(_) | ConfigError::NoDataDir)] = self.0.as_slice() {

@@ -148,7 +148,8 @@ fn apply_flag(parsed: &mut AgentArgs, name: &str, value: &str) -> Result<(), Fla
 /// The entries of the data directory that `-accept-missing` accepts as its value.
 const ACCEPTED_MISSING: [&str; 3] = ["identity.json", "log", REGISTRATIONS_FILE];
 
-/// Returns the last part of a path, because people also pass the full path from an error message.
+/// Returns the last component of a path. `-accept-missing` expects the name of a file in the data
+/// directory, but operators also paste the full path from the error about that missing file.
 fn name_of_file(path: &str) -> &str {
     path.trim_end_matches('/')
         .rsplit('/')

@@ -51,8 +51,9 @@ pub struct Loaded {
     pub config: RuntimeConfig,
     /// Warnings for the user, in the order of reading.
     pub warnings: Vec<String>,
-    /// Descriptions of correct settings, which the agent logs as information. [`validate`] moves
-    /// them to `warnings`, because Consul's `validate` prints them among its warnings.
+    /// Informational messages about the configuration, such as how many servers it expects. The
+    /// agent logs them at the info level. [`validate`] moves them to `warnings`, because Consul's
+    /// `validate` prints them among its warnings.
     pub remarks: Vec<String>,
     /// Keys that were set and that the agent accepts without using them yet.
     pub unused: Vec<String>,
@@ -167,7 +168,8 @@ pub fn reload(
     let need_restart = loaded.settings.keep_what_needs_a_restart(&running.settings);
     let mut findings = Findings::default();
     loaded.config = build::build(&loaded.settings, host, &mut findings);
-    // Only the errors of this second build matter: `load_for` has already collected the warnings.
+    // The configuration has just been rebuilt with the old values of the settings that need a
+    // restart. Check it only for errors, because `load_for` has already collected the warnings.
     findings.finish()?;
     Ok(Reloaded {
         loaded,

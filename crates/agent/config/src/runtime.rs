@@ -68,7 +68,8 @@ pub struct RuntimeConfig {
 }
 
 impl RuntimeConfig {
-    /// Returns all load balancers: first the plain ones, then the front doors.
+    /// Returns all configured load balancers: first those without a routing table, then those with
+    /// one.
     pub fn balancers(&self) -> Vec<BalancerConfig> {
         let plain = self
             .load_balancers

@@ -16,13 +16,14 @@ pub struct Settings {
     values: SortedMap<&'static str, Json>,
     /// Where the user set each key, such as `-bind` or `encrypt at a.json:1:3`, for error messages.
     origins: SortedMap<&'static str, String>,
-    /// The map entries that a later value has changed, as pairs of the map's key and the entry's
-    /// name.
+    /// Records where a map setting, such as `kv_replication`, was given different values for the
+    /// same name, so that the last one replaced the others. Each pair is the setting's key and the
+    /// name within the map.
     overridden: SortedSet<(&'static str, String)>,
     dev: bool,
 }
 
-/// Values may be tokens and keys, so only their names are shown.
+/// Prints only the names of the settings, because their values may be secrets such as tokens.
 impl fmt::Debug for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: SortedSet<_> = self.values.keys().collect();
@@ -103,7 +104,8 @@ impl Settings {
         self.values.contains_key(key)
     }
 
-    /// Whether a file gave this key a value of the wrong type. The rules skip such a key.
+    /// Returns true if a configuration file gave this key a value of the wrong type. Later
+    /// validation skips such a key, because the mistake has already been reported.
     pub fn has_wrong_type(&self, key: &str) -> bool {
         self.values.get(key) == Some(&Json::Null)
     }

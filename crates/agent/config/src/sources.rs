@@ -38,7 +38,7 @@ pub fn read(args: &AgentArgs, environment: &dyn Environment, findings: &mut Find
         "" => sources.read_all(args, None),
         "hcl" => sources.read_all(args, Some(Format::Hcl)),
         "json" => sources.read_all(args, Some(Format::Json)),
-        // Consul's recorded message lacks the closing quote too.
+        // The missing quote after `json` is deliberate: Consul prints the same message.
         _ => sources
             .findings
             .source("-config-format must be either 'hcl' or 'json"),

@@ -89,8 +89,9 @@ impl GrpcConfig {
         let mut tls = TlsListener::read(settings, "grpc", findings);
         let is_tls_requested =
             settings.is_set("ports.grpc_tls") || settings.is_set("addresses.grpc_tls");
-        // If the gRPC TLS port is only open by default, it must not admit clients that HTTPS
-        // refuses.
+        // Unless the operator has configured the gRPC TLS port, it is open without anyone having
+        // asked for it. If HTTPS requires client certificates, this port must then require them
+        // too.
         if https.verify_incoming
             && !is_tls_requested
             && !settings.is_set("tls.grpc.verify_incoming")
@@ -203,11 +204,12 @@ pub enum TlsSettingsError {
     Curves(Vec<String>),
 }
 
-/// Checks the settings of a listener and returns its cipher suites and groups of the key exchange;
-/// `name` is its block of the configuration, such as `https`.
+/// Validates a listener's TLS settings, and returns a `CryptoProvider` that offers only the
+/// configured cipher suites and key exchange groups. `name` is the listener's block in the
+/// configuration, such as `https`.
 ///
 /// # Errors
-/// The settings contradict each other.
+/// If the settings contradict each other.
 pub fn provider(
     listener: &TlsListener,
     name: &'static str,
@@ -232,8 +234,8 @@ const CURVES: [(&str, NamedGroup); 5] = [
     ("P-521", NamedGroup::secp521r1),
 ];
 
-/// Restricts the provider to the named key exchange groups. A known group that rustls does not
-/// support is left out, so the two sides agree on one of the others.
+/// Restricts `provider` to the key exchange groups in `names`. A group that is listed in `CURVES`
+/// but that rustls does not support is skipped, so TLS handshakes use one of the remaining groups.
 fn with_curves(
     mut provider: CryptoProvider,
     names: &[String],

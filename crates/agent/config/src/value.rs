@@ -201,7 +201,8 @@ impl<'a> Cursor<'a> {
 pub mod testing {
     use super::*;
 
-    /// The tree with all positions reset, to compare documents of both languages.
+    /// Returns a copy of `value` with all source positions reset, so that tests can compare a JSON
+    /// document with an HCL one.
     pub fn without_positions(value: &Value) -> Value {
         let data = match &value.data {
             Data::List(items) => Data::List(items.iter().map(without_positions).collect()),

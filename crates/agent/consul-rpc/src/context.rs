@@ -80,9 +80,10 @@ impl Context {
         self.api.meta(answer, &self.read_options()).into()
     }
 
-    /// Builds the reply to a read. `encode` turns the rows into a struct, and runs only once for
-    /// all calls of this method that share the answer. It is a function pointer rather than a
-    /// closure, so that its result cannot depend on one particular call.
+    /// Builds the reply to a read. `encode` serializes the rows as a struct. Its output is cached
+    /// with the query result, and reused for all calls of the same RPC method that get this result.
+    /// It is a function pointer rather than a closure, so that its output cannot depend on one
+    /// particular call.
     ///
     /// # Errors
     /// Fails if `encode` fails.
@@ -99,9 +100,10 @@ impl Context {
         Reply::with_encoded(self.meta(rows.shared()), &fields)
     }
 
-    /// Encodes the fields of a reply that depends on more than the rows. Calls share the encoded
-    /// fields if they have the same answer and the same `variant`, so `variant` must identify every
-    /// other input of `encode`.
+    /// Encodes the fields of a reply, for an `encode` function that has other inputs besides
+    /// `rows`, such as options of the request. The bytes are cached with the query result under the
+    /// key `variant`, and reused for other calls. `variant` must therefore identify all of those
+    /// other inputs.
     ///
     /// # Errors
     /// Fails if `encode` fails.
@@ -229,7 +231,8 @@ impl Context {
         if self.permissions().await?.allows(need) {
             return Ok(());
         }
-        // The permission may have been granted by a write that this server has not applied yet.
+        // Before denying the call, check again with up-to-date permissions. The caller's token may
+        // have gained `need` through a write that this server has not applied yet.
         let newest = self
             .api
             .cluster

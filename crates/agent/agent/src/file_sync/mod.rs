@@ -71,7 +71,8 @@ impl FileSyncs {
                 async move { watches::fetch(&handle, caller, target).await }.boxed()
             };
             let mut block = Block::new(settings.clone(), Arc::new(fetch));
-            // A block without a key prefix has no version of keys to report to the leader.
+            // For each `sync` block of the configuration, the agent tells the leader which version
+            // of the KV keys it has applied. A block without a key prefix has no such version.
             let reports = if settings.prefix.is_some() {
                 Some(reports.clone())
             } else {

@@ -9,11 +9,15 @@ use tribune_auth::agent_tokens::AgentAccess;
 use tribune_cluster::{Cluster, ClusterError, REPORT_INTERVAL, Signal, SignalOutcome};
 use tribune_http_api::api::reports::Reports;
 
-/// How often an agent with a report checks whether the leader or its own listeners have changed.
+/// How often the agent checks for a new leader, and for changes in which of its clients watch KV
+/// keys. Either change makes it send its status report to the leader again.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Sends the node's report whenever it changes, and repeats it periodically. Even an empty report
-/// is sent once, because the cluster may still expect reports from an earlier run of this agent.
+/// Reports to the leader which versions of KV keys this node has applied, and which of its clients
+/// watch keys. The report is sent whenever it changes, and is repeated periodically.
+///
+/// Even an empty report is sent once. The node may have synced keys before the agent restarted, and
+/// the cluster would otherwise keep expecting reports about those keys.
 pub async fn run(
     reports: Arc<Reports>,
     node: String,
@@ -27,7 +31,8 @@ pub async fn run(
         let report = reports.report(&node);
         let has_syncs = !report.syncs.is_empty();
         let is_empty = !has_syncs && report.listeners.is_empty();
-        // A new term means a new leader, which has not received the report yet.
+        // A new Raft term means a new leader, which lacks this node's status report. The report is
+        // therefore sent again when the term changes.
         let state = (report, cluster.status().term);
         let is_known = sent.as_ref() == Some(&state);
         if is_empty && is_known {
@@ -38,8 +43,8 @@ pub async fn run(
             let (report, _) = &state;
             let signal = Signal::Report(Box::new(report.clone()));
             let is_final = match cluster.signal(signal, access.agent_token()).await {
-                // Any outcome but `Done` means that the cluster does not know all of this node's
-                // prefixes yet, so the report is sent again.
+                // Any outcome but `Done` asks this node to send its status report again soon, for
+                // example because the cluster has not yet recorded which key prefixes it syncs.
                 Ok(outcome) => outcome == SignalOutcome::Done,
                 Err(ClusterError::Denied(error)) => {
                     if has_syncs && !has_warned {
@@ -52,8 +57,9 @@ pub async fn run(
                     }
                     true
                 }
-                // `UnknownRequest` means that the servers run an earlier version, or have just
-                // started. In that case, only a report with `sync` blocks is worth retrying.
+                // `UnknownRequest` means that the servers run an older version of Tribune, or have
+                // just started. In that case, retry early only if this node syncs KV keys. A report
+                // that merely lists the clients that watch keys can wait.
                 Err(error) => error == ClusterError::UnknownRequest && !has_syncs,
             };
             sent = is_final.then_some(state);

@@ -143,7 +143,7 @@ impl Connections {
         }
     }
 
-    /// Returns when the client stops answering.
+    /// Pings the client periodically. The future completes once a ping fails or times out.
     async fn ping(&self, mut pings: PingPong) {
         let config = self.streams.handle.api().config.clone();
         loop {

@@ -14,9 +14,10 @@ use super::status::{Code, Status};
 
 /// The memory that is reserved for a stream before it has requested any resources.
 const STREAM_BYTES: usize = 12 << 10;
-/// Limits the total size of the incomplete first requests of all streams, whose tokens have not
-/// been checked yet. These bytes also count against the mesh's memory budget, but unauthenticated
-/// clients must not be able to fill a large budget.
+/// The most bytes that all xDS streams together may buffer while their first requests are still
+/// incomplete. No token has been checked at that point. These bytes also count against the mesh's
+/// memory budget, but without this separate limit, unauthenticated clients could use up that whole
+/// budget.
 pub(super) const OPENING_BYTES_MAX: usize = 128 << 20;
 
 pub(super) struct Requests {

@@ -240,8 +240,10 @@ impl Stream<'_> {
                     changed => changed?,
                 },
                 () = &mut self.replaced, if !self.is_token_replaced => {
-                    // A proxy's stream stays open for now. Its feed ends once it is clear that the
-                    // new token may run the proxy.
+                    // The agent's default token, which this stream uses, has been replaced. End the
+                    // stream, so that the client reconnects with the new token. A proxy's stream
+                    // ends later, once the new token is known to have the permissions to run the
+                    // proxy.
                     if !self.subject.is_proxy() {
                         return Err(token_replaced());
                     }

@@ -23,38 +23,45 @@ use tribune_xds::{DirectClient, Inputs, ResourceType, Session, Snapshot};
 
 use super::status::{Code, Status};
 
-/// Limits the total number of services that all xDS clients without a sidecar follow.
+/// The most service subscriptions that the agent holds in total for xDS clients that are not mesh
+/// proxies, such as gRPC programs.
 pub(super) const SERVICES_MAX: usize = 65_536;
-/// Limits the services of a stream that may follow the whole catalog, as Envoy's does. It equals
-/// the number of names that a client may request.
+/// The most services that one xDS stream may subscribe to if its client is Envoy or asks for all
+/// Envoy clusters, and so may need every service in the catalog. It equals the limit on resource
+/// names of one type in a stream.
 const SERVICES_PER_STREAM_MAX: usize = 8192;
-/// Limits the services of a program that names each service that it calls. Each service takes about
-/// 40 kB of memory.
+/// The most services that one xDS stream may subscribe to if its client requests each service by
+/// name, as a gRPC program does. Each service takes about 40 kB of memory.
 const NAMED_SERVICES_MAX: usize = 2048;
 /// Limits the warnings per client to what fits on a line of `tribune why xds`.
 const WARNINGS_MAX: usize = 5;
 
-/// The data that one xDS stream follows: the plan of a proxy, or a set of services.
+/// The data that one xDS stream sends to its client and keeps up to date: either the configuration
+/// of one mesh proxy, or a set of services.
 pub(super) struct Subject {
     api: Arc<Api>,
     caller: Caller,
     id: String,
-    /// The state of a client without a sidecar, or `None` if the client is a proxy.
+    /// The state of an xDS client that connects to services directly, such as a gRPC program. It is
+    /// `None` if the client is a mesh proxy.
     direct: Option<Direct>,
-    /// One feed per service name. A proxy has a single feed, whose key is the proxy's id.
+    /// The subscriptions that deliver updates for this xDS stream, one per service, keyed by the
+    /// service's name. A mesh proxy has a single subscription, keyed by the proxy's id.
     sources: SortedMap<String, UpdateSource>,
-    /// The cached combination of the snapshots of all feeds. Any change resets it to `None`.
+    /// A cache of the combined xDS resources of all entries in `sources`. Any change resets it to
+    /// `None`.
     snapshot: Option<Snapshot>,
     started: Instant,
     last_problem: String,
 }
 
-/// A client without a sidecar.
+/// An xDS client that connects to services directly instead of through a sidecar proxy, such as a
+/// gRPC program or an Envoy outside the mesh.
 struct Direct {
     client: DirectClient,
     is_envoy: bool,
-    /// The services that a request for all clusters returns. If this is empty, such a request
-    /// returns every service that the token may read.
+    /// The services that the client receives, as Envoy clusters, when it sends a wildcard request
+    /// for clusters. If the list is empty, it receives every service that its token may read.
     chosen: Vec<String>,
     lists_services: bool,
     /// The services that the client receives as clusters. For other services, it may receive only
@@ -158,7 +165,8 @@ impl Subject {
             .collect()
     }
 
-    /// Follows the services that the client now asks for, and no others.
+    /// Subscribes to the services that the xDS client currently requests in `session`, and
+    /// unsubscribes from all others. Does nothing if the client is a mesh proxy.
     pub fn follow(&mut self, session: &Session) -> Result<(), Status> {
         let Some(direct) = &mut self.direct else {
             return Ok(());
@@ -210,7 +218,8 @@ impl Subject {
         if !wanted.iter().eq(self.sources.keys()) || clusters != direct.clusters {
             direct.clusters = clusters;
             self.snapshot = None;
-            // Keep the feeds that are still wanted. This leaves only new services in `wanted`.
+            // Keep the subscriptions to services that the client still wants. Removing their names
+            // from `wanted` leaves only the services that need a new subscription.
             self.sources.retain(|name, _| wanted.remove(name));
             for name in wanted {
                 let Ok(slot) = direct.slots.clone().try_acquire_owned() else {
@@ -229,7 +238,8 @@ impl Subject {
         Ok(())
     }
 
-    /// Waits until the snapshot may have changed. Dropping the future loses no update.
+    /// Waits until the xDS resources for this stream's client may have changed. Dropping the future
+    /// loses no update.
     pub async fn changed(&mut self) -> Result<(), Status> {
         let deadline = self
             .sources
@@ -289,8 +299,8 @@ impl Subject {
         Ok(())
     }
 
-    /// Records that a proxy runs its current plan. Call this when the client has accepted
-    /// everything that it was sent.
+    /// Records that a mesh proxy has applied the latest configuration that the agent computed for
+    /// it. Call this when the xDS client has accepted everything that it was sent.
     pub fn confirm(&self) {
         if self.is_proxy()
             && let Some(source) = self.sources.get(&self.id)
@@ -307,7 +317,8 @@ impl Subject {
             self.caller.clone(),
             Report::Listening(self.id.clone()),
         );
-        // If the report fails, the health check still runs at its usual time.
+        // Ignore errors: this call only makes the proxy's health check run early, and the check
+        // still runs at its usual time.
         async { drop(report.await) }
     }
 }

@@ -67,10 +67,12 @@ struct Setup {
     sockets: Vec<TcpListener>,
 }
 
-/// A balancer that is prepared to run once the new configuration is applied.
+/// One load balancer of a new configuration. It has been prepared, and will run once that
+/// configuration is applied.
 struct Next {
     setup: Setup,
-    /// The position in `LoadBalancers::running` of the balancer that this one continues, if any.
+    /// On a reload, the index in `LoadBalancers::running` of the balancer that is reused for this
+    /// part of the new configuration. It is `None` if a new balancer must be started.
     earlier: Option<usize>,
     /// The new settings, or `None` if the running balancer stays unchanged.
     settings: Option<Box<dyn PreparedSettings>>,

@@ -118,8 +118,9 @@ impl Balancer for Plain {
         let ready = downcast::<Ready>(settings)?;
         self.files = ready.files;
         self.proxy.change(ready.rules);
-        // The old follower is detached instead of aborted, because requests that started under
-        // the old rules still need it. It ends with the last of them.
+        // `follower` holds the task that keeps the lists of service instances up to date. Detach
+        // the old task instead of aborting it, because requests that started before this change of
+        // settings still use its lists. It ends with the last of those requests.
         let mut old_follower = std::mem::replace(&mut self.follower, ready.follower);
         old_follower.detach_all();
         Ok(())
@@ -201,7 +202,8 @@ fn optional_path(file: &str) -> Option<PathBuf> {
     Some(PathBuf::from(file))
 }
 
-/// Follows each service that a balancer needs.
+/// Starts a task for each service that arrives on `services`. The task keeps the service's list of
+/// instances up to date until the load balancer stops using the service.
 async fn follow_all(
     settings: LoadBalancer,
     mut services: mpsc::Receiver<Instances>,

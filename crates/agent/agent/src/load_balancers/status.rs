@@ -15,7 +15,8 @@ use tribune_routes::report::{ROUTES_PATH, URL_PATH};
 use tribune_telemetry::Telemetry;
 
 /// Serves the status of the load balancers of a process without an agent: a page at `/`, JSON at
-/// `/json`, Prometheus metrics at `/metrics`, and the route reports at the same paths as an agent.
+/// `/json`, and Prometheus metrics at `/metrics`. It also serves two endpoints of the agent's API:
+/// `ROUTES_PATH` lists the routes, and `URL_PATH` explains how a URL is routed.
 pub async fn serve(listener: TcpListener, observers: Observers, config: &TelemetryConfig) {
     let registry = Registry::new();
     observers.register(&registry);

@@ -12,19 +12,22 @@ use tribune_http_api::Api;
 use tribune_replica::agents::{CUT_OFF, has_server};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// The minimum time without a server before the tag is set. An ordinary switch to another server
-/// takes less.
+/// How long a client agent must at least be unable to reach any server before it announces this
+/// with the `CUT_OFF` gossip tag. An ordinary switch to another server takes less time.
 const WAIT_MIN: Duration = Duration::from_secs(3);
-/// Extends the wait for each member of the pool. If all servers fail, gossip must notice that
-/// before every agent sets its tag, and gossip takes longer in a larger pool.
+/// An agent that reaches no server waits this much longer, per member of the gossip pool, before it
+/// sets the `CUT_OFF` gossip tag. If all servers have failed, gossip must detect that before every
+/// agent sets the tag, and detection takes longer in a larger pool.
 const WAIT_PER_MEMBER: Duration = Duration::from_millis(30);
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// Spreads the agents' waits randomly. If the server port fails for all agents at once, most of
-/// them then see the others' tags before they would set their own.
+/// The largest random delay, per member of the gossip pool, that an agent adds before it sets the
+/// `CUT_OFF` gossip tag. If all agents lose their servers at once, most of them then see that
+/// enough agents already have the tag, and do not set it.
 const JITTER_PER_MEMBER: Duration = Duration::from_millis(20);
 const JITTER_MAX: Duration = Duration::from_secs(120);
-/// An agent does not set the tag if this many others have it. They already show that the fault is
-/// widespread, and more tags would only add gossip traffic.
+/// An agent that reaches no server does not set the `CUT_OFF` gossip tag if this many other agents
+/// already have it. Their tags show that the problem is widespread, and more tags would only add
+/// gossip traffic.
 const TAGGED_MEMBERS_MAX: usize = 20;
 
 pub async fn announce(api: Arc<Api>) {

@@ -70,7 +70,7 @@ impl ReloadableProber {
         ReloadableProber(ArcSwap::from_pointee(SocketProber::for_webhooks()))
     }
 
-    /// A prober with the certificates of the configuration.
+    /// Creates a runner for health checks that uses the TLS certificates from `config`.
     ///
     /// # Errors
     /// If a certificate cannot be read.
@@ -79,7 +79,9 @@ impl ReloadableProber {
         Ok(ReloadableProber(ArcSwap::from_pointee(prober)))
     }
 
-    /// Reads the certificates, if checks use any.
+    /// Builds a runner for health checks from `config`, reading the TLS certificates that are
+    /// configured for checks. Returns `None` if checks use no certificates and the agent is not in
+    /// hardened mode.
     ///
     /// # Errors
     /// If a certificate cannot be read. The checks then keep their old certificates.
@@ -96,7 +98,8 @@ impl ReloadableProber {
         })
     }
 
-    /// Uses the prepared prober for all later probes. `None` keeps the current one.
+    /// Runs all later health checks with `prepared`, the result of `ReloadableProber::prepare`. If
+    /// that is `None`, nothing changes.
     pub fn replace(&self, prepared: Option<SocketProber>) {
         if let Some(prober) = prepared {
             self.0.store(Arc::new(prober));
@@ -113,7 +116,8 @@ impl Prober for ReloadableProber {
 /// Applies a new configuration to the agent's services and checks.
 ///
 /// # Errors
-/// If a declaration is refused: then nothing has changed.
+/// If the definition of a service or check in `config` is rejected. In that case, nothing has
+/// changed.
 pub async fn reload(config: &RuntimeConfig, local: &Local) -> Result<(), RequestError> {
     local
         .request(Request::Declare(config.declared.expose().clone()))

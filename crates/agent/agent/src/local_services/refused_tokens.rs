@@ -9,8 +9,9 @@ use tribune_http_api::Api;
 use tribune_local_services::Local;
 use tribune_replica::agents::REFUSED_TOKEN;
 
-/// How long a denial must last before the tag is set. This allows for two retries, because a new
-/// service may be denied until the servers have created its node.
+/// How long the servers must keep rejecting this agent's catalog writes before it sets the
+/// `REFUSED_TOKEN` gossip tag. This allows for two retries, because registering a new service may
+/// be denied until the servers have created its node.
 const DENIAL_TIME_MIN: Duration = Duration::from_millis(3500);
 
 pub async fn announce(api: Arc<Api>, local: Local) {

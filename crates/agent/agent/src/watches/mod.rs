@@ -96,7 +96,7 @@ pub async fn fetch(
         caller,
         ..Call::in_process(Method::GET, query, Bytes::new())
     };
-    // On a client agent, `cached` serves the read from local copies, even without a server.
+    // With `cached`, a client agent answers from its own cache, even if no server is reachable.
     if !handle.api().config.role.server && !call.params.has("consistent") {
         call.params.push("cached", String::new());
     }

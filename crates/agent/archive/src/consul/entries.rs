@@ -23,7 +23,8 @@ pub(super) const TIMES: &[&str] = &[
     "RotatedOutAt",
 ];
 
-/// A request to write one configuration entry. Archives store entries as unconditional requests.
+/// A request to write one configuration entry. Consul's archives also store each entry as a request
+/// of this type, without a check-and-set condition.
 pub struct EntryRequest {
     /// The decoded entry, without the fields that Tribune does not know.
     pub entry: Entry,

@@ -37,10 +37,11 @@ pub trait HeadInput {
 }
 
 impl Head {
-    /// Reads the head of the next value.
+    /// Reads the header of the next MessagePack value: its type, and either its length or its
+    /// scalar content.
     ///
     /// # Errors
-    /// If the input ends within the head, or has an extension type.
+    /// If the input ends within the header, or has an extension type.
     pub fn read<I: HeadInput>(input: &mut I) -> Result<Head, I::Error> {
         let [byte] = input.take()?;
         Ok(match Marker::from_u8(byte) {

@@ -305,7 +305,8 @@ pub(super) fn write_authority(out: &mut Vec<u8>, rows: &[Row]) -> io::Result<()>
             None if root.active => {
                 return Err(invalid("the active CA root contains no cluster id"));
             }
-            // An import does not require a cluster id in earlier roots.
+            // An inactive root may lack a cluster id, because Tribune accepts that when it imports
+            // a Consul archive.
             None => String::new(),
         };
         out.push(CA_ROOT);

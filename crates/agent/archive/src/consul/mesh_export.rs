@@ -21,7 +21,9 @@ use super::msgpack::put;
 use super::version::ConsulVersion;
 use super::{INTENTION, SYSTEM_METADATA};
 
-/// Appends the entries as Consul records. Returns one sentence for each thing that is lost.
+/// Appends the configuration entries to `out` as Consul records. Returns one sentence for each
+/// entry, field or intention that had to be dropped or restricted because Consul `version` does not
+/// support it.
 pub(super) fn write(
     out: &mut Vec<u8>,
     rows: &[Arc<EntryRow>],

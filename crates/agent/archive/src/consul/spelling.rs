@@ -29,7 +29,9 @@ struct NodeIds {
 }
 
 impl Spellings {
-    /// Remembers the id of a row, and corrects the case of its references to earlier rows.
+    /// Remembers the id of a service or check row. If the row refers to a service or check that was
+    /// passed in before, but with different letter case, the reference is changed to the exact
+    /// spelling of that id.
     pub fn align(&mut self, row: &mut Row) {
         match row {
             Row::Service(service) => {

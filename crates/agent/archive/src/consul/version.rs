@@ -21,7 +21,8 @@ impl ConsulVersion {
     pub(super) const PEERS: ConsulVersion = ConsulVersion(1, 13);
     pub(super) const JWT: ConsulVersion = ConsulVersion(1, 16);
     pub(super) const TEMPLATED_POLICIES: ConsulVersion = ConsulVersion(1, 17);
-    /// Header matches with `Contains` or `IgnoreCase` came with 1.20.1, so 1.20.0 lacks them.
+    /// The first minor version whose releases all support header matches with `Contains` or
+    /// `IgnoreCase`. Consul added them in 1.20.1, but this type cannot tell 1.20.1 from 1.20.0.
     pub(super) const LOOSE_HEADER_MATCHES: ConsulVersion = ConsulVersion(1, 21);
 
     pub const fn new(major: u16, minor: u16) -> ConsulVersion {
@@ -38,7 +39,8 @@ impl ConsulVersion {
         Some(ConsulVersion(numbers.next()?.ok()?, numbers.next()?.ok()?))
     }
 
-    /// Returns whether this version knows a kind of entry. An unknown kind would make Consul crash.
+    /// Returns true if this version of Consul supports configuration entries of the given `kind`.
+    /// An unknown kind in an archive would make Consul crash.
     pub(super) fn has_kind(self, kind: &str) -> bool {
         let first = match kind {
             _ if FIELDS_OF_OLDEST.iter().any(|(known, _)| *known == kind) => Self::OLDEST,
@@ -50,15 +52,18 @@ impl ConsulVersion {
             | "inline-certificate" => ConsulVersion(1, 15),
             "jwt-provider" | "sameness-group" => Self::JWT,
             "file-system-certificate" => ConsulVersion(1, 19),
-            // We have no source for other kinds, so assume that they need the latest release.
+            // We do not know which Consul release introduced any other kind of configuration entry,
+            // so assume the latest release.
             _ => ConsulVersion(2, 1),
         };
         self >= first
     }
 
-    /// Returns whether this version is known to ignore a field, such as `Routes[0].Destination.X`.
-    /// We only have the list of fields for 1.8. Fields nested in an ignored field return false, so
-    /// that a loss is reported only once.
+    /// Returns true if this version of Consul is known to ignore a field of a configuration entry,
+    /// such as `Routes[0].Destination.X`. We only have the list of fields for Consul 1.8.
+    ///
+    /// Returns false for a field that is nested in an ignored field, so that the operator is warned
+    /// only about the outer one.
     pub(super) fn ignores_field(self, kind: &str, path: &str) -> bool {
         if self != Self::OLDEST {
             return false;

@@ -41,18 +41,23 @@ const INDEX_ROWS: [&str; 15] = [
     "connect-ca-builtin-serial",
 ];
 
-/// Up to this many keys get a tombstone each. After that, only the first key of each directory gets
-/// one, because Consul takes about as long to restore a tombstone as a key.
+/// An export to Consul writes a tombstone for each KV key, so that the index of a key listing does
+/// not go backwards after a restore. Beyond this many keys, only the first key under each
+/// `/`-terminated prefix gets one, because Consul takes about as long to restore a tombstone as a
+/// key.
 const KEYS_WITH_TOMBSTONE_MAX: usize = 10_000;
 
-/// An archive in Consul's format, and its [`losses`].
+/// An archive that has been converted to Consul's format. Its [`losses`] describe, in one sentence
+/// each, the data that Consul cannot store.
 pub struct Converted {
     pub archive: Vec<u8>,
     pub losses: Vec<String>,
 }
 
-/// Writes an archive that this version of Consul can restore, and returns its [`losses`]. The input
-/// is read twice, because the size of the records has to be written before the records.
+/// Converts an archive to the format that Consul `version` can restore. Returns the [`losses`]: one
+/// sentence for each piece of data that this Consul version cannot store.
+///
+/// The input is read twice, because the size of the records has to be written before the records.
 ///
 /// # Errors
 /// If the input is not a valid archive, or writing to `out` fails.
@@ -176,7 +181,9 @@ fn records(
 struct Tombstones(Vec<Vec<u8>>);
 
 impl Tombstones {
-    /// Makes sure that a tombstone covers this key's directory. Keys must arrive in sorted order.
+    /// Adds a tombstone for `key`. Once there are `KEYS_WITH_TOMBSTONE_MAX` tombstones, this skips
+    /// a key if its prefix up to the last `/` already has a tombstone under it. Keys must arrive in
+    /// sorted order.
     fn cover(&mut self, key: &[u8]) {
         let directory_bytes = key
             .iter()

@@ -99,11 +99,12 @@ impl Claims {
         all
     }
 
-    /// Returns true if these claims match a rule's selector. A selector that refers to an unknown
-    /// claim never matches.
+    /// Returns true if these claims match a binding rule's selector. A selector never matches if it
+    /// refers to a claim that the user may have, but that the identity provider has not sent.
     ///
-    /// The expression `x in value` can tell that a claim is absent. In `value.x` an absent claim
-    /// is empty instead, because an absent map key would satisfy both `matches` and `!= ""`.
+    /// A test on a whole map, such as `x in value`, sees only the claims that are present. A test
+    /// on one claim, such as `value.x`, sees an absent claim as empty. Otherwise, an absent claim
+    /// would wrongly satisfy both `matches` and `!= ""`.
     fn matches_selector(&self, method: &Method, filter: &Filter) -> bool {
         let paths = filter.selectors(MAPS);
         if paths.iter().any(|path| self.covers_unknown_claim(path)) {
@@ -116,15 +117,18 @@ impl Claims {
         )
     }
 
-    /// Returns true if a selector's path refers to an unknown claim, or to the map that holds one.
+    /// Returns true if `path`, such as `list.groups`, refers to a claim that the user may have but
+    /// that the identity provider has not sent. A path to the whole map of such a claim, such as
+    /// `list`, counts too.
     fn covers_unknown_claim(&self, path: &[String]) -> bool {
         self.unknown
             .iter()
             .any(|unknown| unknown.iter().zip(path).all(|(left, right)| left == right))
     }
 
-    /// Returns true if the template refers to an unknown claim. Such a claim must not be replaced
-    /// by an empty string, because the result could be the name of another grant.
+    /// Returns true if the name template uses a claim that the user may have, but that the identity
+    /// provider has not sent. Substituting an empty string would be unsafe, because the result
+    /// could name a different role, policy or identity.
     fn lacks_variable_of(&self, template: &str) -> bool {
         let variables = template
             .split("${")
@@ -134,7 +138,8 @@ impl Claims {
         names.any(|name| self.unknown.iter().any(|path| path.join(".") == name))
     }
 
-    /// Returns claims in which every variable has a valid name as its value, to test a template.
+    /// Returns sample claims for validating the name template of a binding rule. Every variable
+    /// that a template can use is set to `a`, which is a valid name.
     pub fn example(method: &Method) -> Claims {
         const NAME: &str = "a";
         let value = method
@@ -288,7 +293,8 @@ fn unmapped_field(method: &Method, filter: &Filter) -> Option<String> {
         .map(|path| path.join("."))
 }
 
-/// Returns true if the auth method can set the field at this path of a selector.
+/// Returns true if logins through this auth method can provide the field at `path`, such as
+/// `value.email`, which a binding rule's selector refers to.
 fn is_mapped(method: &Method, path: &[String]) -> bool {
     let mappings = match path.first().map(String::as_str) {
         Some("value") => &method.config.claim_mappings,
@@ -338,7 +344,8 @@ fn grant(
     }
 }
 
-/// Builds a grant that refers to a role or a policy by its name.
+/// Builds the link to a role or policy that a binding rule gives to a login's token. The link
+/// refers to its target by name, not by id.
 fn link_grant(
     method: &Method,
     rule: &BindingDetails,

@@ -86,8 +86,9 @@ pub(super) fn check(
     let expires_at = time_claim(claims, "exp")?;
     let skew = leeway_s(config.clock_skew_leeway).unwrap_or(DEFAULT_SKEW_S);
 
-    // `ExpirationLeeway` and `NotBeforeLeeway` are used only to derive a time whose claim is
-    // missing. Source: Consul 1.8.7, observed.
+    // `ExpirationLeeway` is used only to compute an expiry time for a JWT without `exp`. Likewise,
+    // `NotBeforeLeeway` only computes a start time for a JWT with neither `nbf` nor `iat`. Source:
+    // Consul 1.8.7, observed.
     let claimed_start = not_before.into_iter().chain(issued_at).reduce(f64::max);
     let lifetime = leeway_s(config.expiration_leeway).unwrap_or(DEFAULT_LIFETIME_S);
     let valid_until = expires_at

@@ -29,8 +29,8 @@ const VERIFIERS: [&dyn VerificationAlgorithm; 9] = [
     &signature::ED25519,
 ];
 
-/// A public key in the encoding that `ring` expects. The encoding and the length of a key fit only
-/// one family of algorithms.
+/// A public key in the encoding that `ring` expects. Its algorithm is not stored, because a key's
+/// encoding and length are valid for only one family of algorithms, such as RSA.
 #[derive(Debug)]
 pub(super) struct PublicKey(Vec<u8>);
 

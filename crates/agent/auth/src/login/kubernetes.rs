@@ -11,7 +11,8 @@ use super::binding::{Claims, ServiceAccount};
 use super::error::{EndpointError, LoginError};
 use super::fetch::{Endpoint, text};
 
-/// The JSON pointer to an annotation that overrides the name of a service account in its claims.
+/// The JSON pointer to an annotation of a Kubernetes service account. If the annotation is set,
+/// binding rules see its value instead of the account's name.
 const SERVICE_NAME: &str = "/metadata/annotations/consul.hashicorp.com~1service-name";
 
 pub(super) async fn verify(method: &Method, token: &Credential) -> Result<Claims, LoginError> {

@@ -87,8 +87,11 @@ impl Method {
         Ok(method)
     }
 
-    /// Returns the name of a setting that is meant to limit logins, but that this type of method
-    /// ignores. This is not part of `Method::of`, so that an already stored method keeps working.
+    /// Returns the name of a setting, such as `BoundAudiences`, that is meant to restrict who can
+    /// log in but has no effect for this type of auth method.
+    ///
+    /// `Method::of` deliberately does not check this, because it would then reject methods that are
+    /// already stored with such a setting.
     pub fn ignored_limit(&self) -> Option<&'static str> {
         if self.details.kind != "kubernetes" {
             return None;

@@ -47,7 +47,8 @@ impl Provider {
 #[derive(Debug)]
 struct LastFetch {
     at: Instant,
-    /// The outcome of the fetch. If it failed, this holds the earlier keys while they are trusted.
+    /// The identity provider's keys, or the error of the fetch. After a failed fetch, this still
+    /// holds the previously fetched keys if they are younger than `KEYS_AGE_MAX`.
     result: FetchResult,
 }
 

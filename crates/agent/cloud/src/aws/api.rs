@@ -118,7 +118,8 @@ pub(super) struct Api {
 }
 
 impl Api {
-    /// Turns a call with a permission, headers and a body into a signed POST to the endpoint.
+    /// Turns `call` into a signed POST request to this API's endpoint. The caller fills in only the
+    /// headers, the body, and the name of the IAM permission that the request needs.
     pub fn post(&self, call: Call) -> Result<Call, CloudError> {
         let call = Call {
             action: LIST_ACTION,

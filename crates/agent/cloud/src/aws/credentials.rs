@@ -54,8 +54,9 @@ pub(super) async fn find(
     match sources.of_web_identity().await {
         Ok(Some(keys)) => return Ok(keys),
         Ok(None) => {}
-        // Only an incomplete configuration is skipped. An unreadable token file is an error,
-        // because the file may be about to appear.
+        // Try the next source of credentials only if the web identity is not fully configured. If
+        // its token file is unreadable, fail instead: the file may appear before the next attempt
+        // to join, and other credentials could belong to a different AWS account.
         Err(CloudError::Settings(cause @ SettingsError::Incomplete(_))) => {
             log.ignore("the web identity", cause)
         }

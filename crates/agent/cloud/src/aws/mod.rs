@@ -46,8 +46,9 @@ pub(crate) async fn discover(
         Err(error) => return Err(error),
     };
 
-    // Unlike the other sources of a region, `AWS_REGION` is usually set for the agent itself. An
-    // outage in that region is therefore no reason to search another one.
+    // If the region in `AWS_REGION` has an outage, return the error instead of looking for agents
+    // in this machine's own region. That variable is usually set for the agent on purpose, whereas
+    // other region settings may be meant for other programs.
     let has_outage = result.as_ref().is_err_and(CloudError::is_outage);
     if has_outage
         && environment
@@ -60,9 +61,10 @@ pub(crate) async fn discover(
         return result;
     }
 
-    // After an empty result or any other error, the agents may be in this machine's region. An IAM
-    // policy often allows only the regions in use, and a region name that is meant for an
-    // S3-compatible store, such as `auto`, does not exist in AWS.
+    // The configured region had no agents or returned an error, so look in this machine's own
+    // region too. Even an error can mean that the region was wrong: an IAM policy often allows only
+    // the regions in use, and a name such as `auto`, meant for an S3-compatible store, does not
+    // exist in AWS.
     let Some(machine_region) = region.fallback(&settings).await else {
         return result;
     };

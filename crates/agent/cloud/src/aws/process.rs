@@ -62,8 +62,8 @@ async fn run(shell: &str, command: &str, time_max: Duration) -> io::Result<Keys>
 }
 
 fn decode_keys(bytes: &[u8]) -> io::Result<Keys> {
-    // Output that cannot be decoded yields no keys, and so ends in the error below. The decoder's
-    // own error is dropped, so that nothing from the output can appear in a message.
+    // Treat output that cannot be decoded as if it had no AWS credentials, which leads to the error
+    // below. The decoder's own error is dropped, because it could quote secrets from the output.
     let text = tribune_api::text::read(bytes).unwrap_or_default();
     let output: Output = decode_json(&text).unwrap_or_default();
     let keys = PartialKeys {

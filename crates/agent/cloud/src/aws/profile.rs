@@ -19,8 +19,8 @@ pub(super) struct SharedFiles {
 }
 
 impl SharedFiles {
-    /// Reads both files. One that cannot be read causes only a warning, because the search may not
-    /// need it.
+    /// Reads AWS's `config` and `credentials` files. An unreadable file causes only a warning,
+    /// because the region and the credentials may come from elsewhere.
     pub fn read(environment: &Environment, log: &mut SearchLog) -> SharedFiles {
         let mut files = SharedFiles::default();
         for (variable, default) in [
@@ -56,8 +56,9 @@ impl SharedFiles {
             if name != "default" {
                 log.ignore(variable, SettingsError::NoProfile(name.to_owned()));
             }
-            // A missing `AWS_PROFILE` profile leaves no profile at all. `AWS_DEFAULT_PROFILE` falls
-            // back to `default`, which is what the tools that do not read that variable use.
+            // The profile that the variable names does not exist. For `AWS_PROFILE`, use no profile
+            // at all. For `AWS_DEFAULT_PROFILE`, fall back to the profile `default`, as the AWS
+            // tools that ignore this variable would.
             if variable == "AWS_PROFILE" {
                 return Profile::default();
             }

@@ -11,8 +11,9 @@ use super::settings::AwsSettings;
 use crate::call::METADATA_TIME_MAX;
 use crate::error::CloudError;
 
-/// The timeout for asking the metadata service for a fallback region. It is short because outside
-/// AWS nothing answers, and waiting would only delay the next search.
+/// The timeout for asking the EC2 metadata service for this machine's region, when that is only
+/// needed as a fallback. It is short because nothing answers outside AWS, and waiting would delay
+/// the next attempt to find agents to join.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Region {
@@ -22,8 +23,9 @@ pub(super) struct Region {
 
 enum RegionSource {
     Entry,
-    /// The environment variable or profile key with this name. Such a setting may be meant for
-    /// other programs.
+    /// The region comes from the environment variable or AWS profile key with this name. That
+    /// setting may be meant for other programs, so this machine's own region is tried as a
+    /// fallback.
     Setting(String),
     Machine,
 }
@@ -57,8 +59,9 @@ impl Region {
         })
     }
 
-    /// Returns the region of this machine, if a variable or the profile has selected a different
-    /// one. The machine's region is worth a second search, because it is where Consul would look.
+    /// Returns a second region in which to look for agents: this machine's own, which is where
+    /// Consul would look. There is a second region only if `self` came from an environment variable
+    /// or the AWS profile, and differs from the machine's.
     pub async fn fallback(&self, settings: &AwsSettings<'_>) -> Option<Region> {
         let RegionSource::Setting(_) = self.source else {
             return None;

@@ -173,8 +173,9 @@ struct NetworkInterface {
     properties: InterfaceProperties,
 }
 
-/// The value of a tag, of any JSON type. The list also contains unrelated network interfaces, and
-/// an unexpected value in one of their tags must not make the search fail.
+/// The value of an Azure tag, of any JSON type. Azure's response also lists network interfaces that
+/// have nothing to do with this cluster, and an unexpected value in their tags must not make
+/// decoding fail.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum TagValue {

@@ -78,8 +78,9 @@ pub(super) struct Account {
 }
 
 impl Account {
-    /// Logs in with a credentials file. `endpoint` is the API that the token will be sent to, which
-    /// must not be the public Google Cloud if the credentials belong to a separate installation.
+    /// Logs in with a credentials file. `endpoint` is the API that will receive the access token.
+    /// The login fails if that is the public Google Cloud, but the credentials belong to a separate
+    /// installation of Google Cloud (a "universe").
     pub async fn of_file(
         path: &Path,
         endpoint: &str,

@@ -47,8 +47,9 @@ pub(crate) async fn discover(
         return result.map_err(|error| error.with_credentials(&origin));
     }
 
-    // The operator has not chosen gcloud's login files for the agent, so a file whose credentials
-    // are refused is skipped instead of failing the search.
+    // Try the credentials that the `gcloud` tool has saved on this machine. The operator has not
+    // configured them for the agent, so if Google refuses them, move on to the next credentials
+    // instead of failing.
     for path in account::gcloud_files(environment) {
         let origin = format!("the login of gcloud in {path:?}");
         match Account::of_file(&path, &endpoint, log).await {
@@ -124,8 +125,9 @@ async fn list(join: &CloudJoin, url: String, token: &str) -> Result<Addresses, C
 /// Builds the `filter` parameter of the list request. The filter cannot include the network tag,
 /// because the API refuses a filter on `tags.items` with the status 400.
 fn filter(join: &CloudJoin) -> String {
-    // The API reads a filter's value as a regular expression, so a label with special characters
-    // is left out of the filter. `Instance::matches` compares the label in either case.
+    // The API treats a filter's value as a regular expression, so a label with special characters
+    // is left out of the filter. The result is still correct, because `Instance::matches` always
+    // checks the label of each returned instance.
     match (join.value("label_key"), join.value("label_value")) {
         (Some(key), Some(value)) if is_plain(key) && is_plain(value) => {
             format!("(status ne TERMINATED) (labels.{key} eq {value})")

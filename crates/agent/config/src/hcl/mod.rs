@@ -265,8 +265,8 @@ impl Parser<'_> {
         loop {
             let line = self.cursor.take_while(|c| c != '\n');
             if line.trim() == anchor {
-                // The newline after the anchor is not consumed: it separates this attribute from
-                // the next.
+                // This line ends the heredoc. Leave the newline after it unconsumed, because that
+                // newline separates this attribute from the next.
                 let shared = if indented {
                     shared_indentation(&lines, line)
                 } else {

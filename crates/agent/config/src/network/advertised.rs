@@ -48,8 +48,8 @@ fn family_setting(reader: &mut Reader<'_>, host: Host, key: &str, is_ipv6: bool)
     if reader.settings.get::<String>(key).trim().is_empty() {
         return None;
     }
-    // Discard the findings: nothing depends on these addresses, so a mistake must not stop the
-    // agent.
+    // Discard any errors from parsing this setting. It only supplies a tagged address of the node,
+    // so a mistake causes the warning below and must not stop the agent.
     let found = Reader::new(reader.settings, host, &mut Findings::default()).one(key);
     let found = found.and_then(|address| in_family(address, is_ipv6));
     if found.is_none() {

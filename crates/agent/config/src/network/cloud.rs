@@ -147,8 +147,9 @@ impl CloudJoin {
         Regex::new(&format!("^(?:{pattern})$")).map_err(|_| CloudJoinError::ZonePattern)
     }
 
-    /// Describes the mistakes in the entry that Consul tolerates too. Each string completes a
-    /// sentence whose subject is the entry, such as "has no tag_value".
+    /// Returns warnings about this `retry_join` entry. They cover mistakes that are not errors,
+    /// because Consul tolerates them too. Each string is a sentence without its subject, such as
+    /// "has no tag_value".
     pub(crate) fn warnings(&self) -> Vec<String> {
         let unknown = |name| format!("has no key {name:?}, so it is ignored");
         let mut warnings: Vec<String> = self.unknown_keys().map(unknown).collect();
@@ -210,8 +211,9 @@ impl CloudJoin {
     }
 
     fn check(&self) -> Result<(), CloudJoinError> {
-        // Without a space in front of a secret key, the secret becomes part of the previous value,
-        // and would be printed with it.
+        // Catch a missing space before a key whose value is secret, as in
+        // `region=xsecret_access_key=...`. The secret would become part of the previous value, and
+        // would be printed with it.
         for key in self
             .keys
             .split(' ')
@@ -306,8 +308,9 @@ impl fmt::Display for CloudJoin {
     }
 }
 
-/// Hides an unknown key unless it looks like an ordinary word. A secret that was written without
-/// its key may end with `=`, as base64 does, and is then parsed as a key itself.
+/// Returns the name under which an unknown key of a `key=value` pair appears in messages: the key
+/// itself if it looks like an ordinary word, and otherwise `hidden`. The key may really be a
+/// secret, because a base64 secret that stands alone and ends with `=` is parsed as a key.
 fn key_to_show(key: &str) -> &str {
     let is_word = key
         .bytes()
@@ -315,7 +318,7 @@ fn key_to_show(key: &str) -> &str {
     if is_word { key } else { "hidden" }
 }
 
-/// Splits an entry into its `key=value` pairs.
+/// Splits a `retry_join` entry, such as `provider=aws tag_key=role`, into its `key=value` pairs.
 fn pairs(entry: &str) -> Result<BTreeMap<String, String>, CloudJoinError> {
     let mut all = BTreeMap::new();
     let mut rest = entry.trim();
@@ -330,7 +333,8 @@ fn pairs(entry: &str) -> Result<BTreeMap<String, String>, CloudJoinError> {
             .trim_start()
             .strip_prefix('=')
             .ok_or(CloudJoinError::NotAPair(number))?;
-        // In `a= b`, the value is `b`. In `a= b=c`, it is empty.
+        // Skip the spaces after `=`, so that `a= b` gives `a` the value `b`. The exception is `a=
+        // b=c`, where another pair follows and the value of `a` is empty.
         let start = if is_spaced || !starts_with_key(after) {
             after.trim_start()
         } else {
@@ -362,7 +366,8 @@ fn word(text: &str, is_key: bool) -> Option<(String, &str)> {
     if let Ok(parts) = go_string(quoted) {
         return Some(parts);
     }
-    // A regular expression such as `"us-\w+"` is not a Go string, and keeps its backslashes.
+    // The quoted text is not valid under Go's escaping rules. It may be a regular expression such
+    // as `"us-\w+"`, so keep its backslashes, and unescape only `\"` and `\\`.
     let mut word = String::new();
     let mut rest = quoted.chars();
     loop {

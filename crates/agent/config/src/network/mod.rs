@@ -58,7 +58,8 @@ pub struct UnixSockets {
 #[derive(Clone, Copy)]
 pub struct Host<'a> {
     pub environment: &'a dyn Environment,
-    /// True if the agent runs on this machine.
+    /// True if the configuration is being loaded by the agent that will use it. False for the
+    /// `validate` command, which may check a configuration that is meant for another machine.
     pub is_local: bool,
     /// The addresses of the agent if it is already running. A reload does not change them.
     pub running: Option<&'a NetworkConfig>,
@@ -130,7 +131,8 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Networ
             advertised::closed_port_warnings(&network, settings.get("server"), &reader.addresses);
         reader.findings.warnings.extend(warnings);
     }
-    // If a template found no address, its fallback could cause a collision that is not real.
+    // Check that no two listeners share an address and port. Skip this if an address template found
+    // nothing, because the default address that stands in for it could cause a false conflict.
     if !reader.lacks_address {
         refuse_shared(&network, settings.get("server"), findings);
     }
@@ -161,7 +163,8 @@ struct Reader<'a> {
     findings: &'a mut Findings,
     /// Whether the agent is starting, as opposed to reloading or validating its configuration.
     is_start: bool,
-    /// Whether a template found no address on a reload or in `validate`, where that only warns.
+    /// True if an address template found no address during a reload or in the `validate` command.
+    /// That is only a warning there, whereas it is an error when the agent starts.
     lacks_address: bool,
 }
 
@@ -189,7 +192,8 @@ impl<'a> Reader<'a> {
         self.findings.warn(reason);
     }
 
-    /// The addresses of a key, with its templates expanded. Unix sockets are not changed.
+    /// Returns the space-separated addresses in the setting `key`, after expanding its templates.
+    /// Paths of Unix sockets are returned unchanged.
     fn words(&mut self, key: &str) -> Vec<String> {
         let text: String = self.settings.get(key);
         self.expand(key, &text)
@@ -205,8 +209,8 @@ impl<'a> Reader<'a> {
         words.unwrap_or_default()
     }
 
-    /// Expands the templates in a string and splits it into addresses. Reports an invalid template
-    /// and returns `None` for it.
+    /// Expands the templates in `text`, and splits the result into addresses. If a template is
+    /// invalid, this records an error and returns `None`.
     fn try_expand(&mut self, key: &str, text: &str) -> Option<Vec<String>> {
         let Expanded {
             text: expanded,
@@ -261,7 +265,8 @@ impl<'a> Reader<'a> {
             words.extend(found);
         }
 
-        // A template that finds nothing is only a warning as long as the list has another address.
+        // If this setting yields at least one address, an address template in it that finds nothing
+        // causes only a warning.
         if words.is_empty() {
             for reason in empty_templates {
                 self.missing(reason);

@@ -14,7 +14,8 @@ use crate::settings::Settings;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuditConfig {
-    /// The files that the audit log is written to. Empty if the audit log is disabled.
+    /// The files that the audit log is written to. The list is empty if audit logging is turned
+    /// off.
     pub sinks: Vec<AuditSink>,
     /// Whether all reads are logged too.
     pub has_reads: bool,

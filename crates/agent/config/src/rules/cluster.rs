@@ -172,7 +172,8 @@ pub fn refuse_unsupported(
         );
     }
     if config.role.server {
-        // Skip the search if other servers are expected anyway, because it may need DNS lookups.
+        // Find out whether `retry_join` names another server. That may need DNS lookups, so skip it
+        // if `bootstrap_expect` already says that there are other servers.
         let other = if expect > 1 {
             None
         } else {
@@ -197,8 +198,9 @@ pub fn refuse_unsupported(
 
         let is_single = config.dev || config.role.bootstrap || expect == 1;
         let has_other = other.is_some_and(|other| other.is_known);
-        // A server that does not bootstrap itself waits for others. `validate` cannot conclude
-        // that, because another file or a flag may still set `bootstrap_expect`.
+        // A starting server that does not bootstrap a cluster alone must wait for other servers.
+        // The `validate` command (where `is_local` is false) does not assume this, because a flag
+        // or file that it has not seen may still set `bootstrap_expect`.
         let waits_for_others = host.is_local && !is_single;
         let needs_others = has_other || expect > 1 || waits_for_others;
         certificates::between_agents(config, settings, needs_others, findings);

@@ -22,8 +22,9 @@ pub fn require(settings: &mut Settings, findings: &mut Findings) {
         ("tls.internal_rpc.verify_outgoing", json!(true)),
         ("tls.internal_rpc.verify_server_hostname", json!(true)),
     ] {
-        // `tls.defaults.verify_outgoing` counts as a choice for traffic between agents too.
-        // `tls.defaults.verify_incoming` does not, because it may be meant for HTTPS.
+        // Find the key through which the operator may have set this value. For `verify_outgoing`,
+        // that can also be the key in `tls.defaults`, so turning it off there is an error too.
+        // `tls.defaults.verify_incoming` is not considered, because it may be meant for HTTPS.
         let deciding = if key == "tls.internal_rpc.verify_outgoing" {
             rpc_key(settings, "verify_outgoing")
         } else {
@@ -48,8 +49,8 @@ pub fn require(settings: &mut Settings, findings: &mut Findings) {
     }
 }
 
-/// Enforces the parts of `hardened` that no default can supply, such as the gossip key. Also
-/// removes the plain gRPC listeners that other hosts could reach.
+/// Checks the requirements of `hardened` mode that only the operator can meet, such as setting a
+/// gossip key. Also removes the gRPC listeners without TLS that other hosts could reach.
 pub(super) fn complete(config: &mut RuntimeConfig, findings: &mut Findings) {
     if !config.security.is_hardened {
         return;

@@ -28,7 +28,8 @@ pub(super) fn complete(
             "kv_replication names several sources for {prefix:?}, and only the last one, \
              {last:?}, counts: remove the others"
         );
-        // An agent only warns, so that a server that has already run with such a file still starts.
+        // The `validate` command treats this mistake as an error. A starting agent only warns, so
+        // that a server that has been running with this configuration can still restart.
         if host.is_local {
             findings.warn(reason)
         } else {

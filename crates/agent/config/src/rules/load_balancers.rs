@@ -28,11 +28,12 @@ pub enum BalancerConfig {
 #[derive(Clone, Debug, PartialEq)]
 pub struct FrontDoorConfig {
     pub settings: Arc<front_door::Settings>,
-    /// The policies, timeouts and limits that the front door's listeners and backends share.
+    /// The policies, timeouts and limits that apply to all listeners and backends of this load
+    /// balancer.
     pub balancer: LoadBalancer,
 }
 
-/// Why a block cannot be used.
+/// Why a `load_balancer` block of the configuration is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum BalancerError {
     #[error(transparent)]
@@ -105,8 +106,9 @@ impl BalancerConfig {
     }
 }
 
-/// Converts a `load_balancer` block to JSON. In a front door, repeated inner blocks become a list;
-/// in a plain balancer, the last value of a repeated key wins.
+/// Converts a `load_balancer` block to JSON. If the block describes a load balancer with a routing
+/// table, the values of a repeated key or inner block are collected into a list. Otherwise, the
+/// last value wins.
 pub(crate) fn to_json(block: &Value) -> Json {
     let plain = block.to_json();
     let with_blocks = block.to_json_with_blocks();

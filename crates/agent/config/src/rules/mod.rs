@@ -246,9 +246,9 @@ fn definitions(config: &mut RuntimeConfig, host: Host, findings: &mut Findings) 
             .iter()
             .any(|error| matches!(error, RequestError::Refused(_)))
     {
-        // `validate` cannot see the flags that the agent will get, and they may allow script
-        // checks. So try again with scripts enabled, and only warn about the refusals that
-        // disappear.
+        // Script checks may have been refused only because `validate` cannot see the flags that the
+        // agent will get. So validate again with scripts enabled. The errors that remain are real,
+        // and those that go away become one warning.
         let was_enabled = std::mem::replace(&mut config.checks.enable_local_scripts, true);
         let refusals_with_scripts = local_services::refusals(config);
         config.checks.enable_local_scripts = was_enabled;
@@ -261,8 +261,9 @@ fn definitions(config: &mut RuntimeConfig, host: Host, findings: &mut Findings) 
         refusals = refusals_with_scripts;
     }
     for refusal in refusals {
-        // A check may refer to a service that was registered through the API rather than in a file.
-        // An agent finds that out once it runs, so only `validate` reports `NotFound` here.
+        // `NotFound` means that a check refers to a service that no configuration file defines. The
+        // service may have been registered through the API, which a starting agent learns only
+        // later. So the agent ignores this error here, and only the `validate` command reports it.
         if !host.is_local || !matches!(refusal, RequestError::NotFound(_)) {
             findings.rule(refusal.to_string());
         }

@@ -70,8 +70,8 @@ fn difference(unknown: &str, key: &str) -> usize {
     let unknown_words = words(unknown);
     let key_words = words(key);
 
-    // A word that the user wrote and the key lacks counts twice as much as a word the user left
-    // out.
+    // Compare the words of the unknown name with those of the known `key`. An extra word in the
+    // unknown name adds twice as much to the difference as a missing word.
     let extra = unmatched_difference(&unknown_words, &key_words);
     let missing = unmatched_difference(&key_words, &unknown_words);
     let weight = (2 * unknown_words.len() + key_words.len()).max(1);
@@ -129,13 +129,16 @@ fn letter_difference(one: &str, other: &str) -> usize {
     DIFFERENCE_SCALE * edit_distance(one, other) / longest
 }
 
-/// The difference of names that have nothing in common.
+/// The highest score for how much two key names differ, given to names that have nothing in common.
+/// Equal names score 0.
 const DIFFERENCE_SCALE: usize = 10_000;
 
-/// A key that differs by more than this is not suggested, as it would mislead more often than help.
+/// A known key is suggested for a misspelled one only if their names differ by at most this score,
+/// which is 30% of `DIFFERENCE_SCALE`. A less similar key would mislead more often than help.
 const DIFFERENCE_MAX: usize = 3_000;
 
-/// A shorter word, such as `ca`, is not treated as an abbreviation: too many words start with it.
+/// When key names are compared, a word needs at least this many bytes to count as an abbreviation,
+/// as `addr` does for `address`. Too many words start with a shorter one, such as `ca`.
 const SHORT_WORD_BYTES_MIN: usize = 3;
 
 /// Names that people commonly write, each with the real key, which comparing spellings would not

@@ -100,7 +100,8 @@ impl Reader<'_> {
         let complaints_before = self.complaints.count();
         let mut read = self.setting(row.kind, path, value);
         if self.complaints.count() != complaints_before {
-            // A value with mistakes is stored as null, so that no rule reports it again.
+            // Store an invalid value as null, so that later validation does not report the same
+            // mistake again.
             read = None;
         }
 
@@ -163,8 +164,9 @@ impl Reader<'_> {
     }
 }
 
-/// Converts one object under a key of type `Objects`. Only configuration entries and front doors
-/// keep their repeated blocks.
+/// Converts one object in a setting of the type `Objects` to JSON. If a key is repeated in the
+/// object, its last value normally wins. In configuration entries, and in load balancers with a
+/// routing table, all its values are collected into a list.
 fn object_to_json(path: &str, object: &Value) -> Json {
     if path.starts_with("config_entries") {
         object.to_json_with_blocks()

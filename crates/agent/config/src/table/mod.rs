@@ -50,7 +50,7 @@ const GROUPS: &[&[Row]] = &[
 static BY_KEY: LazyLock<SortedMap<&'static str, &'static Row>> =
     LazyLock::new(|| rows().map(|row| (row.key, row)).collect());
 
-/// Every row, grouped by subject.
+/// Returns the definitions of all configuration keys, grouped by subject.
 pub fn rows() -> impl Iterator<Item = &'static Row> {
     GROUPS.iter().flat_map(|group| group.iter())
 }

@@ -34,24 +34,31 @@ pub enum KeyType {
     Object,
     /// Any JSON objects, kept as they are; each source appends its own.
     Objects,
-    /// One or more service definitions. Each source appends its own.
+    /// One or more service definitions. The definitions from all configuration files are
+    /// concatenated.
     Services,
-    /// One or more check definitions. Each source appends its own.
+    /// One or more check definitions. The definitions from all configuration files are
+    /// concatenated.
     Checks,
 }
 
-/// Whether operators rely on a key to protect the agent or its data. The agent either enforces such
-/// a key or refuses to start with it, unless ignoring the key is safe.
+/// Says whether a configuration key is a security setting, and how the agent handles it.
+///
+/// The agent never silently ignores a setting that an operator relies on for protection. If it
+/// cannot implement the setting, it refuses to start, except where ignoring the setting is
+/// harmless.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Guard {
-    /// The key is not a security setting.
+    /// The configuration key has nothing to do with security.
     None,
-    /// The agent enforces the key. Validation refuses the cases in which it could not.
+    /// The agent implements this security setting. A configuration in which the setting could not
+    /// take effect is rejected.
     Obeyed,
-    /// The agent cannot provide this protection, so it refuses a value that turns it on. The string
-    /// tells the operator why, and what to do.
+    /// The agent does not implement this security setting, so it rejects a configuration that turns
+    /// the setting on. The string tells the operator why, and what to do.
     Refused(&'static str),
-    /// The key has no effect, but ignoring it exposes nothing. The string gives the reason.
+    /// The agent ignores this security setting, and is no less secure for it. The string explains
+    /// why.
     Idle(&'static str),
 }
 
@@ -146,12 +153,15 @@ impl Row {
         Row { used: true, ..self }
     }
 
-    /// Marks a key as used. The `keys!` macro calls this for every row that has a struct field.
+    /// Marks a configuration key as having an effect, so that setting it causes no warning. The
+    /// `keys!` macro calls this for every key whose value is stored in a field of a configuration
+    /// struct.
     pub(super) const fn field(self, _name: &str) -> Row {
         self.used()
     }
 
-    /// Marks a key as unused although it has a struct field, because the field is only displayed.
+    /// Marks a configuration key as having no effect, so that the agent warns if it is set. This is
+    /// for keys whose value is stored in a struct field only to be displayed.
     pub(super) const fn no_effect(self) -> Row {
         Row {
             used: false,
@@ -221,7 +231,8 @@ macro_rules! keys {
     };
 }
 
-/// Declares a configuration struct with a field for each row that names one, along with its rows.
+/// Declares a group of configuration keys. It generates a struct with a field for each key that is
+/// given a field name, and a `ROWS` constant with the definitions of all the keys.
 macro_rules! settings {
     ($group:ident $about:literal $(
         $($field:ident)? $key:literal $kind:ident $default:literal

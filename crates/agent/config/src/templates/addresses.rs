@@ -88,8 +88,9 @@ fn source(name: &str, machine: Machine<'_>) -> Option<Result<Value, AddressError
     })
 }
 
-/// Returns the wanted forwardable addresses of interfaces that are up. Those on the interface with
-/// the default route come first.
+/// Returns the addresses that satisfy `is_wanted`, on interfaces that are up. It skips addresses
+/// that routers do not forward, such as loopback and link-local ones. Addresses on the interface
+/// with the default route come first.
 fn active_addresses(
     machine: Machine<'_>,
     is_wanted: fn(&InterfaceAddress) -> bool,
@@ -102,7 +103,8 @@ fn active_addresses(
     sorted(found.cloned().collect(), "default,type,size")
 }
 
-/// Returns the wanted forwardable addresses, including those of interfaces that are down.
+/// Returns the addresses that satisfy `is_wanted`, even on interfaces that are down. It skips
+/// addresses that routers do not forward, such as loopback and link-local ones.
 fn forwardable_addresses(
     machine: Machine<'_>,
     is_wanted: fn(&InterfaceAddress) -> bool,
@@ -113,7 +115,8 @@ fn forwardable_addresses(
     sorted(found.cloned().collect(), "type,size")
 }
 
-/// Returns one forwardable address of the interfaces whose names match `pattern`.
+/// Returns one address of the interfaces whose names match `pattern`. It skips addresses that
+/// routers do not forward, such as loopback and link-local ones.
 fn interface_ip(pattern: &str, machine: Machine<'_>) -> Result<String, AddressError> {
     let mut found = select("name", pattern, machine, true)?;
     found.retain(is_forwardable);

@@ -95,7 +95,7 @@ const SPECIAL_PURPOSE: &[&str] = &[
     "fe80::/10",
 ];
 
-/// The blocks whose addresses routers do not forward.
+/// The IP ranges that routers do not forward, such as loopback and link-local addresses.
 const NOT_FORWARDABLE: &[&str] = &[
     "0.0.0.0/8",
     "127.0.0.0/8",
@@ -136,7 +136,8 @@ pub fn of_rfc(number: &str) -> Result<&'static [&'static str], AddressError> {
     })
 }
 
-/// Whether one of the blocks contains the address and its whole subnet.
+/// Returns true if the subnet of the interface address `entry` lies entirely within one of the CIDR
+/// ranges in `blocks`.
 pub fn contain(blocks: &[&str], entry: &InterfaceAddress) -> bool {
     blocks
         .iter()

@@ -12,7 +12,8 @@ pub enum TemplateError {
     Evaluation(#[from] EvaluationError),
 }
 
-/// The template cannot be parsed, on any machine.
+/// Why an address template cannot be parsed. Unlike an `EvaluationError`, this never depends on the
+/// machine's network interfaces.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SyntaxError {
     #[error("a template may have at most {bytes_max} bytes")]

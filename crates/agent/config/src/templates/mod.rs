@@ -33,8 +33,8 @@ pub fn is_template(text: &str) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expanded {
     pub text: String,
-    /// Whether a `{{ .. }}` that stands alone between spaces printed nothing, so an address is
-    /// missing.
+    /// True if one of the space-separated words in the input was a template that expanded to
+    /// nothing. The result then has fewer addresses than the operator intended.
     pub lacks_word: bool,
 }
 

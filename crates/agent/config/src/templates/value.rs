@@ -49,7 +49,7 @@ impl Value {
     }
 }
 
-/// Formats the value as a plain action such as `{{ . }}` prints it.
+/// Formats the value in the way that the Go template `{{ . }}` would print it.
 impl fmt::Display for Value {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
