@@ -53,7 +53,8 @@ impl OtherFields {
         serde_json::from_slice(self.0.as_bytes()).unwrap_or_default()
     }
 
-    /// Works like [`OtherFields::read`], for a type whose field names start with `prefix`.
+    /// Works like [`OtherFields::read`], but first puts `prefix` in front of each stored field
+    /// name. With the prefix `Service`, for example, a stored `Proxy` is decoded as `ServiceProxy`.
     pub(crate) fn read_as<T: Default + DeserializeOwned>(&self, prefix: &str) -> T {
         if self.0.is_empty() {
             return T::default();
@@ -69,8 +70,9 @@ impl OtherFields {
     }
 }
 
-/// The name under which a row serialises its `OtherFields`. That field must come last, because a
-/// filter searches its JSON for any selector that the earlier fields have not matched.
+/// The field name under which a row serialises its `OtherFields`. It must be the row's last field:
+/// when a filter expression reaches this name, it assumes that no regular field has matched, and
+/// looks for the selected field in the JSON that `OtherFields` holds.
 pub(crate) const OTHER_FIELDS: &str = "*";
 
 /// An immutable map from strings to strings, stored as a slice sorted by key. Clones share the

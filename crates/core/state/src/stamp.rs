@@ -28,24 +28,27 @@ pub struct Stamp {
 pub struct Origin {
     /// A random id of the process that received the write from a client. It changes on a restart.
     pub process: u64,
-    /// The number of the write within that process, starting at 1.
+    /// The number of this write among all writes that `process` has sent, starting at 1.
     pub sequence: u64,
-    /// The process has answered all of its writes up to this sequence number. It will not ask for
-    /// their results again, and late duplicates of those writes must not be applied.
+    /// The sending process has replied to its clients for all writes up to this sequence number,
+    /// and will not retry them. Servers can discard the stored results of those writes, but must
+    /// not apply late duplicates.
     pub answered: u64,
 }
 
 /// The component that sent a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, DeserializePositional)]
 pub enum Source {
-    /// The server itself sent the write, from a periodic task or as one of its first entries.
+    /// The server itself made the write, for example in a periodic task or right after becoming
+    /// leader.
     #[default]
     Server,
     /// The HTTP API.
     Http,
     /// An agent's anti-entropy, which syncs its local services and checks to the catalog.
     Agent,
-    /// The HTTP API, with the IP address of the client. This variant appears only in stamps: a
-    /// request carries `Http` and the address separately.
+    /// The HTTP API, with the IP address of the client. This variant is used only in the metadata
+    /// of a log entry (`Stamp`). A request on its way to the leader carries `Http`, and the address
+    /// in a separate field.
     Client(std::net::IpAddr),
 }

@@ -14,7 +14,7 @@ use crate::store::Tables;
 
 /// The maximum number of nodes in a summary.
 pub const NODES_MAX: usize = 500;
-/// The maximum number of instances in a summary.
+/// The maximum number of service instances that the overview of the state (`Summary`) lists.
 pub const INSTANCES_MAX: usize = 1_000;
 /// The maximum number of keys in a summary.
 pub const KEYS_MAX: usize = 500;
@@ -125,7 +125,8 @@ pub(crate) fn summary(tables: &Tables, filter: &RowFilter<'_>) -> Summary {
     summary
 }
 
-/// Yields the rows that fail, and then the other rows. `rows` is called once for each pass.
+/// Yields the rows for which `fails` returns true, and then all other rows. `rows` is called twice,
+/// once for each group.
 fn failing_first<I: Iterator>(
     rows: impl Fn() -> I,
     fails: impl Fn(&I::Item) -> bool + Copy,

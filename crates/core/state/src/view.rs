@@ -179,7 +179,8 @@ impl View {
         filter: &RowFilter<'_>,
     ) -> Box<txn::TxnOutcome> {
         let Ok(ops) = codec::decode_ops(&query.ops) else {
-            // An empty outcome would tell the client that all checks in its transaction passed.
+            // Report the decoding failure as an error. A response without errors would tell the
+            // client that all checks in its transaction had passed.
             let message = "this server cannot decode the operations of the transaction";
             return Box::new(txn::TxnOutcome {
                 errors: vec![(0, message.to_owned())],
@@ -252,7 +253,8 @@ impl View {
         self.at
     }
 
-    /// Returns the index that clients see for the last entry that this view includes.
+    /// Returns the index that clients see for the last applied log entry: its Raft index plus the
+    /// offset `index_base`.
     pub fn index(&self) -> Index {
         Index(self.tables.system.index_base + self.at.0)
     }
@@ -270,8 +272,9 @@ impl View {
         })
     }
 
-    /// Decides whether a backup includes a row. The CA's roots are left out until ACLs or the mesh
-    /// are available, because servers that predate access control cannot restore them.
+    /// Decides whether a backup includes a row. Versions of Tribune that predate ACLs cannot
+    /// restore CA roots. So the roots are included only once ACLs have been initialised, or all
+    /// servers are new enough to support the service mesh.
     fn is_in_backup(&self, row: &backup::Row) -> bool {
         match row {
             backup::Row::CaRoot(_) => {
@@ -331,7 +334,8 @@ impl View {
         &self.tables.kv
     }
 
-    /// Returns the tables of staged rollouts, and of the key prefixes that nodes apply.
+    /// Returns the tables of staged rollouts (KV changes that reach the nodes in steps), and of the
+    /// KV prefixes that each node watches.
     pub fn pushes(&self) -> &push::PushTables {
         &self.tables.pushes
     }
@@ -364,8 +368,9 @@ impl View {
         copies::find_rows(&self.tables, scope).map(|row| self.copies().with_version(row))
     }
 
-    /// Returns the position of the last write that purged or limited the history of keys. Another
-    /// datacenter whose copy of the keys has reached this position has seen every such write.
+    /// Returns the place in the log of the last command that purged old values from the KV history
+    /// or limited how many it keeps. A datacenter that has replicated the keys up to that place has
+    /// seen all of these commands.
     pub fn last_erasure(&self) -> copies::EpochIndex {
         self.copies()
             .own_write(RowFamily::Keys, self.copies().erased_at)
@@ -418,7 +423,8 @@ impl View {
         &self.tables.coordinates
     }
 
-    /// Returns the cluster's own data, such as its id, level and time.
+    /// Returns data about the cluster itself, such as its id, the format version of its log, and
+    /// its current time.
     pub fn system(&self) -> &system::System {
         &self.tables.system
     }
@@ -437,7 +443,8 @@ impl View {
         self.tables.settings.feature_gates.as_ref()
     }
 
-    /// Returns whether the cluster is serving or in standby, or `None` if its mode was never set.
+    /// Returns the cluster's mode, which says whether it accepts ordinary writes, or `None` if the
+    /// mode was never set.
     pub fn mode(&self) -> Option<system::Mode> {
         self.mode_row().map(|row| row.mode)
     }
@@ -479,8 +486,9 @@ impl View {
             .map(|left| &**left)
     }
 
-    /// Returns the outcome of a write that was already applied. Returns `None` if the write is new,
-    /// or so old that its process has been forgotten.
+    /// Returns the outcome of a write that was already applied, so that a retry is not applied
+    /// again. Returns `None` if the write is new, or if the agent process that sent it has been
+    /// idle for so long that its writes are not tracked any more.
     pub fn result_of(&self, origin: &Origin) -> Option<Outcome> {
         self.tables.write_results.get(origin)
     }

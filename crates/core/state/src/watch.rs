@@ -31,7 +31,8 @@ pub enum Topic {
     ServiceRemoved,
     /// One service: its instances, their checks and nodes.
     Service(ServiceName),
-    /// The mesh endpoints of a service: those instances, their checks and nodes.
+    /// The instances that accept mesh traffic for a service, such as its sidecars, with their
+    /// checks and nodes.
     ServiceMesh(ServiceName),
     /// The check table.
     Checks,
@@ -43,10 +44,11 @@ pub enum Topic {
     Coordinates,
     /// Tokens, policies and other ACL objects.
     Acl,
-    /// The feed's journal of recent changes. This topic fires when the journal is cleared or half
-    /// overwritten.
+    /// The journal, a bounded buffer of recent changes that client agents follow. Queries that wait
+    /// on it are woken when it is cleared or half overwritten, so that they can catch up before
+    /// they miss changes.
     FeedJournal,
-    /// The staged rollouts.
+    /// The staged rollouts, which are KV changes that reach the nodes in steps.
     Rollouts,
     /// The definitions of prepared queries.
     PreparedQueries,
@@ -65,7 +67,8 @@ pub enum Topic {
 }
 
 impl Topic {
-    /// Returns the most specific topic that a change of this configuration entry affects.
+    /// Returns the narrowest `Topic` (a part of the state that blocking queries wait on) that
+    /// contains this configuration entry.
     pub(crate) fn of_entry(key: &EntryKey) -> Topic {
         let service = || ServiceName::from(key.name.as_str()).folded();
         match key.kind.as_str() {
@@ -78,8 +81,9 @@ impl Topic {
     }
 }
 
-/// Calls `wake` for each topic that an event affects. `Topic::KvPrefix` is never reported: the
-/// caller must find the matching prefixes from the key.
+/// Calls `wake` for each `Topic` (a part of the state that blocking queries wait on) that `event`
+/// changes. `Topic::KvPrefix` is never reported: the caller must find the matching prefixes from
+/// the key.
 pub fn touched(event: &Event, mut wake: impl FnMut(Topic)) {
     match event {
         Event::Kv { key, .. } => wake(Topic::KvKey(key.clone())),

@@ -25,17 +25,21 @@ pub const RESULTS_BYTES_MAX: usize = 16 << 20;
 /// agent adds one. Above the limit, the processes that have been idle longest are dropped.
 pub const PROCESSES_MAX: usize = 16_384;
 
-/// The number of idle processes that are dropped at once, because finding the oldest ones is slow.
+/// When the writes of more than `PROCESSES_MAX` agent processes are tracked, this many of the
+/// longest-idle processes are forgotten. They are removed in bulk because finding them is slow.
 const PROCESSES_DROPPED: usize = PROCESSES_MAX / 16;
 
-/// The maximum number of ranges in which one process records its dropped results. Above the limit,
-/// all writes up to the end of the first range are treated as answered.
+/// When the result of a write is evicted to save memory, its sequence number is remembered, so that
+/// a retry is not applied again. This constant limits how many ranges of these numbers are kept for
+/// each sender. Above the limit, the first range is removed, and every write up to its end is
+/// treated as already applied.
 const RANGES_MAX: usize = 64;
 
 /// The estimated memory overhead of a result, and of each row in it, on top of the encoded size.
 const ROW_BYTES: usize = 256;
 
-/// The results of recent writes, by process id and sequence number.
+/// The results of recent writes, kept to answer retries. A write is identified by the id of the
+/// agent process that sent it, and by its sequence number within that process.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriteResults {
     pub processes: HotTable<u64, Process>,
@@ -48,11 +52,13 @@ pub(crate) struct WriteResults {
 /// The writes of one process, which is one run of a server or client agent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, DeserializePositional)]
 pub(crate) struct Process {
-    /// The process has answered all of its writes up to this sequence number.
+    /// The agent process has replied to its clients for all writes up to this sequence number, so
+    /// it will not retry them.
     answered: u64,
     /// The log position of the last write from this process.
     last_write: LogIndex,
-    /// The unanswered writes whose results were dropped, as inclusive ranges of sequence numbers.
+    /// The writes that were applied and may still be retried, but whose results were evicted to
+    /// save memory. Each pair is an inclusive range of sequence numbers.
     dropped: Vec<(u64, u64)>,
 }
 
@@ -76,8 +82,9 @@ impl WriteResults {
         was_seen.then_some(Outcome::Refused(Refusal::ResultUnknown))
     }
 
-    /// Updates the process that sent a write, before the write is applied. This frees the results
-    /// of all writes that the process reports as answered.
+    /// Updates the record of the agent process that sent a write. Call this before applying the
+    /// write. It also frees the stored results up to `origin.answered`, because the sender will not
+    /// retry those writes.
     pub fn begin(&mut self, at: LogIndex, origin: &Origin) {
         let Origin {
             process: id,
@@ -94,7 +101,8 @@ impl WriteResults {
         }
     }
 
-    /// Forgets the processes that have not written for the longest time, and their results.
+    /// Removes the records of the agent processes that have not sent a write for the longest time,
+    /// together with the stored results of their writes.
     fn drop_idle_processes(&mut self) {
         let mut by_age: Vec<(LogIndex, u64)> = self
             .processes
@@ -138,12 +146,13 @@ impl WriteResults {
         self.results.insert(id, result);
     }
 
-    /// Inserts a process that was read from a snapshot.
+    /// Restores from a snapshot the record that tracks the writes of one agent process.
     pub fn load_process(&mut self, id: u64, process: Process) {
         self.processes.insert(id, process);
     }
 
-    /// Removes the results of a process up to and including a sequence number.
+    /// Removes the stored results of the writes that the agent process with the id `process` has
+    /// sent, up to and including the write numbered `sequence`.
     fn remove_through(&mut self, process: u64, sequence: u64) {
         let results = self.results.range((process, 0)..=(process, sequence));
         let answered: Vec<(u64, u64)> = results.map(|(id, _)| *id).collect();
@@ -167,7 +176,9 @@ impl WriteResults {
 }
 
 impl Process {
-    /// Returns true for a write that may have been applied, but whose result is no longer stored.
+    /// Returns true if the write with this sequence number must be treated as a duplicate although
+    /// its result is not stored. Either the sender has finished with the write, or its result was
+    /// evicted.
     fn contains(&self, sequence: u64) -> bool {
         let in_range = |(first, last): &(u64, u64)| (*first..=*last).contains(&sequence);
         sequence <= self.answered || self.dropped.iter().any(in_range)
@@ -193,8 +204,8 @@ impl Process {
     }
 }
 
-/// Estimates the memory that a result takes. The estimate is the same on every server, so that all
-/// of them drop the same results.
+/// Estimates the memory needed to store the outcome of a write. The estimate must be the same on
+/// every server, so that all servers evict the same outcomes when they reach `RESULTS_BYTES_MAX`.
 fn result_bytes(outcome: &Outcome) -> usize {
     let rows = match outcome {
         Outcome::Txn(outcome) => outcome.results.len(),

@@ -7,21 +7,26 @@
 
 use crate::disk::{Disk, DiskError, remove_if_there};
 
-/// The default size of the ballast: enough for the smallest segment and some thousands of deletes,
-/// and small enough for a small machine.
+/// The default size of the ballast, a file that reserves disk space and is deleted when the disk is
+/// full. The freed space holds one minimal log file with a few thousand delete commands, so that an
+/// operator can still remove data. The size is also modest enough for a small machine.
 pub const BALLAST_BYTES: u64 = 4 << 20;
 
-/// The free space that must remain next to the ballast before the log reserves the ballast again.
+/// The ballast (a file that reserves space for when the disk is full) is created only if at least
+/// this much disk space remains free afterwards.
 pub const HEADROOM_BYTES: u64 = 4 << 20;
 
-/// The name of the ballast file.
+/// The name of the file that reserves disk space, so that the log can free that space when the disk
+/// is full.
 pub const NAME: &str = "ballast";
 const TEMPORARY_NAME: &str = "tmp-ballast";
-/// The first bytes of a ballast file that was created with [`Disk::reserve`]. Older ballast files
-/// consist of zeroes, which take no space on some file systems, so they are replaced.
+/// The first bytes of a space-reserving file that was created with [`Disk::reserve`]. A file
+/// without this mark comes from an older version of Tribune and is recreated. It contains only
+/// zeroes, which some file systems store without reserving any space.
 const MARK: &[u8] = b"reserved";
 
-/// The reserved file of one directory.
+/// A file that reserves space in the log's directory. When the disk is full, the log deletes the
+/// file, so that it can still write the commands that delete data.
 #[derive(Debug, Clone)]
 pub(crate) struct Ballast {
     bytes: u64,
@@ -30,14 +35,15 @@ pub(crate) struct Ballast {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum BallastState {
-    /// Not created yet (a new directory), or disabled (`bytes` is 0).
+    /// The space-reserving file has not been created yet, or is disabled because `bytes` is 0.
     Absent,
     Held,
     Released,
 }
 
 impl Ballast {
-    /// Returns a ballast whose file does not exist yet. A size of 0 disables the ballast.
+    /// Prepares to reserve `bytes` of disk space, without creating the file yet. A size of 0
+    /// disables the reservation.
     pub fn new(bytes: u64) -> Ballast {
         Ballast {
             bytes,
@@ -45,11 +51,11 @@ impl Ballast {
         }
     }
 
-    /// Finds the ballast of an existing log. If the file is missing or incomplete, tries to create
-    /// it, since the process may have ended while space was low.
+    /// Finds the space-reserving file of an existing log. If the file is missing or incomplete,
+    /// tries to create it, since the previous process may have deleted it on a full disk.
     ///
     /// # Errors
-    /// If the disk fails. A full disk is not an error: the ballast is then released.
+    /// If the disk fails. A full disk is not an error, but makes `is_space_low` return true.
     pub fn reopen(disk: &mut dyn Disk, bytes: u64) -> Result<Ballast, DiskError> {
         let mut ballast = Ballast::new(bytes);
         match disk.len(NAME) {
@@ -65,17 +71,18 @@ impl Ballast {
         Ok(ballast)
     }
 
-    /// True while the ballast is released. The caller should then admit only commands that free
-    /// space.
+    /// True if a full disk has forced the log to give up its reserved space, or prevents it from
+    /// reserving any. The caller should then admit only commands that free space.
     pub fn is_space_low(&self) -> bool {
         self.state == BallastState::Released
     }
 
-    /// Frees the reserved space, and returns false if none was reserved. In both cases space counts
-    /// as low afterwards, unless the ballast is disabled.
+    /// Frees the reserved disk space by deleting the file, and returns false if no space was
+    /// reserved. In both cases `is_space_low` returns true afterwards, unless the reservation is
+    /// disabled.
     ///
     /// # Errors
-    /// If the disk fails. The ballast then counts as released.
+    /// If the disk fails. `is_space_low` returns true in that case too.
     pub fn release(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         if self.bytes == 0 {
             return Ok(false);
@@ -88,11 +95,11 @@ impl Ballast {
         Ok(was_held)
     }
 
-    /// Creates the ballast if it is missing and the disk has room. Call it when the log is idle,
-    /// and periodically while space is low.
+    /// Creates the space-reserving file if it is missing and the disk has room. Call this when the
+    /// log is idle, and periodically while space is low.
     ///
     /// # Errors
-    /// If the disk fails. A full disk is not an error: the ballast is then released.
+    /// If the disk fails. A full disk is not an error, but makes `is_space_low` return true.
     pub fn restore(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         if self.bytes == 0 || self.state == BallastState::Held {
             return Ok(());
@@ -100,7 +107,7 @@ impl Ballast {
         match self.create_file(disk) {
             Ok(()) => self.state = BallastState::Held,
             Err(DiskError::Full) => {
-                // If there is no room for the ballast, space is as low as after releasing it.
+                // The disk is too full to reserve the space, so make `is_space_low` return true.
                 self.state = BallastState::Released;
                 remove_if_there(disk, TEMPORARY_NAME)?;
             }
@@ -109,7 +116,7 @@ impl Ballast {
         Ok(())
     }
 
-    /// Replaces the ballast file with a newly reserved one, if the disk has room for both.
+    /// Replaces the space-reserving file with a new one, if the disk has room for both at once.
     fn renew(&self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         match self.create_file(disk) {
             Err(DiskError::Full) => remove_if_there(disk, TEMPORARY_NAME),
@@ -117,12 +124,13 @@ impl Ballast {
         }
     }
 
-    /// True if the ballast is enabled and was never created.
+    /// True if disk space should be reserved, but the file that reserves it has never been created.
     pub fn is_due(&self) -> bool {
         self.bytes > 0 && self.state == BallastState::Absent
     }
 
-    /// Creates the file larger than needed and truncates it, which proves that there is headroom.
+    /// Creates the space-reserving file. It is first allocated with `HEADROOM_BYTES` extra and then
+    /// truncated, so the call succeeds only if that much disk space stays free.
     fn create_file(&self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         remove_if_there(disk, TEMPORARY_NAME)?;
         disk.reserve(TEMPORARY_NAME, self.bytes.saturating_add(HEADROOM_BYTES))?;

@@ -45,7 +45,8 @@ impl Batch {
     }
 }
 
-/// The metadata of a snapshot: its last entry, and data of the caller.
+/// The metadata of a snapshot: the index and term of its last log entry, and extra bytes that this
+/// crate stores without interpreting them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SnapshotMeta {
     pub index: u64,

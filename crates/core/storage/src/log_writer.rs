@@ -33,20 +33,22 @@ pub enum LogJob {
 /// An event that the replica must know of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogEvent {
-    /// The batch is durable. `is_space_low` is true while the ballast, the space reserved for a
-    /// full disk, is released.
+    /// The batch of log entries is durable. `is_space_low` is true if the disk is so full that the
+    /// log has no reserve of free space left.
     Appended { is_space_low: bool },
-    /// The log cannot be written for now. A pending batch is kept and retried, and the log accepts
-    /// no other batch until that one is durable, or until removed log files are back.
+    /// The log cannot be written at the moment, for example because the disk is full. If a batch is
+    /// pending, the writer retries it, and accepts no other batch until it is durable. If someone
+    /// has removed the log files, no batch is accepted until they are put back.
     AppendWaits(Obstacle),
-    /// The reserved space (the ballast) was restored, or the disk has no room for it.
+    /// Reports whether disk space is low. Space is low while the disk has no room for the file that
+    /// the log keeps as an emergency reserve.
     Space { is_low: bool },
 }
 
-/// An instruction to the driver, to be carried out in order.
+/// An instruction to the code that runs the `LogWriter`. Instructions must be carried out in order.
 #[derive(Debug)]
 pub enum LogOutput {
-    /// Pass this event to the replica.
+    /// Pass this event on to the server's consensus code.
     Event(LogEvent),
     /// Run this plan on another thread, then call [`LogWriter::prefilled`].
     Prefill(SegmentPlan),
@@ -57,7 +59,8 @@ pub enum LogOutput {
     },
 }
 
-/// The log and its pending work.
+/// Writes to the write-ahead log. It also retries appends that failed, and prepares the next log
+/// file in advance.
 #[derive(Debug)]
 pub struct LogWriter<D: Disk> {
     wal: Wal<D>,
@@ -67,13 +70,15 @@ pub struct LogWriter<D: Disk> {
     /// The segment that another thread is filling with zeroes at the moment.
     prefill: Option<SegmentPlan>,
     waiting: Option<WaitingBatch>,
-    /// A busy log does not try to prefill a segment or reserve the ballast before this time.
+    /// After an append, the writer normally prepares the next log file and reserves emergency disk
+    /// space, if needed. It skips both until this time, so that a failed attempt is not repeated on
+    /// every append.
     retry_at: Duration,
     /// True if the writer has no background work to do until the next job arrives.
     is_idle: bool,
 }
 
-/// A batch that could not be written yet.
+/// A batch of Raft log entries that could not be written to the disk yet.
 #[derive(Debug)]
 enum WaitingBatch {
     /// The batch waits for the segment that another thread is preparing, because creating a second
@@ -135,7 +140,9 @@ impl<D: Disk> LogWriter<D> {
         }
     }
 
-    /// Does the background work. Call this when no job arrived within [`LogWriter::wait_max`].
+    /// Retries a pending append, or else does the work that waits for an idle log, such as
+    /// preparing the next log file and reserving emergency disk space. Call this when no job
+    /// arrived within [`LogWriter::wait_max`].
     ///
     /// # Errors
     /// If the log cannot continue. The process must stop.
@@ -165,7 +172,8 @@ impl<D: Disk> LogWriter<D> {
             return Ok(());
         }
 
-        // The closing frame is optional, so a temporary obstacle such as a full disk is ignored.
+        // Append an empty record that proves to crash recovery that the last batch was durable. The
+        // record is optional, so temporary errors such as a full disk are ignored.
         let closed = self.wal.close_frame();
         if let Err(error) = closed
             && error.obstacle().is_none()
@@ -176,7 +184,8 @@ impl<D: Disk> LogWriter<D> {
         self.restore_ballast(emit)
     }
 
-    /// Accepts the result of running the plan from [`LogOutput::Prefill`].
+    /// Call this when another thread has finished preparing the next log file, as
+    /// [`LogOutput::Prefill`] requested. `filled` is that thread's result.
     ///
     /// # Errors
     /// If the log cannot continue. The process must stop.
@@ -198,10 +207,11 @@ impl<D: Disk> LogWriter<D> {
         self.retry_append(now, emit)
     }
 
-    /// Appends the closing frame before the process ends. No prefill may be running.
+    /// Appends an empty record that proves to crash recovery that the last batch was durable. Call
+    /// this before the process exits, when no other thread is preparing a log file.
     ///
     /// # Errors
-    /// If the frame cannot be written. No data is lost then.
+    /// If the record cannot be written. No data is lost then.
     pub fn close(&mut self) -> Result<(), AppendError> {
         self.wal.close_frame()
     }
@@ -222,9 +232,11 @@ impl<D: Disk> LogWriter<D> {
         }
     }
 
-    /// Appends a batch, or keeps it until the disk can be written. `has_waited` is true for a batch
-    /// that was kept before, whose obstacle has already been reported. A successful append also
-    /// triggers the background work, because `time_out` is never called on a busy log.
+    /// Appends a batch, or keeps it for a retry if the disk cannot be written at the moment.
+    /// `has_waited` is true for a retry, so that the problem is reported only once.
+    ///
+    /// After a successful append, this also prepares the next log file and reserves emergency disk
+    /// space if needed. `time_out` does the same, but is never called on a busy log.
     fn append(
         &mut self,
         batch: Batch,

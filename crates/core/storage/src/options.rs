@@ -13,9 +13,9 @@ pub const SEGMENT_BYTES_MAX: u64 = 16 << 20;
 /// The options of a log.
 #[derive(Debug, Clone)]
 pub struct WalOptions {
-    /// Salts the checksums of new segments. Use a random value: a client that knew it could store a
-    /// value that looks like a batch. Each segment stores its own salt, so a restart can use
-    /// another.
+    /// Salts the checksums in new log files. Use a random value: a client that knew the salt could
+    /// store bytes that crash recovery would mistake for a valid log record. Each file stores its
+    /// own salt, so the value may change on a restart.
     pub salt: u64,
     pub segment_bytes_first: u64,
     pub segment_bytes_max: u64,

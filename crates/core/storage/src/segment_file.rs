@@ -17,8 +17,9 @@ pub(crate) const TEMPORARY_PREFIX: &str = "tmp-";
 
 /// The temporary name of a segment that the log creates itself, in the middle of an append.
 pub(crate) const TEMPORARY_INLINE: &str = "tmp-wal-inline";
-/// The temporary name of a segment that another thread prepares. It differs from
-/// [`TEMPORARY_INLINE`] because both kinds of segment can be in progress at the same time.
+/// The temporary name of a segment that a background thread prepares in advance. It differs from
+/// [`TEMPORARY_INLINE`] because an append may have to create a segment while that thread is still
+/// working.
 pub(crate) const TEMPORARY_PREFILL: &str = "tmp-wal-prefill";
 
 const MAGIC: [u8; 8] = *b"TribWal\0";
@@ -141,7 +142,8 @@ pub(crate) fn prefill(
     written
 }
 
-/// Gives a prefilled segment its final name. Replaces an unused segment of the same number.
+/// Renames a newly created segment file from its temporary name to its final name. If a segment
+/// without entries already has that name, it is replaced.
 pub(crate) fn adopt(
     disk: &mut dyn Disk,
     segment: &Segment,

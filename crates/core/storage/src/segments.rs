@@ -31,10 +31,11 @@ pub struct SegmentPlan {
 }
 
 impl SegmentPlan {
-    /// Writes the zeroes and the header, and makes them durable. This may take long.
+    /// Creates the file of the next log segment, fills it with zeroes, writes its header, and syncs
+    /// it. This may take long.
     ///
     /// # Errors
-    /// If the disk fails. The caller should then drop the plan.
+    /// If the disk fails. The caller should then drop this `SegmentPlan`.
     pub fn run(&self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         segment_file::prefill(disk, &self.segment, TEMPORARY_PREFILL)
     }
@@ -99,8 +100,9 @@ impl Segments {
             return Ok(());
         }
         let needed_bytes = whole_pages(FRAMES_OFFSET.saturating_add(bytes));
-        // An empty segment that is too small is replaced under the same number: a segment without
-        // frames would look like the end of the log.
+        // If the active segment is too small but still empty, replace it with a larger file of the
+        // same number instead of adding one after it. Crash recovery would take an empty segment
+        // for the end of the log.
         let replaces_active = self.active.is_empty();
         let prepared = if replaces_active {
             None

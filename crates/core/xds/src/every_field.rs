@@ -24,11 +24,12 @@ use crate::{Inputs, ResourceType, of_proxy};
 #[derive(Deserialize)]
 struct Fixture {
     mesh: Value,
-    /// Variants of the mesh. Each one maps JSON pointers to the values to set there.
+    /// Variations of the test configuration in `mesh`. Each one maps JSON pointers to the values to
+    /// set there.
     changes: Vec<Map<String, Value>>,
 }
 
-/// The JSON pointer of a field in the mesh, with the values to try for it.
+/// One setting to test: its JSON pointer into `Fixture::mesh`, and the values to try for it.
 type Case = (String, Vec<Value>);
 
 fn values_of(shape: &Shape) -> Vec<Value> {
@@ -109,7 +110,8 @@ fn set(at: &mut Value, pointer: &str, value: &Value) {
     *place = value.clone();
 }
 
-/// What the operator is told, and what each proxy is sent.
+/// The output for one test configuration: the warnings for the operator, and the configurations
+/// that Tribune's built-in proxy and Envoy would receive.
 #[derive(Default)]
 struct Outcome {
     warnings: Vec<String>,
@@ -117,8 +119,8 @@ struct Outcome {
     for_envoy: String,
 }
 
-/// Computes the warnings and configurations of a mesh. Returns `None` if one of its entries is
-/// invalid.
+/// Computes the warnings and the proxy configurations for `mesh`, a JSON document of configuration
+/// entries and proxy registrations. Returns `None` if one of the entries is invalid.
 fn outcome(mesh: &Value) -> Option<Outcome> {
     let mut outcome = Outcome::default();
     let mut entries = EntryTables::default();
@@ -194,9 +196,13 @@ fn add_proxy(mut proxy: Registration, entries: &EntryTables, outcome: &mut Outco
     };
 }
 
-/// Returns the meshes in which a field is tried. Some fields have an effect only together with
-/// others, and some exclude each other. So the list contains the plain mesh, each variant that
-/// changes the field's entry or proxy, and the mesh without each of the field's sibling fields.
+/// Returns the base configurations in which to test the field at `pointer`. Several are needed,
+/// because some fields have an effect only together with others, and some exclude each other:
+///
+/// - the fixture's `mesh`, unchanged;
+/// - `mesh` with one of `changes` applied, for each change to the configuration entry or proxy that
+///   contains the field;
+/// - `mesh` with one field of the same JSON object removed, for each of that object's fields.
 fn surroundings(Fixture { mesh, changes }: &Fixture, pointer: &str) -> Vec<Value> {
     let owner: String = pointer.split_inclusive('/').take(3).collect();
     let changed = changes
@@ -231,14 +237,17 @@ fn surroundings(Fixture { mesh, changes }: &Fixture, pointer: &str) -> Vec<Value
         .collect()
 }
 
-/// Returns which proxy silently ignores the field, or `None` if it affects both.
+/// Tests whether setting a field has an effect on Tribune's built-in proxy and on Envoy, and
+/// returns `None` if it affects both. Otherwise returns who silently ignores the field
+/// ("own-proxy", "envoy" or "both"), or "refused" if no value was valid.
 fn verdict(fixture: &Fixture, plain: &Outcome, (pointer, values): &Case) -> Option<&'static str> {
     let mut is_accepted = false;
     let mut moves_own_proxy = false;
     let mut moves_envoy = false;
     for (position, mut mesh) in surroundings(fixture, pointer).into_iter().enumerate() {
         let before = if position == 0 { None } else { outcome(&mesh) };
-        // A mesh that is valid only with the field is compared with the plain one.
+        // If this base configuration is invalid until the tested field is set, it has no output to
+        // compare with. Use `plain`, the output of the unchanged fixture, instead.
         let old = before.as_ref().unwrap_or(plain);
         for value in values {
             set(&mut mesh, pointer, value);

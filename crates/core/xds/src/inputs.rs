@@ -11,15 +11,17 @@ use tribune_ordering::CollectOrdered as _;
 
 use crate::resources::unsupported;
 
-/// After a restart, an agent needs a moment to register and check its services again. For this
-/// long, a client that has reconnected keeps its instances if the catalog shows no usable one.
+/// After a restart, an agent needs a moment to register and check its services again. So if the
+/// catalog shows no usable instance when an xDS client reconnects, the client keeps its old
+/// endpoints for up to this long.
 const RESTART_TIME_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub struct Inputs {
     pub(crate) plan: Option<Box<Plan>>,
     pub(crate) certificates: Vec<Certificate>,
-    /// The mesh's trust domain. It is `None` until the first certificate or a revocation arrives.
+    /// The mesh's trust domain. It arrives with the first certificate, or with the notice that the
+    /// proxy's token has lost its permission, and is `None` until then.
     trust_domain: Option<String>,
     /// The time from the signing of the newest certificate to its expiry. None until the first one.
     pub(crate) certificate_life: Option<Duration>,
@@ -32,11 +34,11 @@ pub struct Inputs {
 #[derive(Default)]
 pub(crate) struct Pool {
     source: Source,
-    /// The name in their certificates.
+    /// The service name that the certificates of these instances contain.
     pub service: String,
     pub selection: Selection,
-    /// While this is set, the pool has no usable instance, but that may only be because agents are
-    /// restarting. Until this time, a client keeps the instances that it already has.
+    /// Set while the service has no usable instance, but possibly only because agents are
+    /// restarting. Until this time, the xDS client keeps the endpoints that it already has.
     doubtful_until: Option<Duration>,
 }
 
@@ -48,7 +50,8 @@ impl Inputs {
         }
     }
 
-    /// Applies an update, and returns the new warnings that an operator should see.
+    /// Applies an update from the agent, such as a new proxy configuration, certificate or list of
+    /// instances. Returns the new warnings that an operator should see.
     pub fn take(&mut self, update: Update, now: Duration) -> Vec<String> {
         match update {
             Update::Plan(mut plan) => {
@@ -80,8 +83,8 @@ impl Inputs {
                 self.trust_domain.get_or_insert(trust_domain);
                 return vec![REVOKED_WARNING.to_owned()];
             }
-            // A feed sends this update only while it has no plan, and Envoy is sent nothing without
-            // a plan.
+            // Nothing needs to be closed: the agent sends this update only while it has no proxy
+            // configuration, and without one, nothing is sent to Envoy.
             Update::Unregistered => {}
             Update::Instances(instances) => {
                 let pool = self.add_pool(&instances.source);
@@ -116,7 +119,7 @@ impl Inputs {
             .chain(empty.map(Pool::warning_when_empty))
     }
 
-    /// Returns the version of the newest plan, or 0 if there is none yet.
+    /// Returns the version of the newest proxy configuration, or 0 if none has arrived yet.
     pub fn plan_version(&self) -> u64 {
         self.plan.as_ref().map_or(0, |plan| plan.version)
     }
@@ -126,8 +129,9 @@ impl Inputs {
         self.pools.iter().filter_map(Pool::deadline).min()
     }
 
-    /// Drops the instances whose agents have been away for too long, and ends the grace period
-    /// after a restart. Returns true if any deadline had passed.
+    /// Handles the deadlines that have passed, and returns true if there were any. It drops
+    /// instances whose agents have been unreachable for too long, and stops waiting for instances
+    /// to reappear after an agent's restart.
     pub fn expire(&mut self, now: Duration) -> bool {
         let is_due = self.deadline().is_some_and(|at| at <= now);
         for pool in self
@@ -141,8 +145,8 @@ impl Inputs {
         is_due
     }
 
-    /// Returns the trust domain, or `None` while a proxy waits for its first certificate. It is
-    /// empty for a plan that needs no certificate.
+    /// Returns the mesh's trust domain, or `None` while the proxy waits for its first certificate.
+    /// Returns an empty string if the domain is unknown and the proxy needs no certificate.
     pub(crate) fn trust_domain(&self) -> Option<&str> {
         let needs_none = self
             .plan
@@ -169,7 +173,8 @@ impl Inputs {
 }
 
 impl Pool {
-    /// Returns true if the instances are unknown, or may be missing only because of a restart.
+    /// Returns true if the instances are not known yet, or may be missing only because their agents
+    /// have just restarted.
     pub fn is_doubtful(&self) -> bool {
         !self.selection.is_known || self.doubtful_until.is_some()
     }
@@ -190,7 +195,8 @@ impl Pool {
         self.doubtful_until.or(self.selection.away_until())
     }
 
-    /// Takes over the new instances. If they cannot be decoded, the pool keeps the old ones.
+    /// Replaces the stored service instances with a new list from the agent. If the list cannot be
+    /// decoded, the old instances are kept.
     fn follow(&mut self, instances: Instances, now: Duration) -> serde_json::Result<()> {
         let Instances {
             service,

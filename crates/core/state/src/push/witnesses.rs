@@ -9,8 +9,9 @@ use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
 use crate::ids::NodeName;
 use crate::store::Tables;
 
-/// Adds the nodes of the step that has just begun to the rollout's witnesses. The final step adds
-/// every live node that applies the rollout's keys.
+/// A staged rollout sends new KV values to the nodes in steps. When a step begins, this function
+/// records its nodes and their services in `rollout.witnesses`, so that the rollout can notice if
+/// one disappears. The final step records every live node that uses the changed keys.
 pub(super) fn add(tables: &Tables, rollout: &mut Rollout) {
     let Tables {
         catalog, pushes, ..
@@ -41,15 +42,16 @@ fn is_alive(catalog: &CatalogTables, node: &NodeName) -> bool {
     catalog.node(node).is_some() && health.is_none_or(|check| check.status != CheckStatus::Critical)
 }
 
-/// Returns an error message if a node of the rollout's steps so far has left the catalog.
+/// Returns an error message if a node has left the catalog after the staged rollout sent it the new
+/// KV values.
 pub fn lost_node(rollout: &Rollout, catalog: &CatalogTables) -> Option<String> {
     let mut nodes = rollout.selected().chain(rollout.witnesses.keys());
     let node = nodes.find(|node| catalog.node(node).is_none())?;
     Some(format!("{node}: the node has left"))
 }
 
-/// Returns an error message if a node has lost a service instance since it received the rollout's
-/// values.
+/// Returns an error message if a service instance has deregistered from a node since the staged
+/// rollout sent the new KV values to that node.
 pub fn lost_service(rollout: &Rollout, catalog: &CatalogTables) -> Option<String> {
     rollout.witnesses.iter().find_map(|(node, before)| {
         let now = instances(catalog, node);

@@ -19,30 +19,39 @@ use crate::kv::KvRow;
 use crate::outcome::{Outcome, Refusal};
 use crate::store::{Tables, Writer};
 
-/// The parts of an unfinished push are dropped if no further part arrives within this time.
+/// A large push (an atomic write of many keys) arrives in several parts. If the next part does not
+/// arrive within this time, the stored parts are dropped.
 const PAUSE_MS_MAX: u64 = 60_000;
-/// Limits the number of unfinished pushes whose parts are stored.
+/// A large push (an atomic write of many keys) arrives in several parts, which are stored until the
+/// last one is there. At most this many pushes can be incomplete at the same time.
 const STAGED_MAX: usize = 64;
-/// Limits the total size of all unfinished pushes. It fits four of the largest, with long keys.
+/// Limits the total size of the pushes (atomic writes of many keys) that have only partly arrived.
+/// Four pushes of the maximum size fit. The factor is 6 to leave room for long key names, which
+/// `PUSH_BYTES_MAX` does not count.
 const STAGED_BYTES_MAX: u64 = 6 * PUSH_BYTES_MAX as u64;
 /// Limits the number of rollouts that run at the same time.
 const RUNNING_MAX: usize = 8;
-/// How many ended rollouts are remembered.
+/// How many staged rollouts (KV changes that reach the nodes in steps) stay in the state after they
+/// have finished or been stopped.
 const ENDED_MAX: usize = 16;
 
-/// A write that belongs to a push or a staged rollout. Variants are appended, never reordered.
+/// A command for a push, which writes many KV keys atomically, or for a staged rollout, which is a
+/// push that reaches the nodes in steps. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum PushCommand {
-    /// Stores the edits from `offset` on for the push with this random id. Repeating a part has no
-    /// effect.
+    /// Stores one part of a multi-key write that is too large for a single command. `id` is a
+    /// random id that all parts share, and `offset` is the number of edits in the earlier parts.
+    /// Repeating a part has no effect.
     Part {
         id: u64,
         prefix: Key,
         offset: u64,
         edits: Vec<Edit>,
     },
-    /// Completes a push, which consists of `staged` edits from earlier parts and of `edits`.
-    /// Without a plan it writes the keys, and with a plan it begins a rollout.
+    /// Completes a multi-key write. The write consists of the edits that earlier `Part` commands
+    /// have stored, followed by `edits`; `staged` is the number of stored edits. If `plan` is
+    /// `None`, the keys are written at once. Otherwise the new values reach the nodes in the steps
+    /// that `plan` lists.
     Finish {
         id: u64,
         prefix: Key,
@@ -50,17 +59,21 @@ pub enum PushCommand {
         edits: Vec<Edit>,
         plan: Option<Arc<RolloutPlan>>,
     },
-    /// Records that a step of a rollout has passed. Steps are counted from 1.
+    /// Records that one step of a staged rollout (a KV change that reaches the nodes in steps) has
+    /// succeeded, so that the rollout can continue. Steps are counted from 1.
     Pass { id: Index, step: u64 },
-    /// Stops and undoes the running rollout of a prefix. If `id` is given, it must match too.
+    /// Stops and undoes the staged rollout (a KV change that reaches the nodes in steps) that is
+    /// running for `prefix`. If `id` is given, the rollout must also have that id.
     Stop {
         prefix: Key,
         id: Option<Index>,
         why: String,
     },
-    /// Sets the prefixes that nodes apply.
+    /// Records, for each listed node, the KV prefixes that the node watches for new values. An
+    /// empty set removes the node's record.
     Follow(Vec<(NodeName, BTreeSet<Key>)>),
-    /// Works like `Finish`, but is refused if a key of the prefix has changed after `cas`.
+    /// Completes a multi-key write as `Finish` does, but with check-and-set: the write is refused
+    /// if any key under `prefix` has changed after the index `cas`.
     FinishIf {
         id: u64,
         prefix: Key,
@@ -72,7 +85,8 @@ pub enum PushCommand {
 }
 
 impl PushCommand {
-    /// Turns `Finish` into `FinishIf`, if there is a condition.
+    /// Adds the check-and-set index `cas` to a `Finish` command, which turns it into `FinishIf`. If
+    /// `cas` is `None` or the command is of another kind, returns the command unchanged.
     #[must_use]
     pub fn with_cas(self, cas: Option<Index>) -> PushCommand {
         match (self, cas) {
@@ -106,8 +120,10 @@ impl PushCommand {
     }
 }
 
-/// Applies a command. `by` is the authorship that the history records for this entry. If the entry
-/// writes the keys of a rollout, `by` is replaced by the authorship of that rollout.
+/// Applies a `PushCommand`. `by` holds the author and the reason that the KV history will record
+/// for this log entry. If the entry writes the keys at the end of a staged rollout (a KV change
+/// that reaches the nodes in steps), `by` is replaced by the author and reason with which the
+/// rollout was started.
 pub(crate) fn apply(
     writer: &mut Writer<'_>,
     command: &PushCommand,
@@ -122,7 +138,7 @@ pub(crate) fn apply(
     }
 }
 
-/// Applies a command, and returns the number of keys that its outcome reports.
+/// Applies a command, and returns the count of changed keys for `Outcome::Written`.
 fn try_apply(
     writer: &mut Writer<'_>,
     command: &PushCommand,
@@ -150,7 +166,8 @@ fn try_apply(
             plan,
             ..
         } => {
-            // The staged parts are removed even if the push is then refused.
+            // This removes the edits that earlier `Part` commands have stored, even if the write is
+            // refused afterwards.
             let edits = take_edits(writer.tables, *id, prefix, *staged, edits)?;
             let allowed = rules::allow_push(writer.tables, prefix, command.cas());
             allowed?;
@@ -172,8 +189,9 @@ fn try_apply(
                 rollout.prefix == *prefix && id.is_none_or(|id| id == rollout.id)
             };
             if let Some(rollout) = find_running(writer.tables, is_named) {
-                // The reason leaves out `why`, which may contain a value. More tokens may read a
-                // reason in the history than may read the rollout's error.
+                // `why` may quote a secret KV value, so it goes only into the rollout's error
+                // message. It stays out of the KV history's `reason` field, which ACLs protect less
+                // strictly.
                 by.reason = rules::undo_reason(rollout.id);
                 Ok(stop(writer, rollout, why))
             } else {
@@ -204,7 +222,8 @@ fn find_running(tables: &Tables, is_wanted: impl Fn(&Rollout) -> bool) -> Option
     Some(Rollout::clone(found))
 }
 
-/// Drops the parts of pushes that their agent has abandoned. Call this for every log entry.
+/// Drops the stored parts of each multi-key write whose sender has sent no further part for
+/// `PAUSE_MS_MAX`. Call this for every log entry.
 pub(crate) fn drop_abandoned(tables: &mut Tables) {
     if tables.pushes.staged.is_empty() {
         return;
@@ -218,7 +237,9 @@ pub(crate) fn drop_abandoned(tables: &mut Tables) {
     }
 }
 
-/// Ends all running rollouts without writing any key, because a restore replaces their keys.
+/// Ends all running staged rollouts (KV changes that reach the nodes in steps) without writing any
+/// key. A restore from a backup calls this, because it replaces the keys that the rollouts would
+/// change.
 pub(crate) fn stop_all(writer: &mut Writer<'_>) {
     let running: Vec<_> = writer.tables.pushes.running().cloned().collect();
     for rollout in running {
@@ -231,7 +252,7 @@ pub(crate) fn stop_all(writer: &mut Writer<'_>) {
     }
 }
 
-/// Stores one part of a push until its last command arrives.
+/// Stores one part of a large multi-key write until the `Finish` command completes that write.
 fn stage(
     tables: &mut Tables,
     id: u64,
@@ -277,8 +298,9 @@ fn check_size(edits: &[Edit]) -> Result<(), Refusal> {
     Err(Refusal::Invalid(format!("a push has at most {limits}")))
 }
 
-/// Removes the staged parts of a push, and returns their edits followed by `last`. The edits are
-/// checked, and those that would change a held key are left out.
+/// Removes the edits that `Part` commands have stored under `id`, and returns them together with
+/// `last`. The edits are validated, and those that would change a key locked by a session are left
+/// out.
 fn take_edits(
     tables: &mut Tables,
     id: u64,
@@ -301,8 +323,9 @@ fn take_edits(
     Ok(edits)
 }
 
-/// Validates the edits of a push, and returns those that change a key, sorted by key. Each returned
-/// edit expects the present index of its key.
+/// Validates the edits of a multi-key write, and returns those that really change a key, sorted by
+/// key. In each returned edit, `expected` is set to the key's current modify index, or to 0 if the
+/// key does not exist.
 ///
 /// # Errors
 /// If the edits are too large or invalid, or a key does not have the expected index.
@@ -344,8 +367,9 @@ pub fn check_edits<'a>(
 
 /// Writes the edits to the keys, and returns the edits that would undo that.
 fn write_edits(writer: &mut Writer<'_>, edits: &[Edit]) -> Vec<Edit> {
-    // Held keys are filtered out again, because a rollout may have begun before the cluster's level
-    // protected locks.
+    // Skip keys that are locked by a session. `take_edits` normally removes them, but a staged
+    // rollout may have started before the cluster was upgraded to a version that protects locked
+    // keys.
     let edits: Vec<&Edit> = edits
         .iter()
         .filter(|edit| locks::allows(writer.tables, edit))
@@ -370,7 +394,8 @@ fn write_edits(writer: &mut Writer<'_>, edits: &[Edit]) -> Vec<Edit> {
     undo_edits
 }
 
-/// Begins a rollout with its first step, and returns the number of keys that it changes.
+/// Starts a staged rollout, which sends `edits` to the nodes in the steps that `plan` lists.
+/// Returns the number of keys that the whole rollout changes.
 fn begin(
     writer: &mut Writer<'_>,
     prefix: &Key,
@@ -450,8 +475,9 @@ fn advance(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) -
     0
 }
 
-/// Ends a rollout early. If it has written its keys, the old values are written back, unless
-/// another write has changed one of the keys since. Returns the number of keys written back.
+/// Aborts a staged rollout (a KV change that reaches the nodes in steps). If the rollout has
+/// already written its keys, their old values are restored, unless another write has changed one of
+/// the keys since. Returns the number of restored keys.
 fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
     if rollout.written().is_none() {
         end(writer, rollout, cause.to_owned(), true);
@@ -473,7 +499,8 @@ fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
     keys
 }
 
-/// Records the end of a rollout, and forgets the oldest ended rollout if there are too many.
+/// Marks a staged rollout (a KV change that reaches the nodes in steps) as ended. If more than
+/// `ENDED_MAX` ended rollouts are then stored, removes the oldest.
 fn end(writer: &mut Writer<'_>, mut rollout: Rollout, error: String, is_undone: bool) {
     rollout.end = Some(End {
         index: writer.index,
@@ -504,7 +531,10 @@ fn end(writer: &mut Writer<'_>, mut rollout: Rollout, error: String, is_undone: 
     }
 }
 
-/// Stores a rollout, and widens its scope to the shortest prefix through which a node applies it.
+/// Stores a staged rollout (a KV change that reaches the nodes in steps), and updates its `scope`:
+/// the prefix of all keys whose values its error message might quote. A node's error can quote any
+/// key that the node watches, so if a node watches a shorter prefix of `scope`, that prefix becomes
+/// the scope.
 fn put(writer: &mut Writer<'_>, mut rollout: Rollout) {
     if let Some(scope) = &mut rollout.scope {
         let applied = writer

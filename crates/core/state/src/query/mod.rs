@@ -37,7 +37,8 @@ pub enum Query {
     Autopilot,
     /// The cluster's id and its servers.
     System,
-    /// The number of rows in the tables, and the first rows.
+    /// An overview for a status page: the numbers of services, nodes, instances and keys, and a
+    /// limited list of nodes, instances and keys.
     Summary,
     /// Estimates the JSON size of the response to a transaction, without running it. The operations
     /// may include writes.
@@ -50,24 +51,25 @@ pub enum Query {
     Acl(acl::AclQuery),
     /// One page of a list of services, instances, nodes, checks or keys.
     List(Box<listing::ListQuery>),
-    /// The index of the tables behind a list, without any rows. A client blocks on this query to
-    /// learn when to request the list again.
+    /// Only the index at which the data of a `List` query last changed, without any rows. A client
+    /// blocks on this query to learn when to request the list again.
     ListIndex(listing::ListSource),
     /// The auth methods that a login page offers.
     SignOnMethods,
     /// A read of the feed, which is the ordered stream of row changes.
     Feed(Box<feed::FeedQuery>),
-    /// A read of the history of keys, or a dry run of a write.
+    /// A read of the change history of KV keys, or a preview of what a KV write would change.
     History(Box<history::HistoryQuery>),
-    /// A read of staged rollouts, or of the nodes that report which keys they have applied.
+    /// A read of staged rollouts (KV changes that reach the nodes in steps), or of the nodes that
+    /// report which version of the keys they use.
     Push(Box<push::PushQuery>),
     /// The definitions of prepared queries.
     Prepared(PreparedRead),
     /// Configuration entries.
     Entries(Box<EntryQuery>),
-    /// The roots that the mesh trusts.
+    /// The CA root certificates that the service mesh trusts.
     Trust,
-    /// The changes that another datacenter needs in order to update its copies.
+    /// The changes that another datacenter needs in order to replicate data from this one.
     Copies(Box<CopyQuery>),
 }
 
@@ -139,8 +141,9 @@ impl Query {
     }
 }
 
-/// The two indexes of an answer. They differ if the answer's index also advances when unrelated
-/// rows change.
+/// The two indexes of a query's result: `answer` is reported with the result, and `change` decides
+/// when a blocking query wakes up. They differ if `answer` also advances when unrelated rows
+/// change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadIndexes {
     /// The index of the answer. As long as it stays the same, so does the answer.
@@ -154,15 +157,16 @@ pub struct ReadIndexes {
 pub struct Answer {
     /// The index of the answer, which clients pass to their next blocking query. It is at least 1.
     pub index: Index,
-    /// The index to report to a client that did not block. It is lower than `index` for queries
-    /// whose index in Consul ignores some changes to the answer. A client that blocks on this lower
-    /// index still misses no change.
+    /// The index to report for a non-blocking query. For some catalog queries it is lower than
+    /// `index`, to match Consul, whose index ignores changes to nodes there. This is safe: blocking
+    /// on a lower index can make a query return early, but cannot make it miss a change.
     pub index_without_wait: Index,
-    /// The log position of the state from which the answer was read.
+    /// The Raft index of the last log entry that had been applied when the answer was read.
     pub at: LogIndex,
     pub body: Body,
-    /// True if ACLs removed rows from the answer. Serde skips this field: the codec appends it to
-    /// the encoded answer only when it is true, which happens only for agents that send tokens.
+    /// True if ACLs removed rows from the answer. Serde skips this field, and `encode_answer`
+    /// appends an extra byte only if it is true. An agent that sends no ACL token with its queries
+    /// never gets that byte.
     #[serde(skip)]
     pub is_filtered: bool,
 }
@@ -201,11 +205,13 @@ pub enum Body {
     ListIndex(Index),
     /// The auth methods for single sign-on.
     SignOnMethods(Vec<tribune_api::listing::SignOnMethod>),
-    /// A batch of row changes from the feed.
+    /// A batch of row changes, for a reader that follows the ordered stream of changes to the
+    /// state.
     Feed(Box<feed::Batch>),
-    /// The history of keys, or the result of a dry run.
+    /// The change history of KV keys, or a preview of what a KV write would change.
     History(history::HistoryBody),
-    /// The staged rollouts of keys, or the nodes that report which keys they have applied.
+    /// Staged rollouts (KV changes that reach the nodes in steps), or the nodes that report which
+    /// version of the keys they use.
     Push(push::PushBody),
     Prepared(Result<Vec<PreparedRow>, PreparedError>),
     Entries(Vec<std::sync::Arc<EntryRow>>),

@@ -38,7 +38,7 @@ use crate::txn::{TxnOutcome, TxnQuery};
 /// A query whose answer has rows of the type `T`.
 #[derive(Clone, Debug)]
 pub struct TypedQuery<T, Q> {
-    /// The query, or for a catalog read the `Catalog` value that says which rows to read.
+    /// The query to run. For catalog reads, this is only a `Catalog` value, which selects the rows.
     pub query: Q,
     /// Extracts the rows from an answer. It returns `None` for the answer to a different query.
     pub rows: fn(&Body) -> Option<&T>,

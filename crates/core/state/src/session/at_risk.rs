@@ -12,11 +12,13 @@ use crate::{Command, NodeName, SessionId, View};
 /// The effect that a write may have on sessions.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct SessionRisk {
-    /// The sessions of every node that the write renames, gives a different id, removes something
-    /// from, or gives a critical check.
+    /// The sessions of all nodes that the write affects. A write affects a node if it changes the
+    /// node's name or id, deletes the node or one of its services or checks, or sets one of its
+    /// checks to critical.
     pub sessions: Vec<SessionId>,
-    /// True if the write contains a node id that is not in the catalog. If an earlier write that is
-    /// not yet applied gives this id to another node, this write will rename that node.
+    /// True if the write contains a node id that is not in the catalog yet. An earlier write that
+    /// is still waiting to be applied may register that id under a different node name. This write
+    /// would then rename that node, whose sessions are not in `sessions`.
     pub has_unknown_node_id: bool,
 }
 
@@ -56,7 +58,8 @@ pub fn at_risk(view: &View, command: &Command) -> SessionRisk {
 /// Collects the nodes that a write affects.
 struct Search<'a> {
     view: &'a View,
-    /// The affected nodes. Names are lowercase, because a batch may spell one node in several ways.
+    /// The nodes whose sessions the write may end. The names are in lower case, because the
+    /// operations of one write may capitalise the same name differently.
     nodes: BTreeSet<NodeName>,
     has_unknown_node_id: bool,
 }
@@ -92,8 +95,9 @@ impl Search<'_> {
         }
     }
 
-    /// Adds the nodes that writing this row may rename or replace. A node that only gets a new id
-    /// is included too, because the next operation may rename it by that id.
+    /// Adds to `self.nodes` the nodes that may be renamed or replaced when `row` is written to the
+    /// catalog. A node that only gets a new id is added too, because a later operation in the same
+    /// write could use that id to rename it.
     fn add_node_row(&mut self, row: &NodeRow) {
         if row.id.is_empty() {
             return;

@@ -14,8 +14,9 @@ use crate::event::Event;
 use crate::ids::{Index, Key, LogIndex, NodeName, SessionId};
 use crate::table::Queue;
 
-/// The memory limit for the deletions of earlier log entries. It can be small, because readers
-/// fetch them within milliseconds.
+/// The memory limit for the records of keys that were deleted when their sessions ended. Records
+/// from the newest log entry are kept regardless. The limit can be small, because the audit log
+/// fetches the records within milliseconds.
 const BYTES_MAX: usize = 1 << 20;
 /// The estimated memory of each remembered entry, session, node or key, excluding the key's bytes.
 const ITEM_BYTES: usize = 64;

@@ -34,7 +34,8 @@ impl SavedDelays {
         self.0.first().is_some_and(|delay| delay.end_ms <= now_ms)
     }
 
-    /// Adds the delays that a log entry's events start, and removes the delays that have expired.
+    /// Starts a lock delay for each key that a session released in `events`, and removes the lock
+    /// delays that have expired.
     pub(crate) fn record(&mut self, now_ms: u64, events: &[Event]) {
         for event in events {
             if let Event::Session {

@@ -75,8 +75,9 @@ impl Restore {
     /// Loads the next records of the snapshot. `chunk` must contain only whole records.
     ///
     /// # Errors
-    /// Fails if the records cannot be decoded, or this program does not know the state's level. A
-    /// snapshot stores the level before any record that only a newer program can read.
+    /// Fails if the records cannot be decoded, or if the snapshot's format version (`Level`) is too
+    /// new for this program. The version precedes all records in newer formats, so it is checked
+    /// before they could cause a decoding error.
     pub fn load(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
         let mut rest = chunk;
         while !rest.is_empty() {
@@ -131,7 +132,7 @@ impl Restore {
 pub struct AppliedEntry {
     /// The result to return to whoever proposed the entry.
     pub outcome: Outcome,
-    /// The index of the entry as clients see it.
+    /// The index that clients see for this entry: its Raft index plus the offset `index_base`.
     pub index: Index,
     /// The changes that the entry made.
     pub events: Vec<Event>,
@@ -165,7 +166,8 @@ impl Store {
     pub fn apply(&mut self, entry: &Entry) -> AppliedEntry {
         self.begin_journal();
 
-        // The journal needs the old rows, so keep the tables that this command may change.
+        // The journal of recent changes, which client agents follow, needs the rows as they were
+        // before this command. So clone the tables that the command may change.
         let is_kv = matches!(entry.command, Command::Kv(_));
         let catalog_before = if is_kv {
             None
@@ -199,8 +201,9 @@ impl Store {
             self.journal
                 .record(applied.index, &applied.events, keys, catalogs, mesh_changes);
 
-        // Each server's journal starts at a different entry, so `JournalTurned` must stay out of
-        // the chain hash. That is why it is added only here, after `run` has updated the hash.
+        // `JournalTurned` says that half of the journal of recent changes was overwritten, which
+        // happens at a different entry on each server. The event is added after `run` has hashed
+        // the events, or else the servers' state hashes would differ.
         if has_turned {
             applied.events.push(Event::JournalTurned);
         }
@@ -220,10 +223,11 @@ impl Store {
     }
 
     /// Applies an entry whose outcome nobody waits for, such as during replay after a restart. The
-    /// state and the chain hash are the same as after [`Store::apply`], but the results of a
-    /// transaction are only counted instead of collected.
+    /// state, and the hash by which servers compare it, end up the same as after [`Store::apply`].
+    /// But the results of a transaction are only counted instead of collected.
     pub fn replay(&mut self, entry: &Entry) -> Vec<Event> {
-        // The outcome of a write with an origin is stored for its retries, so it must be complete.
+        // A write with an `origin` (a unique id) may be retried, and the retry is answered with the
+        // stored outcome. That outcome must contain the results themselves, not just their number.
         let answers = if entry.stamp.origin.is_some() {
             Answers::Kept
         } else {
@@ -265,8 +269,10 @@ impl Store {
                 .record(self.tables.system.running_ms(), &events);
         }
 
-        // Servers of all versions compare this hash, so an entry must keep its outcome and its
-        // events, including their number and order. Only a new level may change them.
+        // Servers compare this hash even if they run different versions of Tribune. So every
+        // version must produce the same outcome and the same events, in the same order, for a given
+        // entry. Any change to them must depend on a new `Level`, the format version that all
+        // servers switch to together.
         self.fold(&(index, &outcome, &events));
         (
             AppliedEntry {
@@ -278,15 +284,16 @@ impl Store {
         )
     }
 
-    /// Folds the checksum of the next entry's bytes into the chain hash, so that two states that
-    /// differ only in a stored value still get different hashes.
+    /// Mixes the checksum of a log entry's bytes into the running hash by which servers compare
+    /// their states. Call this before applying the entry. Without it, two states that differ only
+    /// in a stored value would have the same hash.
     pub fn fold_data(&mut self, checksum: u32) {
         self.fold(&checksum);
     }
 
-    /// Moves past an entry without a command, such as the first entry of a new leader. The next
-    /// timestamp may come from another clock, so the time until then does not count towards the age
-    /// of any row.
+    /// Moves past an entry without a command, such as the first entry of a new leader. This also
+    /// pauses the clock that measures the age of rows until the next command, because that
+    /// command's timestamp may come from a different machine's clock.
     pub fn skip(&mut self, at: LogIndex) {
         assert!(at > self.at, "entries are applied in order, each once");
         self.begin_journal();
@@ -388,8 +395,8 @@ fn explain_session_end(mut by: Authorship) -> Authorship {
     by
 }
 
-/// Records the key changes of an entry in the history. The history is started by the entry that
-/// raises the cluster's level to `LEVEL_HISTORY`.
+/// Records the keys that a log entry changed in the KV history, which stores old values. Recording
+/// starts once the cluster's format version (`level`) reaches `LEVEL_HISTORY`.
 fn record_history(writer: &mut Writer<'_>, command: &Command, by: Authorship) {
     let Writer {
         tables,
@@ -403,8 +410,9 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, by: Authorship) {
         tables.backup.history.restored,
     );
     if ages.is_some() {
-        // This entry may have started the age clock by raising the level, or restored a history
-        // that is still ordered by date.
+        // A cluster that measures ages by its running time drops old KV versions in index order,
+        // not in date order. The KV history may still be in date order if this entry has just
+        // enabled that measurement or restored a backup.
         tables.history.order_by_index();
     }
     if tables.history.has_begun() {
@@ -415,7 +423,9 @@ fn record_history(writer: &mut Writer<'_>, command: &Command, by: Authorship) {
         );
         let mut deletions = session::deleted_with_sessions(events).peekable();
         if may_end_session && tables.has_lock_rule() && deletions.peek().is_some() {
-            // A transaction may also write unrelated keys, which keep their own author and reason.
+            // Keys that were deleted because their session ended are recorded separately, with
+            // "session ended" as the default reason. Other keys that the same transaction wrote
+            // keep the transaction's author and reason.
             let deleted_keys: SortedSet<&[u8]> = deletions
                 .flat_map(|(_, keys)| keys)
                 .map(Key::as_bytes)
@@ -474,8 +484,9 @@ fn run_command(
     }
 }
 
-/// The 64-bit FNV-1a hash, which gives the same result on every machine and in every release. It
-/// detects accidental divergence, but is not meant to resist an attacker.
+/// The 64-bit FNV-1a hash, which gives the same result on every machine and in every release.
+/// Servers use it to detect that their states differ by accident. It is not meant to resist an
+/// attacker.
 struct ChainHasher(u64);
 
 const CHAIN_START: u64 = 0xcbf2_9ce4_8422_2325;

@@ -32,8 +32,8 @@ pub struct Tables {
     pub(crate) acl: acl::AclTables,
     pub(crate) history: history::HistoryTables,
     pub(crate) pushes: push::PushTables,
-    /// The prepared queries are behind an `Arc`, because they rarely change and every view clones
-    /// `Tables`.
+    /// The prepared queries are behind an `Arc`, because they rarely change and `Tables` is cloned
+    /// for every read-only copy of the state.
     pub(crate) prepared: Arc<PreparedTables>,
     pub(crate) copies: Arc<CopyTables>,
 }
@@ -56,14 +56,18 @@ pub(crate) struct OperatorSettings {
 }
 
 impl Tables {
-    /// Returns true if the rules of `LEVEL_SAFETY` apply. Older entries must be applied without
-    /// them, as the servers that wrote those entries did.
+    /// Returns true once the cluster's format version has reached `LEVEL_SAFETY`, which adds safety
+    /// checks for multi-key writes and undo, and stores lock delays. Log entries from before that
+    /// upgrade must be replayed without these rules, so that they give the same results as they
+    /// originally did.
     pub(crate) fn has_safety_rules(&self) -> bool {
         self.system.level >= LEVEL_SAFETY
     }
 
-    /// Returns true if no push, undo or partial restore may change a key whose lock is held. Below
-    /// `LEVEL_LOCKS`, only the undo of a prefix and a partial restore protect such keys.
+    /// Returns true once the cluster's format version has reached `LEVEL_LOCKS`. From then on, a
+    /// key that a session has locked is never changed by a push (an atomic write of many keys), by
+    /// the undo of a KV change, or by a partial restore. Before that version, only a partial
+    /// restore and the undo of a whole prefix leave locked keys alone.
     pub(crate) fn has_lock_rule(&self) -> bool {
         self.system.level >= LEVEL_LOCKS
     }
@@ -83,8 +87,9 @@ impl Tables {
         }
     }
 
-    /// Loads the age clock from a snapshot. Its record comes before those of the history, so the
-    /// history can be ordered by index from the start instead of being sorted twice.
+    /// Loads the clock that measures the cluster's running time from a snapshot. A cluster with
+    /// this clock sorts its KV history by index instead of by date. The history comes later in the
+    /// snapshot, so switching the order here avoids sorting it twice.
     pub(crate) fn load_age_clock(&mut self, clock: AgeClock) {
         self.system.age_clock = Some(clock);
         self.history.order_by_index();
@@ -101,11 +106,13 @@ pub(crate) struct Writer<'a> {
     pub tables: &'a mut Tables,
     pub index: Index,
     pub events: Vec<Event>,
-    /// The old and new rows of each key that the entry changed, for the journal and the history.
+    /// The old and new row of each key that this log entry has changed. They go into the KV
+    /// history, and into the journal of recent changes that client agents follow.
     pub keys: KeyChanges,
     /// The policies, roles and global tokens that have changed, which other datacenters must copy.
     pub global_rows: Vec<RowId>,
-    /// The nodes whose instances have all been marked with this entry's index already.
+    /// The nodes for which this log entry has already raised the blocking-query indexes of all
+    /// service instances. A second change to the same node does not need to raise them again.
     pub touched_nodes: BTreeSet<NodeName>,
 }
 
@@ -137,6 +144,7 @@ impl Writer<'_> {
     }
 }
 
-/// If a leader's clock is behind by at most this much, the cluster's time stands still until the
-/// clock catches up. A larger difference sets the cluster's time back.
+/// The cluster's time is taken from the leader's timestamps on log entries. If a timestamp is at
+/// most this far in the past, the cluster's time stands still until the timestamps catch up. A
+/// larger difference sets the cluster's time back.
 const CLOCK_SKEW_MS_MAX: u64 = 5000;

@@ -17,7 +17,8 @@ pub const LEFT_SERVERS_MAX: usize = 64;
 pub enum LeaveReason {
     /// The server asked to leave because it was shutting down. It rejoins when it starts again.
     Stopped {
-        /// Identifies the run of the server that asked to leave.
+        /// The id of the server process that was shutting down. The server gets a new id when it
+        /// restarts.
         process: u64,
     },
     /// The server was removed because it was no longer running. It may rejoin by itself.
@@ -49,7 +50,7 @@ impl LeftServer {
     }
 }
 
-/// The servers that have left, by Raft id.
+/// The servers that have left the cluster, by Raft id.
 pub(crate) type LeftServers = Table<u64, Arc<LeftServer>>;
 
 /// Records that a server is leaving. Returns true if anything changed.
@@ -66,8 +67,8 @@ pub(super) fn leave(
         return left.remove(&raft_id).is_some();
     }
 
-    // For a server that has already left, only a different reason is recorded. `Gone` never
-    // replaces an earlier reason.
+    // If the server is already recorded as having left, update the record only if the `LeaveReason`
+    // differs. `Gone` never replaces a recorded reason.
     if previous
         .as_ref()
         .is_some_and(|previous| previous.reason == reason || reason == LeaveReason::Gone)

@@ -27,12 +27,14 @@ use crate::level::{LEVEL_ADDRESSES, LEVEL_EXPIRY, Level};
 use crate::outcome::Outcome;
 use crate::store::{Members, Tables, Writer};
 
-/// A write to the cluster's own data. Variants are only appended, never reordered.
+/// A command that changes data about the cluster itself, such as its id, servers or settings, or
+/// that does maintenance. Variants are only appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum SystemCommand {
     /// Sets the cluster's id, if it has none yet.
     ClusterId(uuid::Uuid),
-    /// Raises the cluster's level, which decides the commands that may be written.
+    /// Raises the cluster's format version (`Level`), which allows the leader to write newer kinds
+    /// of commands.
     Level(Level),
     /// Changes nothing. Committing it proves that the cluster can write.
     Barrier,
@@ -55,7 +57,8 @@ pub enum SystemCommand {
         reason: LeaveReason,
     },
     FeatureGates(Box<FeatureGatesSet>),
-    /// Puts the cluster into standby, or returns it to serving.
+    /// Sets whether the cluster accepts writes normally, or is in standby and accepts only restores
+    /// from a backup.
     Mode(Mode),
 }
 
@@ -142,8 +145,8 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
         SystemCommand::Mode(wanted) => {
             let is_changed = mode::set(&mut writer.tables.settings.mode, *wanted, writer.index);
             if is_changed && *wanted == Mode::Serving {
-                // Cancel a restore that was started during the standby. If it finished later, it
-                // would overwrite what clients write from now on.
+                // The cluster accepts client writes again, so cancel any unfinished restore from a
+                // backup. If the restore finished later, it would overwrite those writes.
                 writer.tables.backup.staged = None;
             }
             is_changed
@@ -172,7 +175,8 @@ fn put_server(tables: &mut Tables, row: &ServerRow) -> bool {
         left_servers,
     } = &mut tables.members;
 
-    // A server that comes back, or is replaced by this one, is no longer listed as having left.
+    // Remove entries from the list of departed servers if `row` is the same server rejoining, or a
+    // new server that takes over the same name, address or node id.
     let returned_ids: Vec<u64> = left_servers
         .values()
         .map(|left| &left.server)

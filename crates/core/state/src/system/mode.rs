@@ -12,15 +12,17 @@ use crate::ids::Index;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Mode {
     Serving,
-    /// The cluster accepts no writes except restores, and its sessions do not expire.
+    /// The cluster refuses ordinary writes, but a backup can be restored into it. Its sessions do
+    /// not expire. This mode is for moving data from one cluster to another.
     Standby,
-    /// The cluster is in standby, and also hides its servers from Consul's agents.
+    /// The cluster refuses writes as in `Standby`, and also hides its servers from Consul's agents.
     Withdrawn,
 }
 
 impl Mode {
-    /// Returns the mode that results when a cluster in `current` is asked for this mode. A
-    /// withdrawn cluster stays withdrawn until it is asked to serve.
+    /// Returns the cluster's new mode when its mode is `current` and `self` is requested. The
+    /// result is `self`, with one exception: a request for `Standby` leaves a `Withdrawn` cluster
+    /// in `Withdrawn`.
     pub fn after(self, current: Option<Mode>) -> Mode {
         match (current, self) {
             (Some(Mode::Withdrawn), Mode::Standby) => Mode::Withdrawn,
@@ -29,17 +31,21 @@ impl Mode {
     }
 }
 
-/// The cluster's mode as the state stores it. A cluster without this row has always been serving.
+/// The stored `Mode`, which says whether the cluster accepts writes. If this row does not exist,
+/// the mode was never set, and the cluster accepts writes normally.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct ModeRow {
     pub mode: Mode,
-    /// The index at which the mode last changed.
+    /// The index at which the `mode` field last changed.
     pub index: Index,
-    /// The index of the last backup that was fully restored since this row was created.
+    /// The index at which the most recently restored backup was saved. Partial restores do not
+    /// count, and neither do restores from before `mode` was first set.
     pub restored_backup: Option<Index>,
 }
 
-/// Requests a mode. Returns true if the cluster's mode changed.
+/// Handles a request to switch the cluster to the mode `wanted`, which decides whether it accepts
+/// writes. `Mode::after` determines the mode that is stored. Returns true if the stored mode
+/// changed.
 pub(super) fn set(row: &mut Option<ModeRow>, wanted: Mode, index: Index) -> bool {
     let current = row.map(|row| row.mode);
     let mode = wanted.after(current);

@@ -23,7 +23,7 @@ pub struct ServerRow {
     pub address: String,
     /// The version of Tribune that the server runs.
     pub version: String,
-    /// The highest level that the server can apply.
+    /// The newest format version of log commands (`Level`) that this server supports.
     pub level: Level,
     /// How often the server has started. If this number falls, the server's data directory was
     /// replaced by an older copy.
@@ -54,23 +54,27 @@ impl ServerRow {
 /// The servers by Raft id.
 pub(crate) type Servers = Table<u64, Arc<ServerRow>>;
 
-/// The cluster's own data: its identity, its level and its time.
+/// Data about the cluster itself, such as its id, the format version of its log, and its current
+/// time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct System {
     /// The cluster's id, which is nil until the cluster has had a leader.
     pub cluster_id: uuid::Uuid,
-    /// The level of the commands that may be written.
+    /// The newest format version of log commands that the cluster may write. It rises only when
+    /// every server supports the next version.
     pub level: Level,
     /// The offset that is added to a log position to get the index that clients see.
     pub index_base: u64,
     /// The index of the last change of these settings.
     pub index: Index,
-    /// The cluster's time in milliseconds since 1970, from the stamps of the applied entries.
+    /// The cluster's time in milliseconds since 1970, taken from the leader's timestamps on the
+    /// applied log entries.
     pub stamp_ms: u64,
     /// The recoveries of the cluster after a loss of most servers, oldest first.
     pub recoveries: Vec<Recovery>,
-    /// The cluster's running time, which exists from [`crate::level::LEVEL_EXPIRY`] on. A snapshot
-    /// stores it in a record of its own.
+    /// Counts how long the cluster has been running, to measure the age of rows without trusting
+    /// dates. It is `None` until the cluster's format version reaches
+    /// [`crate::level::LEVEL_EXPIRY`]. A snapshot stores it in a separate record.
     #[serde(skip)]
     pub age_clock: Option<AgeClock>,
 }
@@ -90,16 +94,19 @@ impl Default for System {
 }
 
 impl System {
-    /// Returns the current time on the clock for internal deadlines and ages, which users never
-    /// see. From [`crate::level::LEVEL_EXPIRY`] on, this is the cluster's running time, counted on
-    /// from the wall time at which it reached that level. Below that level, it is the wall time.
+    /// Returns the current time for internal deadlines and ages, which users never see. This is the
+    /// wall time until the cluster's format version reaches [`crate::level::LEVEL_EXPIRY`]. From
+    /// then on, it advances only by the time that the cluster has been running, so a jump of the
+    /// wall clock does not affect it.
     pub fn running_ms(&self) -> u64 {
         self.age_clock
             .as_ref()
             .map_or(self.stamp_ms, AgeClock::now_ms)
     }
 
-    /// Returns the lowest index that any answer may have: that of the last recovery, or else 1.
+    /// Returns the lowest index that a query may report. This is 1, unless the cluster was rebuilt
+    /// from one server after losing its quorum. Then it is the index at which the cluster last
+    /// resumed.
     pub(crate) fn index_min(&self) -> Index {
         self.recoveries
             .last()
@@ -111,9 +118,11 @@ impl System {
 /// recoveries do not belong to the same cluster, even if their cluster id is the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Recovery {
-    /// A random id that tells this recovery apart from any other.
+    /// A random id, generated each time that a cluster is rebuilt from one server's data after
+    /// losing its quorum.
     pub id: uuid::Uuid,
-    /// The index from which the cluster continued. Every answer has at least this index, because
-    /// the lost servers may have shown clients higher indexes than the surviving data contains.
+    /// The index at which the cluster resumed after it had lost its quorum and was rebuilt from one
+    /// server. Every query reports at least this index, because the lost servers may have shown
+    /// clients higher indexes than the surviving server had.
     pub index: Index,
 }

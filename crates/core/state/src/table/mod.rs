@@ -31,7 +31,8 @@ pub(crate) use self::tree::Tree;
 /// of key and value types compiles its own copy of the tree's code.
 pub type HotTable<K, V> = imbl::OrdMap<K, V>;
 
-/// The set counterpart of a [`HotTable`], for secondary indexes and other small items.
+/// An ordered set that clones in O(1), for secondary indexes and other small items. Like
+/// [`HotTable`], it is meant for hot code paths: it is fast, but each item type adds compiled code.
 pub type HotSet<T> = imbl::OrdSet<T>;
 
 /// Iterates over the rows whose key has `first` as its first part, ordered by the second part.

@@ -158,8 +158,8 @@ impl<'a, T> Iterator for Iter<'a, T> {
     }
 }
 
-/// An iterator over the items of a [`Tree`], in descending order. It wraps an unused [`Iter`] and
-/// consumes it from the back.
+/// An iterator over the items of a [`Tree`], in descending order. It reuses the fields of an
+/// [`Iter`], which must not have been advanced yet, and takes items from the back.
 pub(crate) struct Descending<'a, T>(Iter<'a, T>);
 
 impl<'a, T> Iterator for Descending<'a, T> {
@@ -256,8 +256,9 @@ impl<T: Clone + Ord> Node<T> {
 
 #[derive(Clone)]
 struct Branch<T> {
-    /// The first item below each child. Few writes change this list, so copies of a branch share
-    /// it. That halves the reference counts that a copy increments, and avoids touching any row.
+    /// The first item below each child. Few writes change this list, so clones of a branch share it
+    /// through an `Arc`. A clone then increments one reference count per child instead of two, and
+    /// touches no row.
     firsts: Arc<[T]>,
     children: Box<[Node<T>]>,
 }

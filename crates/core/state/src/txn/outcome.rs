@@ -16,7 +16,8 @@ pub struct TxnOutcome {
     /// The rows that the operations read or wrote, in order. A delete adds no result, and a read of
     /// a prefix adds one for each key.
     pub results: Vec<TxnResult>,
-    /// The number of results that were counted but not stored, because nobody will read them.
+    /// The number of results that were only counted and are not in `results`. This happens when the
+    /// log is replayed, because no client waits for the results then.
     pub uncollected: usize,
     /// The zero-based position and the error message of each operation that failed.
     pub errors: Vec<(usize, String)>,
@@ -31,8 +32,9 @@ impl TxnOutcome {
     }
 }
 
-/// Hashes an outcome for the chain hash by which servers compare their states. Only the number of
-/// results and the errors are hashed, because the indexes of the rows already cover their contents.
+/// Hashes an outcome into the running hash by which servers compare their states. Only the errors
+/// and the number of results are hashed. The returned rows are left out, because the log entries
+/// that wrote them have already been hashed.
 impl std::hash::Hash for TxnOutcome {
     fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
         (self.results.len() + self.uncollected).hash(state);
@@ -60,6 +62,7 @@ pub struct MissingKv {
     pub flags: u64,
     /// The session id, as the client sent it.
     pub session: String,
-    /// The index that the client sent, which is reported as the key's modify index.
+    /// The `Index` field of the client's operation. The response echoes it as the `ModifyIndex` of
+    /// the missing key.
     pub index: Index,
 }

@@ -24,8 +24,8 @@ pub const RESULT_BYTES: usize = 160;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answers {
     Kept,
-    /// Results are counted but not stored. This is for replaying the log, where only the chain hash
-    /// needs their number.
+    /// Results are counted but not stored. This is for replaying the log: no client waits for the
+    /// results, but their number goes into the hash by which servers compare their states.
     Counted,
 }
 
@@ -37,7 +37,8 @@ pub(super) struct Results {
     /// The number of results, including those that are not stored in `rows`.
     count: usize,
     bytes: usize,
-    /// The row count and the size of each prefix that has been counted since the last write.
+    /// Caches the number and total size of the keys under each prefix that the transaction has
+    /// read. The cache is cleared whenever the transaction writes.
     trees: SortedMap<Key, (usize, usize)>,
 }
 

@@ -55,7 +55,8 @@ pub struct PowerLossCounts {
     pub lost: u64,
     pub kept: u64,
     pub torn: u64,
-    /// Changes that were kept although an earlier one was lost.
+    /// The number of unsynced changes that survived the power loss although an earlier change did
+    /// not.
     pub reordered: u64,
 }
 
@@ -156,7 +157,7 @@ impl File {
     }
 }
 
-/// How many sectors of a change were kept.
+/// How many sectors of an unsynced change survived a simulated power loss.
 enum Sectors {
     All,
     Some,

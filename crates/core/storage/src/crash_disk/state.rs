@@ -26,8 +26,8 @@ pub struct DiskState {
     pub stats: DiskStats,
     /// How often each fault has had an effect while `is_writing_file` was true.
     pub stats_during: DiskStats,
-    /// The simulator sets this while a server writes a snapshot or an agent saves its
-    /// registrations.
+    /// While this is true, faults are also counted in `stats_during`. The simulator sets it while a
+    /// server writes a snapshot or an agent saves its registrations.
     pub is_writing_file: bool,
 }
 
@@ -50,7 +50,7 @@ pub struct DiskFaults {
     pub sync_failures_per_million: u32,
     /// The maximum length of all files together.
     pub capacity_bytes: Option<u64>,
-    /// The process dies after this many calls.
+    /// The simulated process dies after this many more disk operations.
     pub die_after_calls: Option<u32>,
     /// True after the process has died. Every call then fails.
     pub dead: bool,
@@ -70,7 +70,8 @@ pub enum Fault {
     FullDisk { calls: u32, times: u32, seed: u64 },
     /// Every write or sync fails until this fault is cleared.
     ReadOnly,
-    /// The sync of a file does nothing.
+    /// Simulates a disk that reports a successful `fsync` of a file without making anything
+    /// durable.
     IgnoredSyncs,
 }
 
@@ -117,7 +118,7 @@ impl DiskStats {
     }
 }
 
-/// The kinds of calls that have their own faults.
+/// The kinds of disk operations. Each kind has its own rate of simulated failures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Call {
     Read,

@@ -25,15 +25,16 @@ use crate::wal::LogState;
 #[derive(Debug)]
 pub struct RecoveredLog {
     pub hard_state: HardState,
-    /// The newest intact snapshot. All of its checksums were verified. The reader is at the first
-    /// chunk and works with any handle of the directory.
+    /// The newest intact snapshot, with all checksums verified. The reader is positioned at the
+    /// first chunk. It holds no open file, so it can be used with any `Disk` for the same
+    /// directory.
     pub snapshot: Option<(SnapshotMeta, SnapshotReader)>,
     /// The entries after the snapshot, without gaps.
     pub entries: Vec<LogEntry>,
     pub report: RecoveryReport,
 }
 
-/// Details of a recovery, to be logged for the operator.
+/// What was found while reading the log files at startup, to be logged for the operator.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RecoveryReport {
     pub segments: usize,
@@ -161,7 +162,8 @@ fn newest_snapshot(
             Err(SnapshotError::NewerVersion { file, found }) => {
                 return Err(OpenError::NewerVersion { file, found });
             }
-            // An unreadable sector counts as damage: the older snapshot may be intact.
+            // On an I/O error, such as an unreadable sector, fall back to the older snapshot, which
+            // may be intact. Any other disk error is returned.
             Err(SnapshotError::Disk(error)) if !matches!(error, DiskError::Io { .. }) => {
                 return Err(error.into());
             }
@@ -196,8 +198,8 @@ struct Scan {
     entries: Vec<LogEntry>,
     /// The snapshot contains the entries up to this index, so the scan drops their data.
     covered_index: u64,
-    /// The index that precedes the first of `entries`, or `None` until the scan has seen an entry
-    /// or a reset.
+    /// The Raft index just before the first of `entries`. It is `None` until recovery has read
+    /// either an entry or a record that restarts the log after a snapshot.
     base_index: Option<u64>,
     /// The end of the non-zero bytes after the last frame, in the last segment.
     garbage_end: u64,
@@ -257,7 +259,8 @@ impl Scan {
             self.check_order(&header.meta, segment.number, file, offset)?;
 
             let last_index = entries.last().map_or(0, |entry| entry.index);
-            // A reset replaces all earlier entries.
+            // A frame with `FLAG_RESET` restarts the log after a snapshot, so it makes all earlier
+            // entries obsolete.
             let replaced_from = if header.meta.flags & FLAG_RESET != 0 {
                 Some(1)
             } else {
@@ -289,8 +292,9 @@ impl Scan {
             return Err(self.damaged_batch(synced, file, offset));
         }
         if self.segments.is_empty() && self.frames == 0 && segment.number != 1 {
-            // An empty log must start at segment 1. Compaction always keeps the last batch, because
-            // that contains the hard state.
+            // The oldest log file has no records, which is valid only for file number 1 of a new
+            // log. Compaction cannot be the cause, because it always keeps the newest record for
+            // its Raft hard state. So data has been lost.
             return Err(corrupt(
                 file,
                 offset,
@@ -306,8 +310,9 @@ impl Scan {
         Ok(())
     }
 
-    /// Returns the error for an invalid batch that a later header proves to have been durable.
-    /// `synced` is the durable end of the log according to that header.
+    /// Builds the error for a damaged log record that cannot be a torn write, because a later
+    /// record's header says that it had been synced. `synced` is the end of the synced data
+    /// according to that header.
     fn damaged_batch(&self, synced: Position, file: &str, offset: u64) -> OpenError {
         let reason = "a later batch proves that this one was durable";
         if self.last.is_none() {
@@ -372,7 +377,9 @@ impl Scan {
         };
         let base_index = *self.base_index.get_or_insert(previous_index);
         if previous_index < base_index {
-            // The frame overwrites entries that start in a segment which compaction has removed.
+            // This record overwrites the log from an index before the first entry read so far. That
+            // can happen if compaction has deleted the file with the earlier entries. All entries
+            // read so far are overwritten, so discard them.
             self.base_index = Some(previous_index);
             self.entries.clear();
         }
@@ -481,8 +488,8 @@ fn raise_to_snapshot(hard_state: HardState, index: u64, term: u64) -> HardState 
     }
 }
 
-/// Writes and syncs the last frame again, and overwrites what was cut off with zeroes. After a
-/// failed sync the last frame may have been read from the page cache without being on the disk.
+/// Overwrites any torn write at the end of the log with zeroes. Also rewrites and syncs the last
+/// valid record: if a sync failed before the restart, that record may exist only in the page cache.
 fn repair(
     disk: &mut dyn Disk,
     state: &LogState,

@@ -135,9 +135,10 @@ pub fn write(
     Ok(bytes)
 }
 
-/// Gives a complete and durable file its final name. Then removes all but the newest
-/// [`SNAPSHOTS_KEPT`]. The previous snapshot is kept so that recovery can still use it with the
-/// log, if a new snapshot from the leader is damaged before the log is reset to it.
+/// Gives a complete and durable snapshot file its final name, and then removes all but the newest
+/// [`SNAPSHOTS_KEPT`] snapshots. The previous snapshot is kept as a fallback. If a new snapshot
+/// from the leader turns out to be damaged, recovery can use the previous one, provided that the
+/// old log entries have not been discarded yet.
 fn publish(disk: &mut dyn Disk, temporary: &str, file: &str) -> Result<(), DiskError> {
     disk.rename(temporary, file)?;
     disk.sync_dir()?;

@@ -34,10 +34,11 @@ pub(crate) struct LogState {
     pub segments: Segments,
     /// How many frames were written since the log was created.
     pub frames: u64,
-    /// The end of the last frame, which is durable.
+    /// The position after the last record that was written. The log is durable up to here.
     pub synced: Position,
     pub hard_state: HardState,
-    /// The log may have dropped the entries up to this index.
+    /// Entries up to this index might be missing from the log, because their files were deleted.
+    /// All later entries are present.
     pub floor_index: u64,
     /// A snapshot contains the entries up to this index, although the log may still have them too.
     pub compacted_index: u64,
@@ -154,10 +155,11 @@ impl<D: Disk> Wal<D> {
         self.write_frame(&self.empty_frame(FLAG_CLOSING))
     }
 
-    /// Drops the segments whose entries all have an index up to `through_index`, and the snapshots
-    /// that end before it. Pass the index of the older of the two snapshots: if the newest turns
-    /// out to be damaged, the older one and the log replace it. Returns how many segments were
-    /// dropped.
+    /// Deletes the segments whose entries all have an index up to `through_index`, and the
+    /// snapshots that end before that index. Returns the number of deleted segments.
+    ///
+    /// A server keeps its two newest snapshots. Pass the index of the older one, so that the state
+    /// can be rebuilt from it and the log if the newer one is damaged.
     ///
     /// # Errors
     /// If the disk fails, in which case the next call continues the work. If only a damaged
@@ -183,13 +185,14 @@ impl<D: Disk> Wal<D> {
         self.state.last_index
     }
 
-    /// True while the reserved ballast file is released. The caller should then admit only commands
-    /// that free space.
+    /// True if the disk is so full that the log has no emergency reserve of disk space. The caller
+    /// should then admit only commands that free space.
     pub fn is_space_low(&self) -> bool {
         self.ballast.is_space_low()
     }
 
-    /// Creates the ballast if it is missing and the disk has room. Call it when the log is idle.
+    /// Creates the ballast (a file that reserves space for when the disk is full), if it is missing
+    /// and the disk has room. Call this when the log is idle.
     ///
     /// # Errors
     /// If the disk fails. A full disk is not an error.
@@ -222,8 +225,8 @@ impl<D: Disk> Wal<D> {
         self.state.segments.plan(&self.options)
     }
 
-    /// Adopts a prefilled segment. Returns false if the log has created that segment itself in the
-    /// meantime.
+    /// Adds the segment file that `SegmentPlan::run` has prepared to the log, as its next segment.
+    /// Returns false if the log has created that segment itself in the meantime.
     ///
     /// # Errors
     /// If the disk fails.
@@ -231,7 +234,9 @@ impl<D: Disk> Wal<D> {
         self.state.segments.adopt(&mut self.disk, plan)
     }
 
-    /// Records the decisions of recovery in the log.
+    /// Makes the result of crash recovery durable, so that the next start finds the same state. If
+    /// recovery discarded the log's entries in favour of a snapshot, this writes a record that says
+    /// so. It also marks the last record as durable.
     fn persist_recovery(&mut self) -> Result<(), AppendError> {
         if self.state.reset_due {
             self.write_frame(&self.empty_frame(FLAG_CLOSING | FLAG_RESET))?;
@@ -241,7 +246,8 @@ impl<D: Disk> Wal<D> {
         self.close_frame()
     }
 
-    /// Removes the segments that a reset has made obsolete.
+    /// Deletes the old segment files after the log has discarded all its entries in favour of a
+    /// snapshot.
     fn drop_superseded(&mut self) -> Result<(), AppendError> {
         let LogState {
             segments, synced, ..
@@ -317,7 +323,8 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Writes a frame. If the disk is full, releases the ballast and tries once more.
+    /// Writes one record to the log. If the disk is full, deletes the file that reserves emergency
+    /// space, and tries once more.
     fn write_frame(&mut self, new: &NewFrame<'_>) -> Result<(), AppendError> {
         self.check_usable()?;
         let Some(body_bytes) = frame::body_bytes(new.entries) else {
@@ -332,7 +339,8 @@ impl<D: Disk> Wal<D> {
             return result;
         }
 
-        // The ballast is kept if releasing it would not make enough room for this frame.
+        // Keep the reserved emergency space if freeing it would not make enough room for this
+        // record.
         if segments::segment_bytes(frame_bytes) > self.options.ballast_bytes {
             return result;
         }
@@ -348,15 +356,17 @@ impl<D: Disk> Wal<D> {
             return Err(AppendError::Removed);
         }
 
-        // A batch must leave room in its segment for the closing frame that may follow it.
+        // Leave room in the segment for the empty record (`FLAG_CLOSING`) that may follow this one
+        // to prove that it was durable.
         let is_closing = new.flags & FLAG_CLOSING != 0;
         let needed_bytes = if is_closing {
             frame_bytes
         } else {
             frame_bytes + FRAME_HEADER_BYTES as u64
         };
-        // The ballast is normally created when the log is idle. A busy log may never be idle, so
-        // the ballast is also created before the log grows for the first time.
+        // The ballast (a file that reserves space for when the disk is full) is normally created
+        // when the log is idle. A busy log may never be idle, so also create it before the log
+        // first needs another segment.
         if self.ballast.is_due() && !self.state.segments.has_room(needed_bytes) {
             self.ballast
                 .restore(&mut self.disk)
@@ -406,7 +416,8 @@ impl<D: Disk> Wal<D> {
         let last_index = new.entries.last().map(|entry| entry.index);
         let is_reset = new.flags & FLAG_RESET != 0;
         if is_reset {
-            // A reset replaces all earlier entries.
+            // A frame with `FLAG_RESET` restarts the log after a snapshot, so it makes all earlier
+            // entries obsolete.
             state.segments.supersede(1);
         } else if let Some(first_index) = first_index
             && first_index <= state.last_index

@@ -48,7 +48,8 @@ pub struct ProxyOptions<'a> {
     pub admin_log: &'a str,
     /// The address at which Envoy's `/ready` endpoint is exposed, or empty for none.
     pub ready_address: &'a str,
-    /// The local port that serves the metrics instead of Envoy, or empty for none.
+    /// A local port to which Envoy forwards requests for Prometheus metrics. If it is empty, Envoy
+    /// serves its own metrics.
     pub metrics_backend_port: &'a str,
     pub metrics_path: &'a str,
     pub has_deprecated_tags: bool,
@@ -60,7 +61,8 @@ pub struct ProxyOptions<'a> {
 #[derive(Clone, Copy)]
 pub struct DirectNode<'a> {
     pub id: &'a str,
-    /// The client's zone, whose instances it prefers.
+    /// The availability zone in which the client runs. The client prefers service instances in the
+    /// same zone.
     pub zone: &'a str,
 }
 

@@ -139,8 +139,9 @@ fn extracted(prefix: &str, template: &str) -> impl Iterator<Item = StatsTag> {
 /// `${HOST_IP}`.
 fn sink_url(url: &str, variable: &dyn Fn(&str) -> Option<String>) -> String {
     match url.strip_prefix('$') {
-        // The variable is used only if its value is a sink URL. Error messages quote the URL, and
-        // an arbitrary variable may hold a secret.
+        // `$NAME` is replaced by the environment variable only if the value looks like a sink URL.
+        // Any other value could be a secret, which the error message about an invalid URL would
+        // print.
         Some(name) => variable(name)
             .filter(|value| value.starts_with("udp://") || value.starts_with("unix://"))
             .unwrap_or(url.to_owned()),

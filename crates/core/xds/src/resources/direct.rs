@@ -7,10 +7,12 @@ use crate::inputs::{Inputs, Pool};
 use crate::messages::message;
 use crate::snapshot::{Resource, Snapshot};
 
-/// A client that calls instances without a sidecar.
+/// An xDS client that connects to service instances directly instead of through sidecar proxies: a
+/// gRPC application, or an Envoy outside the mesh.
 pub struct DirectClient {
     pub is_grpc: bool,
-    /// The client's zone, whose instances it prefers.
+    /// The availability zone in which the xDS client runs. The client prefers service instances in
+    /// the same zone.
     pub zone: String,
 }
 

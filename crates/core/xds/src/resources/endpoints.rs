@@ -17,14 +17,16 @@ const OVERPROVISIONING: u32 = 100_000;
 /// 2^32.
 const WEIGHT_MAX: u32 = 65_535;
 
-/// The instances of a cluster, sorted with the best rank first.
+/// The instances of an Envoy cluster, sorted so that those which should get traffic first come
+/// first.
 pub(super) struct Endpoints(Vec<(Rank, Instance)>);
 
-/// The priority of an instance. An instance gets traffic only while no other has a lower rank.
+/// The sort key that decides an instance's priority in Envoy. Traffic goes only to the instances
+/// with the lowest `Rank`. The fields are compared in order.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// True if the instance is reported as degraded. Envoy then prefers even a later cluster of a
-    /// failover to this instance.
+    /// True if the instance is reported to Envoy as degraded. Envoy then avoids it as long as any
+    /// failover target has a healthy instance.
     is_degraded: bool,
     is_agent_away: bool,
     failover: usize,

@@ -15,7 +15,8 @@ const DEFAULT_CERTIFICATE_LIFE: Duration = Duration::from_secs(72 * 3600);
 /// A stream may last a tenth of a certificate's lifetime. A certificate that is renewed in time has
 /// at least that much left at every handshake, so the stream does not outlive it.
 const STREAM_DIVISOR: u32 = 10;
-/// An HTTP connection accepts new requests for half as long as a stream may last.
+/// An HTTP connection accepts new requests for the certificate's lifetime divided by this number.
+/// That is half of the time that `STREAM_DIVISOR` allows for a single request.
 const REUSE_DIVISOR: u32 = 2 * STREAM_DIVISOR;
 /// The shortest certificate lifetime that is assumed, because Envoy refuses limits near zero.
 const CERTIFICATE_LIFE_MIN: Duration = Duration::from_secs(1);
@@ -43,7 +44,8 @@ impl Lifetimes {
         duration((self.certificate_life / STREAM_DIVISOR).into()).unwrap_or_default()
     }
 
-    /// Limits the connections and the requests of a listener.
+    /// Sets the maximum duration of each request on an HTTP listener, and for an inbound listener
+    /// also of each connection.
     pub fn limit(self, manager: &mut HttpManager, role: Role) {
         // Exposed paths and metrics are served without TLS, so no certificate limits them.
         if matches!(role, Role::ExposedPath | Role::ExposedCheck | Role::Metrics) {

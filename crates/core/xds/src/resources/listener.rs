@@ -25,7 +25,9 @@ const EXPOSED: &str = "exposed_path_";
 /// may have died a moment ago.
 const CONNECT_ATTEMPTS: u32 = 3;
 
-/// Adds the clusters of a split, and returns the name of the one that gets its traffic.
+/// Adds the Envoy clusters for one branch of a traffic split to the snapshot. Returns the name of
+/// the cluster to route that branch to, which is an aggregate cluster if there are failover
+/// targets.
 type AddSplit<'a> = &'a dyn Fn(&Site, &Split, &mut Snapshot) -> Option<String>;
 
 pub(super) struct Listeners<'a> {
@@ -104,8 +106,8 @@ impl Listeners<'_> {
         for site in &planned.sites {
             let is_inbound = planned.role == Role::Inbound;
             let routes = site.server_name.clone() + if is_inbound { INBOUND } else { name };
-            // An inbound TCP site gets a route table too: after its protocol changes from HTTP to
-            // TCP, the open HTTP connections still ask for their routes.
+            // An inbound TCP service gets a route table too. If its protocol has just changed from
+            // HTTP to TCP, Envoy still needs routes for the HTTP connections that remain open.
             if site.protocol.is_http() || is_inbound {
                 let table = self.routes(&routes, planned.role, site, &mut |split| {
                     add_split(site, split, snapshot)
@@ -141,11 +143,11 @@ impl Listeners<'_> {
                 .push(message!(ListenerFilter { name, typed_config }));
         }
         listener.default_filter_chain = match listener.filter_chains.first() {
-            // Even without a site, the port must be open for its health check. A chain without
-            // filters closes each connection.
+            // Even if the listener has no service to route to, its port must be open so that the
+            // proxy's health check passes. A filter chain without filters closes each connection.
             None => Some(FilterChain::default()),
-            // If a terminating gateway has only one service, a caller without a server name gets
-            // it.
+            // If a terminating gateway has only one service, connections without a matching SNI
+            // name go to that service.
             Some(first) if is_terminating(planned) && self.plan.identities.len() == 1 => {
                 Some(FilterChain {
                     filter_chain_match: None,
@@ -288,8 +290,8 @@ impl Listeners<'_> {
         }
     }
 
-    /// Packs a copy of a route table. For an inbound listener, the copy also gets the site's
-    /// intentions and the local idle timeout.
+    /// Encodes a copy of a route table as an xDS resource. For an inbound listener, the copy also
+    /// gets the local idle timeout, and the intentions of the service that `site` describes.
     fn with_intentions(&self, table: &messages::RouteTable, role: Role, site: &Site) -> Resource {
         let mut table = table.clone();
         if role == Role::Inbound {
@@ -330,7 +332,8 @@ impl Listeners<'_> {
             upgrade_configs: vec![message!(Upgrade {
                 upgrade_type: "websocket"
             })],
-            // With a tracer in the bootstrap, Envoy continues traces and starts none.
+            // Sample 0% of requests. If a tracer is configured in Envoy's bootstrap file, Envoy
+            // then takes part in traces that a caller has started, but starts none itself.
             tracing: Some(message!(Tracing {
                 random_sampling: Percent {}
             })),
@@ -434,7 +437,8 @@ fn filter(name: &str, typed_config: Any) -> Filter {
     })
 }
 
-/// Returns true for the listener of a terminating gateway, whose sites all have a TLS server name.
+/// Returns true if the listener belongs to a terminating gateway. These listeners are recognised by
+/// having an SNI name for every service behind them.
 fn is_terminating(listener: &Listener) -> bool {
     listener
         .sites
@@ -442,14 +446,17 @@ fn is_terminating(listener: &Listener) -> bool {
         .all(|site| !site.server_name.is_empty())
 }
 
-/// Returns the name prefixes of the listeners that a partial plan replaces or closes. An inbound
-/// listener that stayed open on an earlier port would miss every later deny.
+/// Returns the name prefixes of the listeners to remove from Envoy if `plan` lacks them. This is
+/// for a partial proxy configuration, which otherwise leaves Envoy's listeners in place. Inbound
+/// listeners are always included: one that stayed open on an old port would never receive new
+/// intentions that deny a caller.
 pub(super) fn replaced_by(plan: &Plan) -> Vec<String> {
     let labels = plan.listeners.iter().map(label).chain([INBOUND.to_owned()]);
     let mut prefixes: Vec<_> = labels.map(|label| label + ":").collect();
     if plan.is_draining {
-        // Only a sidecar has listeners that stay open while it drains, and its partial plan has
-        // an identity. Without an identity, the empty prefix closes all listeners.
+        // The proxy was deregistered. A sidecar, recognised here by having a service identity, also
+        // closes its exposed paths but keeps its upstream listeners. Any other proxy closes all
+        // listeners, since the empty prefix matches every name.
         prefixes.push(if plan.identities.is_empty() {
             String::new()
         } else {

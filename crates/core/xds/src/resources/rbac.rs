@@ -15,12 +15,13 @@ use super::spellings::{
 use super::{matchers, tls};
 use crate::messages::{Permission, Principal, Principals, Rbac, StringMatcher, message};
 
-/// Up to this many runs of allow and deny permissions are translated as a flat list. That is more
-/// than a person writes for one caller.
+/// Consecutive permissions of an intention with the same action (allow or deny) form a run. Up to
+/// this many runs are translated into one flat list of matchers, and longer lists are split into
+/// nested halves. The limit is more than a person would write for one caller.
 const FLAT_RUNS_MAX: usize = 16;
 
-/// Translates the intentions of a site. Envoy allows only the calls that one of the policies
-/// matches.
+/// Translates the intentions of one service into Envoy RBAC policies. Envoy allows a call only if
+/// one of these policies matches it.
 pub(super) fn rules(site: &Site, trust_domain: &str) -> Rbac {
     let caller = |service| {
         let principal_name = tls::identity(trust_domain, None, service);
@@ -62,8 +63,9 @@ pub(super) fn rules(site: &Site, trust_domain: &str) -> Rbac {
     Rbac { policies }
 }
 
-/// Returns a fallback version of a site, in which each rule with a regular expression denies, or
-/// `None` if there is no such rule. Envoy's RE2 may refuse an expression that Tribune accepts.
+/// Returns a copy of a service's configuration in which every intention that uses a regular
+/// expression denies all calls. Returns `None` if no intention uses one. The copy is a fallback,
+/// because Envoy's RE2 may reject an expression that Tribune accepts.
 pub(super) fn without_expressions(site: &Site) -> Option<Site> {
     let mut safe = site.clone();
     for rule in &mut safe.intentions {
@@ -107,8 +109,9 @@ fn allowed_requests(
     {
         not_denied.push(not(path(hidden_dots())));
     }
-    // A deny on the `:path` header is not widened to other spellings of the path, so refuse all
-    // paths with a double slash, which could get past it.
+    // A deny rule on the `:path` header matches only the exact spelling, so a caller could bypass
+    // it with `//admin` instead of `/admin`. If there is such a rule, refuse all paths with a
+    // double slash.
     let denying = permissions
         .iter()
         .zip(&conditions)
@@ -134,7 +137,8 @@ fn allowed_requests(
     Some(any(allowed))
 }
 
-/// Consecutive permissions with the same action, as a matcher for their requests.
+/// A group of consecutive permissions that all allow or all deny. It holds one Envoy matcher, which
+/// matches a request if any of the permissions does.
 enum Run {
     Deny(Principal),
     /// Allows the matching requests, or all requests if the matcher is `None`.
@@ -154,11 +158,13 @@ impl Run {
     }
 }
 
-/// Returns alternative matchers for the requests that meet all `conditions`, and whose first
-/// matching run allows them.
+/// Translates an ordered list of allow and deny rules (`runs`) into Envoy matchers. A request
+/// matches at least one of the returned matchers if it meets all `conditions` and the first rule
+/// that applies to it is an allow.
 fn allowed(runs: &[Run], mut conditions: Vec<Principal>) -> Vec<Principal> {
-    // Each allow run repeats all deny runs before it, which grows quadratically. So a long list is
-    // split in halves.
+    // The matcher for each allow rule must repeat all earlier deny rules, so the output grows
+    // quadratically. To avoid that, split a long list in halves: the denies of the first half are
+    // then repeated only once for the whole second half.
     if runs.len() > FLAT_RUNS_MAX {
         let (first, second) = runs.split_at(runs.len() / 2);
         let not_denied = first.iter().filter_map(|run| match run {
@@ -203,8 +209,9 @@ fn requests(condition: &RequestCondition, denies: bool) -> Principal {
             }
         })
     });
-    // A pattern with a fixed ending must not allow a path with hidden separators. For example,
-    // `/[^/]+[.]css` must not allow `/admin;.css`, which an application may read as `/admin`.
+    // If an allow pattern requires a specific suffix, exclude paths that contain `;` or an encoded
+    // separator such as `%2F`. For example, `/[^/]+[.]css` must not allow `/admin;.css`, which an
+    // application may read as `/admin`.
     let pattern = match &condition.path.test {
         TextTest::Regex(pattern) => pattern.trim_end_matches(['$', ')', '?']),
         _ => "",

@@ -96,8 +96,9 @@ pub(super) fn adapt_to_grpc(table: &mut RouteTable) {
     }
 }
 
-/// Adds routes that refuse a request which would match a different route if its application merged
-/// repeated slashes.
+/// Adds routes that refuse requests which use repeated slashes to avoid a route. For example,
+/// `//admin` does not match a route for `/admin`, but the destination application may treat both as
+/// the same path.
 pub(super) fn refuse_hidden_routes(table: &mut RouteTable) {
     for host in &mut table.virtual_hosts {
         for route in std::mem::take(&mut host.routes) {
@@ -110,8 +111,9 @@ pub(super) fn refuse_hidden_routes(table: &mut RouteTable) {
     }
 }
 
-/// Builds a route that answers 400 to the paths that match `route` once their slashes are merged.
-/// The new route must come after `route`. Returns `None` for a route that matches every path.
+/// Builds a route that answers 400 to paths that would match `route` except for extra slashes, such
+/// as `//admin` for `/admin`. It also matches the normal spelling, so it must be placed after
+/// `route`. Returns `None` if `route` matches every path.
 fn refusal_of_extra_slashes(route: &Route) -> Option<Route> {
     let condition = route
         .r#match

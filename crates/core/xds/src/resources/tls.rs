@@ -44,8 +44,10 @@ pub(super) fn secrets(certificate: &Certificate) -> [Secret; 2] {
 }
 
 /// Adds a terminating gateway's TLS files as secrets. Envoy watches the files of a secret for
-/// changes, but reads files that a cluster lists directly only once. Each secret is named after its
-/// service rather than its path, so Envoy keeps the old version if it cannot read a new path.
+/// changes, but reads files that a cluster lists directly only once.
+///
+/// Each secret is named after its service rather than its path, so a new path updates the existing
+/// secret. If Envoy cannot read the new file, it keeps using the previous one.
 pub(super) fn add_file_secrets(target: &Target, snapshot: &mut Snapshot) {
     let secrets = file_secrets(target, &str::to_owned);
     let respelled_secrets = file_secrets(target, &with_dot_segment);
@@ -125,7 +127,8 @@ pub(super) fn identity(
     ))
 }
 
-/// Returns the TLS settings of one site on a listener, or `None` for a listener without TLS.
+/// Returns the TLS settings for one service (`site`) behind a listener, or `None` if the listener
+/// does not use TLS.
 pub(super) fn of_listener(
     listener: &Listener,
     site: &Site,
@@ -158,6 +161,7 @@ pub(super) fn to_mesh(
     service: &str,
     trust_domain: &str,
 ) -> TransportSocket {
+    // Require a specific datacenter in the server's certificate only for an ordinary mesh service.
     // A prepared query may fail over to any datacenter.
     let datacenter = (target.source.kind == SourceKind::Mesh).then_some(&*target.source.datacenter);
     let mut context = with_leaf(caller, target.needs_tls13);
@@ -191,9 +195,9 @@ pub(super) fn to_outside(target: &Target) -> Option<TransportSocket> {
     has_ca.then(|| with_files(target, expected_name))
 }
 
-/// If a target has no server name, requires each instance with a host name to present a certificate
-/// for that name. Each of these instances gets a label, by which Envoy chooses the TLS settings for
-/// its name.
+/// Makes Envoy verify the certificate of each instance against the instance's own host name, if
+/// `target` has a CA file but no SNI name. Each instance with a host name gets endpoint metadata,
+/// by which Envoy selects the TLS settings for that name.
 pub(super) fn verify_host_names(cluster: &mut Cluster, target: &Target) {
     if target.files.ca.is_none() || !target.server_name.is_empty() {
         return;

@@ -12,8 +12,8 @@ use tribune_mesh_model::plan::Plan;
 const RING_SIZE_MAX: u32 = 4096;
 /// The most retries that gRPC makes by default.
 const RETRIES_MAX: u64 = 4;
-/// The retry conditions that work with gRPC. It retries on its own status codes, and retries by
-/// itself if no instance has seen a call.
+/// The retry conditions that gRPC clients support. The first five are gRPC status codes. The last
+/// two need no configuration, because gRPC always retries a call that never reached a server.
 const RETRY_CONDITIONS: [RetryCondition; 7] = [
     RetryCondition::Cancelled,
     RetryCondition::DeadlineExceeded,

@@ -36,7 +36,8 @@ pub struct Session {
     protocol: Protocol,
     subscriptions: SortedMap<ResourceType, Subscription>,
     last_nonce: u64,
-    /// The clusters to which no route of the client leads, with the time of their removal.
+    /// The Envoy clusters that the client's routes have stopped using, each with the time at which
+    /// it is due to be removed from the client.
     unused_clusters: SortedMap<String, Duration>,
     /// True if the client must learn about new clusters before its routes use them, as grpc-go
     /// must. See the `preview` module.
@@ -106,11 +107,14 @@ impl Session {
         }))
     }
 
-    /// The responses that bring the client closer to a snapshot.
+    /// Returns the xDS responses to send next in order to update the client to `snapshot`. A full
+    /// update can take several calls, because some resources must wait until the client has
+    /// acknowledged others.
     pub fn respond(&mut self, snapshot: &Snapshot, now: Duration) -> Vec<Response> {
         self.note_unused_clusters(snapshot, now);
-        // Forget the rejections of secrets that no longer exist. The client does not unsubscribe
-        // from them while a cluster that waits for its removal still refers to them.
+        // If the client rejected a TLS secret that has since been deleted, forget the rejection.
+        // The client would not clear it by unsubscribing yet, because unused clusters are removed
+        // with a delay and may still refer to the secret.
         if snapshot.is_whole()
             && let Some(secrets) = self.subscriptions.get_mut(&Secrets)
         {
@@ -145,8 +149,8 @@ impl Session {
         responses
     }
 
-    /// Returns when to call [`Session::respond`] again even if nothing changes, to remove a
-    /// cluster.
+    /// Returns when to call [`Session::respond`] again even if nothing changes. Unused Envoy
+    /// clusters are removed only after a delay, and this is the time at which the next one is due.
     pub fn deadline(&self, now: Duration) -> Option<Duration> {
         self.unused_clusters
             .values()
@@ -163,8 +167,9 @@ impl Session {
         let is_gone = |name: &str| !snapshot.of(Clusters).contains_key(name);
         self.unused_clusters
             .retain(|name, _| is_gone(name) && clusters.held.contains_key(name));
-        // gRPC needs no delay: it asks for clusters by name, and keeps each for as long as a call
-        // uses it.
+        // Envoy subscribes to all clusters, and its running requests may still need an unused one,
+        // so the removal is delayed. A gRPC client subscribes by name and keeps each cluster while
+        // a call uses it, so it needs no delay.
         let delay = if clusters.names.contains(WILDCARD) {
             CLUSTER_REMOVAL_DELAY
         } else {
@@ -245,8 +250,9 @@ impl Session {
         }
     }
 
-    /// Returns a response with the fallback for a resource that the client has just rejected. The
-    /// original still counts as rejected, so it is reported and offered again.
+    /// If the client has just rejected a resource that has a simpler substitute
+    /// (`Resource::fallback`), returns a response with that substitute. The original still counts
+    /// as rejected, so it is reported and offered again.
     fn fallback(&mut self, kind: ResourceType) -> Option<Response> {
         let subscription = self.subscriptions.get_mut(&kind)?;
         let resources = vec![subscription.fallback.take()?];
@@ -343,8 +349,9 @@ impl Session {
         subscription: &Subscription,
         snapshot: &Snapshot,
     ) -> (Resources, bool) {
-        // The first complete list must hold back nothing, because a client that has reconnected
-        // would delete any resource that is missing from it.
+        // If each response must list all resources of its type, the first response cannot postpone
+        // any of them. A client that has reconnected would delete every resource that is missing
+        // from it.
         let cannot_wait = self.protocol.lists_all(kind) && !subscription.has_responded;
         // gRPC learns the names of its clusters from its routes, so routes cannot wait for
         // clusters.
@@ -400,8 +407,9 @@ impl Session {
         snapshot: &Snapshot,
     ) -> Option<Arc<Resource>> {
         let empty = match (kind, held) {
-            // Draining connections keep their inbound routes and would miss every later deny, so
-            // they get an empty route table.
+            // Connections on a removed inbound listener keep using its route table, which contains
+            // the intentions. Send an empty table, or else callers that are denied later could
+            // still make requests.
             (Routes, _) if name.ends_with(INBOUND) => message!(RouteTable { name }).packed(),
             // Endpoints must always be answered: Envoy accepts no further clusters while one
             // cluster waits for its endpoints.
@@ -436,8 +444,8 @@ impl Session {
             return !snapshot.is_loading && clusters.wants(cluster);
         };
 
-        // If the cluster was gone for a moment, the client may hold an empty placeholder instead of
-        // the current endpoints.
+        // If the cluster was briefly removed, the client may have been sent an empty endpoint list
+        // as a placeholder. The cluster is then not ready until the client has the real endpoints.
         let held = self
             .subscriptions
             .get(&Endpoints)
@@ -464,8 +472,9 @@ impl Session {
                         subscription.unanswered.is_none() && subscription.rejection.is_none();
                     is_settled && subscription.lacking(snapshot.of(kind)).next().is_none()
                 }
-                // If the snapshot has listeners and resources of this type, a missing subscription
-                // only means that a reconnected proxy has not yet said which ones it has.
+                // A proxy that has just reconnected may still have old listeners or routes,
+                // although it has not subscribed to them yet. So it counts as up to date only if
+                // the snapshot has no listeners, or no resources of this type.
                 None => snapshot.of(Listeners).is_empty() || snapshot.of(kind).is_empty(),
             })
     }
