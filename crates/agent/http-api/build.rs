@@ -106,8 +106,9 @@ fn scripts(ui: &Path) -> Result<Vec<Script>> {
     let start = "import * as libraries from './lib.js';\nconst modules = [libraries];\n";
     let mut main = Bundle::new(ui, start.to_owned(), vec![ui.join(LIBRARIES)]);
     main.add(&ui.join(MAIN), 0)?;
-    // The name of the export contains a hash of the code. A browser tab that was opened before an
-    // upgrade therefore fails to import a newer page, instead of mixing two versions.
+    // The scripts that are loaded on demand import the shared modules from the main script, under a
+    // name that contains a hash of the main script. After an upgrade, an old browser tab therefore
+    // fails to load a new page's script, instead of mixing two versions.
     let mut hasher = DefaultHasher::new();
     main.code.hash(&mut hasher);
     let shared = format!("modules_{:x}", hasher.finish());

@@ -28,10 +28,12 @@ use crate::{Context, Peer};
 
 /// The only method for an agent that has no certificate yet.
 const SIGN_CERTIFICATE: &str = "AutoEncrypt.Sign";
-/// How long a call is held while it waits for the cluster to leave standby. An agent retries a call
-/// for only 7 seconds, and may have to try all of its servers in that time.
+/// How long a call may be delayed while the cluster is in standby (a mode that refuses writes), in
+/// case the standby ends. The delay is short because a Consul agent retries a call for only 7
+/// seconds, and may have to try all of its servers in that time.
 const HOLD_TIME_MAX: Duration = Duration::from_millis(500);
-/// The pause before retrying a write that was refused because the cluster is in standby.
+/// The pause before retrying a write that was refused because the cluster is in standby (a mode
+/// that refuses writes).
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A blocking call may keep this many bytes of arguments without charging them to a memory budget.
 /// Typical arguments are smaller.
@@ -133,8 +135,9 @@ async fn check_token(context: &Context) -> Result<(), RpcError> {
     Ok(())
 }
 
-/// Moves the large arguments of a blocking call to the memory budget for the parameters of HTTP
-/// requests. Otherwise they would occupy memory that writes need for as long as the call waits.
+/// Charges the large arguments of a blocking call to the memory budget that also covers the
+/// parameters of HTTP requests. A blocking call can wait for a long time, and its arguments would
+/// otherwise use up the budget that writes need.
 fn charge_to_waiting_budget(context: &Context, arguments: Bytes) -> Result<Bytes, RpcError> {
     if arguments.len() <= WAITING_BYTES_FREE {
         return Ok(arguments);
@@ -181,7 +184,8 @@ async fn decode_and_run(
     reply.await
 }
 
-/// Runs a write. While the cluster is in standby, retries the write for up to `HOLD_TIME_MAX`.
+/// Runs a write. If the cluster is in standby (a mode that refuses writes), retries the write for
+/// up to `HOLD_TIME_MAX`.
 async fn run_write(
     method: &'static Method,
     context: &Context,
@@ -218,19 +222,21 @@ async fn run_blocking(
         true = async { serving.wait_for(|is_serving| !is_serving).await.is_ok() } => {}
     }
 
-    // An agent does not retry a call that has waited for long, so an error would reach its client.
-    // Instead, an immediate stale read gives the agent the answer that it already has, and the
-    // agent's next call goes to another server.
+    // This server has stopped serving Consul's agents while the call was waiting. An agent does not
+    // retry a call after a long wait, so a "no leader" error would reach its client. Instead,
+    // answer with an immediate stale read. The agent's next call is refused at the start, which
+    // makes the agent retry it on another server.
     context.options.max_query_time = GoDuration(1);
     context.options.allow_stale = true;
     context.options.require_consistent = false;
     run(method, context, arguments).await
 }
 
-/// Holds a call for up to `HOLD_TIME_MAX` while this server does not serve Consul's agents.
+/// Waits up to `HOLD_TIME_MAX` until this server may answer the calls of Consul's agents. During a
+/// migration, it may not answer them while they should use Consul's servers instead.
 ///
 /// # Errors
-/// Fails if the server still does not serve them after that time, or if it is stopping.
+/// Fails if the server still may not answer them after that time, or if it is stopping.
 pub(crate) async fn wait_until_serving(home: &Api) -> Result<(), RpcError> {
     let mut serving = home.membership.lan.answers_consul_agents();
     if home.lifecycle.ending.is_cancelled() {

@@ -55,7 +55,9 @@ impl<'a> RouteRequest<'a> {
         }
     }
 
-    /// Starts a request that takes over only the datacenter from the options of the call.
+    /// Starts a request to the HTTP API on behalf of an RPC call. The request goes to the
+    /// datacenter that the call names. The call's other options, such as its filter, are not
+    /// copied.
     pub fn new(context: &'a Context, method: Method, path: &'static str) -> RouteRequest<'a> {
         let path = path.to_owned();
         let query = String::new();
@@ -74,8 +76,9 @@ impl<'a> RouteRequest<'a> {
         }
     }
 
-    /// Appends a name or an id to the path as one segment. The segment is percent-encoded, so it
-    /// cannot select another route unless it equals a whole segment of that route's path.
+    /// Appends a name or an id to the path as one segment. The name is percent-encoded, so a slash
+    /// in it cannot lead to another route. A name can still match a fixed segment, such as `self`
+    /// in `/v1/acl/token/self`.
     #[must_use]
     pub fn name(mut self, name: &str) -> Self {
         if !self.path.ends_with('/') {

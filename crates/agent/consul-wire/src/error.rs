@@ -22,8 +22,8 @@ pub enum RpcError {
     /// must never be used for a write that may have been applied.
     #[error("{}", cause.as_deref().map_or(messages::NO_LEADER.to_owned(), messages::no_leader))]
     NoLeader { cause: Option<String> },
-    /// The cluster is in standby and accepts no writes. Nothing was written, so the agent may
-    /// retry.
+    /// The cluster is in standby, a mode in which it refuses writes. Nothing was written, so the
+    /// agent may retry.
     #[error("{}", ClusterError::Standby)]
     Standby,
     #[error("leadership lost while committing log: the write may still have been applied")]
@@ -61,8 +61,11 @@ impl RpcError {
         RpcError::Failed(text.into())
     }
 
-    /// Converts the error response of a route of the HTTP API. For a write, the result makes the
-    /// agent retry only if the write was refused because the cluster is in standby.
+    /// Converts an error response of the HTTP API to the error for a Consul agent's RPC call.
+    ///
+    /// Consul's agents retry a call if its error says that there is no leader. A failed write may
+    /// already have been applied, so its error is reworded to prevent a retry. The exception is a
+    /// write that was refused because the cluster is in standby (a mode that refuses writes).
     pub fn of_route(reply: &tribune_http_server::Reply, is_write: bool) -> RpcError {
         let text = String::from_utf8_lossy(&reply.body).into_owned();
         let error = HttpError {

@@ -18,16 +18,17 @@ use tribune_state::acl::{Access, Authorizer, Denial, NamedRules, Resource, Token
 use crate::msgpack::RawBytes;
 use crate::{Reply, RpcError};
 
-/// The maximum number of rules for exact names in a token. Each one expands to 257 prefix rules in
-/// the reply, or about 10 KiB.
+/// The maximum number of exact-name rules in a token. The legacy ACL format has only prefix rules,
+/// so each exact-name rule expands to 257 of them (about 10 KiB): one for the name, and one for
+/// each byte that could follow it.
 const EXACT_RULES_MAX: usize = 256;
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct RulesReply {
     e_tag: String,
-    /// The default policy. The agent derives only the `acl` permission from it, because `policy`
-    /// has a rule for every other resource.
+    /// The default policy, `manage` or `deny`. It only decides whether the token may manage ACLs,
+    /// because the `policy` field has an explicit rule for every other resource.
     parent: &'static str,
     policy: LegacyPolicy,
     #[serde(rename = "TTL")]

@@ -12,7 +12,8 @@ use tribune_http_server::reply::ANSWER_BYTES_FREE;
 
 use crate::{Reply, RpcError};
 
-/// The error when the budget for long arguments is used up.
+/// The error text for a call whose arguments do not fit into the server's memory budget for large
+/// requests.
 pub const ARGUMENTS_BUSY: &str = "too many large requests at a time";
 
 /// Reserves `bytes` in the budget for arguments that have already arrived.
@@ -49,8 +50,9 @@ pub fn count_shared(api: &Api, address: SocketAddr, bytes: Bytes) -> Result<Byte
     Ok(held(bytes, reservation))
 }
 
-/// Charges a long reply to the budget until it has been sent. A shared reply is not charged again.
-/// The returned `Transfer` signals when an agent that reads slowly must give up the memory.
+/// Charges a long reply to the memory budget until it has been sent. A reply whose bytes are shared
+/// between several calls has already been charged, and is skipped. The returned `Transfer` signals
+/// when to abort the sending, because the agent reads slowly and the memory is needed.
 ///
 /// # Errors
 /// Fails if the budget is exhausted, unless the reply belongs to a write.
@@ -77,8 +79,8 @@ pub fn count_reply(
     Ok((reply, Some(transfer)))
 }
 
-/// Grows a reservation to `bytes`, or fails at once. Waiting for the budget would not help, because
-/// the memory is already in use.
+/// Grows the memory reservation for a reply to `bytes`, or fails at once. Waiting for room in the
+/// budget would save nothing, because the reply has already been allocated.
 fn grow(reservation: &mut Reservation, bytes: usize) -> Result<(), RpcError> {
     let has_room = reservation.grow_to(bytes) || reservation.grow_alone_to(bytes);
     if !has_room {

@@ -32,7 +32,8 @@ const FIRST_CHUNK_BYTES: usize = 1 << 10;
 /// Reads whole MessagePack values from a stream, within a size limit and a memory budget.
 pub struct MessageReader<R> {
     input: R,
-    /// The bytes that have arrived but have not been returned, from the start of the next value.
+    /// The bytes that have been read from `input` but not yet handed to the caller. The buffer
+    /// always starts at the beginning of a MessagePack value.
     buffer: Vec<u8>,
     /// The memory budget for long values, which they share with the bodies of HTTP requests.
     budget: Arc<MemoryBudget>,

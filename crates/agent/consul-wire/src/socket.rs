@@ -88,9 +88,10 @@ impl futures_util::AsyncWrite for Socket {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        // The yamux crate begins with a ping, and would add another to most calls of a quiet agent,
-        // in order to size windows that never grow here. No setting disables these pings. However,
-        // yamux sends no second ping until the first is answered, so the first one is discarded.
+        // Discard the ping that the yamux crate sends as its first frame. The crate sends no
+        // further ping until that one is answered, so this turns pings off, which no setting can
+        // do. The pings only serve to size windows, which never grow here, and they would add a
+        // ping to most calls on a quiet connection.
         let is_first_frame = std::mem::take(&mut self.is_first_frame);
         if is_first_frame && bytes.starts_with(&PING_START) {
             return Poll::Ready(Ok(bytes.len()));
@@ -98,7 +99,9 @@ impl futures_util::AsyncWrite for Socket {
         if self.unsent.len() >= WRITE_BYTES_MAX {
             ready!(self.poll_send(context))?;
         }
-        // Frame headers have taken no permits, so never return more permits than are in use.
+        // Streams take one `send_credit` permit for each byte that they queue, and get it back
+        // here. `bytes` may include frame headers, which took no permits, so never add back more
+        // permits than are in use.
         let in_use = QUEUED_BYTES_MAX.saturating_sub(self.send_credit.available_permits());
         self.send_credit.add_permits(in_use.min(bytes.len()));
         self.unsent.extend_from_slice(bytes);

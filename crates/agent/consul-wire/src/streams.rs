@@ -58,11 +58,11 @@ pub struct ConnectionStreams {
 }
 
 impl ConnectionStreams {
-    /// Admits a new stream. If a shared limit is reached, uses one of the connection's spare
-    /// streams.
+    /// Admits a new stream. If the server or the peer's IP address has reached its stream limit,
+    /// the connection may still open up to `SPARE_STREAMS_MAX` extra streams.
     ///
     /// # Errors
-    /// Returns the limit that the stream exceeds, if no spare stream is left.
+    /// Returns the limit that was reached, if those extra streams are all in use too.
     pub fn admit(&self) -> Result<StreamPermit, TooManyStreams> {
         let take = |streams: &Arc<Semaphore>| streams.clone().try_acquire_owned().ok();
         let refusal = match (take(&self.of_address), take(&self.of_server)) {

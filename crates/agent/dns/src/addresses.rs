@@ -72,7 +72,8 @@ impl<'a> Host<'a> {
         }
 
         let tags: &[&str] = match (is_wan(), &tags) {
-            // The address may already be translated for the WAN, so a LAN tag must not replace it.
+            // `ip` may already be the WAN address, so the tagged addresses `lan_ipv4` and
+            // `lan_ipv6` must not replace it.
             (true, [wan, _]) if has_right_family => std::slice::from_ref(wan),
             (true, both) => both,
             (false, [_, lan]) => std::slice::from_ref(lan),

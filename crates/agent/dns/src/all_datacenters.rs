@@ -22,8 +22,8 @@ pub async fn ask(
     query: &Query,
 ) -> (Option<Body>, Vec<String>) {
     let ask = |cluster: Arc<dyn Cluster>, name: &str| {
-        // Prefer the agent's memory for its own datacenter, so that this lookup, like all others,
-        // works while the agent's own servers are down.
+        // For the agent's own datacenter, try the data that the agent holds in memory first. That
+        // keeps the lookup working while the local servers are down.
         let from_memory = if name == federation.home() {
             home.memory.answer(query)
         } else {
@@ -36,8 +36,9 @@ pub async fn ask(
             let ask = |caller| cluster.ask(query.clone(), Read::stale(&caller));
             let body = |shared: Arc<SharedAnswer>| shared.answer().body.clone();
             match ask(home.caller.clone()).await {
-                // The token may be local to this datacenter, so retry without it. An empty result
-                // then counts as a failure, because it may only mean a lack of permission.
+                // Another datacenter does not know a token that is local to ours, so retry
+                // anonymously. An empty result then counts as a failure, because it may only mean a
+                // lack of permission.
                 Err(ClusterError::Denied(error)) if error.is_unknown_token() => {
                     let found = body(ask(Caller::Anonymous).await?);
                     if has_rows(&found) {

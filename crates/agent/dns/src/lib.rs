@@ -42,8 +42,9 @@ use crate::server_answers::Need;
 /// amplification attacks: if the client's address is forged, the real owner of that address would
 /// receive a hundred bytes for each byte that the attacker sent.
 const UDP_BYTES_MAX: usize = 4_096;
-/// The longest answer to an SRV question over UDP. SRV records need additional records, so this is
-/// what HAProxy is usually configured to accept, which is enough for a hundred instances.
+/// The longest answer to an SRV question over UDP. SRV answers need more room than others, because
+/// they include address records. This size holds a hundred instances, and HAProxy is usually
+/// configured to accept it.
 const UDP_SRV_BYTES_MAX: usize = 8_192;
 /// An answer over UDP that is longer than this leaves out the TXT records with node metadata,
 /// unless the question asked for them.
@@ -52,7 +53,8 @@ const UDP_BYTES_WITH_TEXTS_MAX: usize = 1_232;
 const TCP_BYTES_MAX: usize = 65_535;
 /// The most answer records in one message over TCP. More would not fit.
 const TCP_ANSWERS_MAX: usize = 4_096;
-/// The most SRV records in one message over TCP. Fewer fit, because each needs additional records.
+/// The maximum number of SRV records in one message over TCP. It is lower than `TCP_ANSWERS_MAX`,
+/// because each SRV record comes with additional records.
 const TCP_SRV_ANSWERS_MAX: usize = 1_024;
 
 /// The transport of a request.
@@ -87,11 +89,11 @@ pub struct MissingData {
     subnet: Option<IpAddr>,
 }
 
-/// Computes the response to a request. Also returns the question's type if the request should be
-/// counted in the metrics now.
+/// Computes the response to a request. Also returns the question's type if the caller should count
+/// the request in the metrics. A request that must wait for missing data is not counted yet.
 ///
-/// Pass the cache `sets` only for UDP. Its answers use compression pointers, which cannot reach
-/// every name in a longer message.
+/// `sets` is a cache of encoded records, and must be `None` for TCP. The cached answers use
+/// compression pointers, which cannot reach every name in a long TCP message.
 fn respond(
     request: &[u8],
     transport: Transport,
@@ -151,11 +153,13 @@ fn respond(
 
 /// Whether the answer to a request may be taken from the cache of record sets, or stored there.
 fn is_cacheable(request: &request::Request, limits: Limits, source: &Source) -> bool {
-    // Some resolvers randomise the case of each question, so their entries would never be reused.
+    // Do not cache names with upper-case letters. Some resolvers randomise the case of each
+    // question, so cache entries for those names would never be reused.
     if request.class != CLASS_IN || request.name.as_bytes().iter().any(u8::is_ascii_uppercase) {
         return false;
     }
-    // The cached records are those for the agent's own zone, and a remote caller may be in another.
+    // With `prefer_zone`, the cached records are those for the agent's own availability zone. A
+    // client on another machine may be in a different availability zone.
     if zones::remote_caller(request, source).is_some() {
         return false;
     }

@@ -12,7 +12,7 @@ use super::wire::{LABEL_BYTES_MAX, Name};
 pub enum NameProblem {
     /// No DNS question can find this name.
     NotFound(&'static str),
-    /// DNS finds it, but some programs refuse such a name.
+    /// DNS lookups for this name work, but some programs reject it as a host name.
     Unusual(&'static str),
 }
 

@@ -106,8 +106,9 @@ pub fn in_datacenter(name: Name, datacenter: &str, config: &RuntimeConfig) -> Op
         return Some(name);
     }
     let wanted = Lookup::Elsewhere(datacenter.to_lowercase(), lookup.into());
-    // Use the first form that parses as intended. The shortest one may mean something else, for
-    // example if the datacenter is named `node`.
+    // There are three ways to add the datacenter to the name. Use the first that parses to the
+    // intended lookup. The bare datacenter label can be misread, for example if the datacenter is
+    // named `node`.
     let forms = [
         datacenter.to_owned(),
         format!("{datacenter}.dc"),
@@ -119,7 +120,8 @@ pub fn in_datacenter(name: Name, datacenter: &str, config: &RuntimeConfig) -> Op
     names.find(|name| local_name(name, config).is_some_and(|local| local.lookup == wanted))
 }
 
-/// Whether a name lacks a datacenter label. `labels` must be in a form that [`forward`] accepts.
+/// Whether a name lacks a datacenter label. `labels` are the labels before the domain, and must
+/// form a valid name according to the parser [`forward`].
 fn has_no_datacenter(labels: &[&str]) -> bool {
     labels.len() == 2 || labels.last().is_some_and(|last| KINDS.contains(last))
 }

@@ -20,7 +20,8 @@ use super::{Shuffler, Source};
 #[derive(Default)]
 pub struct RecordSets {
     sets: Cache<Vec<u8>, RecordSet, RECORD_SETS_BYTES_MAX>,
-    /// The key of the last request. It is reused, so that a lookup allocates nothing.
+    /// A buffer in which the key for `sets` is built. It is reused for each request, so that a
+    /// cache lookup allocates nothing.
     key: Vec<u8>,
 }
 
@@ -92,7 +93,8 @@ impl RecordSets {
         }
 
         let mut bytes = SET_FIXED_BYTES + size_of_val(basis.instances.as_slice());
-        // The query counts twice, because the name in the cache key is about as long.
+        // Add the size of the query twice: once for the query itself, and once as an estimate for
+        // the DNS name in the cache key.
         bytes += 2 * tribune_state::codec::encoded_bytes(&basis.query);
         let answer_records = answers.iter().map(|(record, _)| record);
         for record in answer_records.chain(hosts.iter().flatten()) {
@@ -119,8 +121,9 @@ impl RecordSets {
 }
 
 impl RecordSet {
-    /// Draws up to `answers_max` distinct answers of random instances. Returns the position of each
-    /// answer, and whether it is the first one drawn for its host.
+    /// Picks instances at random, until it has up to `answers_max` different answer records. For
+    /// each record, returns its position in `answers`, and whether it is the first record picked
+    /// for its host.
     fn draw(&mut self, answers_max: usize, shuffler: &mut Shuffler) -> Vec<(usize, bool)> {
         let answers_max = answers_max.min(self.answers.len());
         // One allocation holds a flag for each answer, followed by a flag for each host.
@@ -167,7 +170,8 @@ impl RecordSet {
         };
         let mut length = Writer::frame_bytes(request);
         let whole = length + parts(usize::MAX).map(|(.., bytes)| bytes).sum::<usize>();
-        // If the message is too long for TXT records, keep only the address of each host.
+        // If the whole message would exceed `bytes_with_texts_max`, leave out the TXT records. Each
+        // host then has only one additional record, its address.
         let additional_max = if whole > limits.bytes_with_texts_max {
             1
         } else {

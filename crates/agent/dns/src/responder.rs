@@ -199,8 +199,9 @@ impl Responder {
                 client: Some(client),
                 ..self.source()
             };
-            // Each round uses a copy of the same shuffler, so it orders the instances in the same
-            // way and follows the same aliases.
+            // Repeat the lookup with the fetched data. A clone of the shuffler gives every attempt
+            // the same order of instances. With another order, the lookup could follow other CNAME
+            // records, whose data has not been fetched.
             response = self.answer(&bytes, transport, &source, &mut shuffler.clone(), None);
             fetched = source.fetched;
         }
@@ -241,7 +242,8 @@ impl Responder {
         }
     }
 
-    /// Returns the cluster that answers for `scope`, or `None` if there is no path to it.
+    /// Returns a handle for querying the datacenter that `scope` selects, or `None` if that
+    /// datacenter is unknown or unreachable.
     async fn cluster(&self, scope: &Scope) -> Option<Arc<dyn Cluster>> {
         match scope {
             Scope::Remote(name) => self.federation.as_ref()?.cluster(name).await.ok(),
@@ -274,7 +276,8 @@ impl Responder {
     /// Runs a prepared query on a server. Returns `None` if the call failed, or if no instance was
     /// found and a datacenter that might have some did not answer.
     async fn execute(&self, scope: &Scope, name: &str, client: IpAddr) -> Option<Execution> {
-        // A prepared query belongs to one datacenter, so it has no instances under `all`.
+        // A prepared query belongs to one datacenter. A name that asks all datacenters, such as
+        // `web.query.all.consul`, therefore finds no instances.
         if *scope == Scope::All {
             return Some(Execution::default());
         }
@@ -339,12 +342,13 @@ impl Responder {
     }
 }
 
-/// A request that needs the cluster or recursors.
+/// A DNS request that the agent could not answer from memory. It needs data from the servers, or
+/// must be forwarded to the recursors.
 pub struct UnansweredRequest {
     pub bytes: Vec<u8>,
     pub transport: Transport,
     pub client: IpAddr,
-    /// The result of the first attempt, which says what to fetch or forward.
+    /// The result of trying to answer from memory, which says what to fetch or forward.
     pub response: Response,
     pub shuffler: Shuffler,
 }

@@ -10,7 +10,7 @@ use tribune_sorted::SortedMap;
 use tribune_state::prepared_query::execute::Execution;
 use tribune_state::{Body, Query};
 
-/// The datacenter whose rows a name stands for.
+/// The datacenter in which a DNS name is looked up.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Scope {
     /// The agent's own datacenter.
@@ -23,7 +23,8 @@ pub enum Scope {
 /// Data that is not in the agent's memory, and must be fetched from the servers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Need {
-    /// Which datacenter, if any, this label of the question refers to.
+    /// A label in the question's name may be the name of a datacenter. The agent must find out
+    /// whether that datacenter exists.
     Datacenter(String),
     Rows(Scope, Box<Query>),
     /// The result of the prepared query with this name.
@@ -37,17 +38,18 @@ impl Need {
     }
 }
 
-/// The data that has been fetched from the servers for one request.
+/// The results that have been fetched from the servers so far in order to answer one DNS request.
 #[derive(Clone, Default)]
 pub struct Fetched {
-    /// The scope of each datacenter label, or `None` if there is no such datacenter.
+    /// Maps a label of a DNS name, such as `dc2` in `web.service.dc2.consul`, to the datacenter
+    /// that it selects. The value is `None` if there is no such datacenter.
     pub datacenters: SortedMap<String, Option<Scope>>,
     /// Each query with its result, which is `None` if the query failed.
     pub rows: Vec<(Scope, Query, Option<Body>)>,
-    /// The result of each prepared query, or `None` if running it failed. An unknown query is not
-    /// a failure: it has no instances.
+    /// The result of each prepared query, keyed by its datacenter and name. The value is `None` if
+    /// running the query failed. A query that does not exist yields a result without instances.
     pub executions: SortedMap<(Scope, String), Option<Arc<Execution>>>,
-    /// The datacenters that are missing from the rows of [`Scope::All`].
+    /// The datacenters that did not answer a query to all datacenters ([`Scope::All`]).
     pub unanswered: BTreeSet<String>,
 }
 

@@ -14,7 +14,8 @@ use crate::server_answers::Fetched;
 #[derive(Clone)]
 pub struct Source {
     pub memory: Arc<dyn Memory>,
-    /// The token with which `memory` is read.
+    /// The ACL identity whose permissions apply when the lookup reads the agent's in-memory catalog
+    /// data (`memory`).
     pub caller: tribune_state::Caller,
     /// The data that has been fetched from the servers for this request.
     pub fetched: Fetched,

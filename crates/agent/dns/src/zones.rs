@@ -14,13 +14,16 @@ use super::Source;
 use super::request::{Edns, Request};
 use crate::server_answers::{Need, Scope};
 
-/// A caller's node is looked up again after this time. Each lookup searches the whole catalog.
+/// How long the availability zone of a DNS client is cached, in seconds. Finding the zone is
+/// expensive, because it searches the whole catalog for a node with the client's address.
 const AGE_S_MAX: u32 = 60;
-/// The size of the cache of callers' zones, which is enough for 16,000 callers.
+/// The size of the cache that maps DNS clients to their availability zones. It is enough for 16,000
+/// clients.
 const CALLERS_BYTES_MAX: usize = 4 << 20;
 const CALLER_BYTES: usize = 256;
 
-/// The zone of each recent caller, if it has one, and the time of that lookup.
+/// Maps the IP address of each recent DNS client to its region and availability zone, if known.
+/// Each entry also holds the time at which it was read from the catalog.
 #[derive(Default)]
 pub struct CallerZones(Mutex<Cache<IpAddr, (Option<Locality>, u32), CALLERS_BYTES_MAX>>);
 
@@ -81,8 +84,9 @@ pub fn keep_nearest(
     if !source.config.dns.prefers_zone {
         return Ok(());
     }
-    // Failing instances are in the list only if a panic threshold was reached. The caller's zone
-    // may then really be down, so the answer is not restricted to it.
+    // `live` contains failing instances only if so many have failed that health checks are being
+    // ignored (the service's panic threshold). The client's whole availability zone may be down in
+    // that case, so keep the instances of all zones.
     let consumer = Consumer::Dns {
         only_passing: source.config.dns.only_passing,
     };

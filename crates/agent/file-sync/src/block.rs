@@ -19,8 +19,8 @@ use crate::owner::Owner;
 use crate::settings::SyncSettings;
 use crate::{commands, render_process, template};
 
-/// Even if no input changes, the files are compared again after this time, because somebody may
-/// have edited them or the template.
+/// How often the files on disk are compared with their wanted content, even if no key or service
+/// has changed. Somebody may have edited the files or the template.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
 
 pub struct Block {
@@ -39,7 +39,8 @@ struct DesiredFiles {
     files: Files,
 }
 
-/// An update that has been prepared, but not yet checked or applied.
+/// A change to the synced files that has been prepared. The user's check command has not run yet,
+/// and no file has been replaced.
 struct Staged {
     folder: Folder,
     /// The changes to apply, or `None` if the files are already up to date.
@@ -68,20 +69,21 @@ impl Block {
         self.updater.status()
     }
 
-    /// Returns the last error without any output that could reveal values, so that it can be
-    /// logged.
+    /// Returns the last error in a form that can be logged. It leaves out the output of a failed
+    /// command or template, which could reveal the values of KV keys.
     pub fn error_without_values(&self) -> String {
         match &self.last_error {
             UpdateError { cause, output, .. } if output.is_empty() => cause.clone(),
-            // A template without a prefix has no key values to reveal, and no report shows its
-            // error, so the log gets the details.
+            // A template that reads no KV prefix cannot reveal any key values. `tribune kv applied`
+            // does not show its errors either, so the log gets the details.
             error if self.settings.prefix.is_none() => error.to_string(),
             UpdateError { cause, .. } => format!("{cause}; `tribune kv applied` shows the details"),
         }
     }
 
-    /// Waits for the next change and applies it; `status` then shows the result. Returns true if
-    /// the error has changed, or if the update succeeded and the files have changed.
+    /// Waits until the watched keys or services change, and then updates the files. `status` shows
+    /// the result. Returns true if the error in the status has changed, or if the files were
+    /// changed successfully.
     pub fn update(&mut self) -> BoxFuture<'_, bool> {
         Box::pin(self.wait_and_apply())
     }
@@ -107,9 +109,10 @@ impl Block {
         error.is_empty() && *hash != before.hash
     }
 
-    /// Rolls back an interrupted update without waiting for a server, and then reloads the program,
-    /// which may have started with a mix of old and new files. Errors are ignored here, because the
-    /// first update repeats both steps and reports them.
+    /// Rolls back a file update that a crash has interrupted, without waiting for a server. Then
+    /// reloads the application that reads the files, since it may have started with a mix of old
+    /// and new files. Errors are ignored, because the regular update that follows repeats both
+    /// steps and reports their errors.
     async fn recover(&mut self) {
         let settings = self.settings.clone();
         let was_rolled_back = blocking(move || Ok(open(&settings)?.was_rolled_back)).await;
@@ -123,8 +126,9 @@ impl Block {
         self.last_error = error;
     }
 
-    /// Waits until all inputs have been read, and computes the files from them. An error comes with
-    /// the version of the keys to blame for it, or with `None` if it may be temporary.
+    /// Waits until the watched keys and services have been read, and computes the content of the
+    /// files from them. An error comes with the version of the KV keys for which it occurred, or
+    /// with `None` if a retry may succeed.
     async fn wanted(&mut self) -> Result<DesiredFiles, (Option<KeysVersion>, UpdateError)> {
         loop {
             if let Some(error) = self.inputs.error(&BTreeSet::new()) {
@@ -177,8 +181,9 @@ impl Block {
 
             let followed = self.inputs.followed_services();
             if !used.is_subset(&followed) {
-                // Keep following the old services too: once the template has the data of the new
-                // ones, it may ask for the old ones again.
+                // The template asked for services that are not watched yet, so add them and render
+                // again. Keep watching the previous services too, because the next rendering has
+                // more data and may ask for them again.
                 self.inputs.follow_services(&(&used | &followed));
                 continue;
             }
@@ -208,7 +213,8 @@ impl Block {
             let settings = self.settings.clone();
             let wanted = wanted.clone();
             let owes_reload = self.updater.owes_reload();
-            // For the staging step, `Ok` says whether any file has to change.
+            // `Step::Stage` (the last arm) prepares the new files, and yields `Ok(false)` if the
+            // files on disk are already up to date. The other steps yield `Ok(true)` on success.
             let result = match (current, staged.clone()) {
                 (Step::Check, Some(staged)) => commands::check(&settings, &staged.copy)
                     .await
@@ -303,7 +309,8 @@ impl Staged {
             return self.prepare(settings, wanted);
         }
         if !has_other_files {
-            // Only the ledger changes, which needs no check and no reload.
+            // Only the ledger (the hidden file that lists the synced keys) changes. Write it
+            // directly, without running the user's check and reload commands.
             return Ok(folder.apply(&changes)?);
         }
         if !settings.check.is_empty() {
@@ -324,8 +331,9 @@ impl Staged {
         Ok(true)
     }
 
-    /// Removes the update's temporary files. If a reload is still owed, the staging directory
-    /// stays, so that the next process knows about that reload.
+    /// Removes the temporary files of an update. `owes_reload` means that the application has yet
+    /// to reload the changed files. The staging directory is then kept as a marker, so that the
+    /// reload still happens if this process restarts.
     fn clean_up(&self, owes_reload: bool) {
         if owes_reload {
             self.folder.drop_copy()
@@ -347,7 +355,8 @@ fn open(settings: &SyncSettings) -> Result<Folder, UpdateError> {
     Ok(Folder::open(path, &tag(name), permissions)?)
 }
 
-/// Returns the directory that a block writes to and, if it has a template, the output file's name.
+/// Returns the directory that a `sync` configuration block writes to. If the block renders a
+/// template, also returns the name of the output file.
 fn split_destination(settings: &SyncSettings) -> (&Path, Option<&str>) {
     let Some(file) = &settings.file else {
         return (settings.destination(), None);
@@ -361,7 +370,8 @@ fn split_destination(settings: &SyncSettings) -> (&Path, Option<&str>) {
     )
 }
 
-/// Returns the suffix that keeps a template's hidden files apart from those of other blocks.
+/// Returns the suffix for the names of Tribune's hidden bookkeeping files. For a template, it
+/// contains the output file's `name`, so that several templates can write to the same directory.
 fn tag(name: Option<&str>) -> String {
     name.map(|name| format!("-{name}")).unwrap_or_default()
 }

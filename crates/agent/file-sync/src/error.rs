@@ -10,9 +10,10 @@ use crate::settings::SettingsError;
 #[derive(Debug, Default)]
 pub(crate) struct UpdateError {
     pub cause: String,
-    /// The output of a failed command, or the error message of a template.
+    /// The output of a failed command, or the error message of a template. It may contain the
+    /// values of KV keys.
     pub output: String,
-    /// True if the error may go away by itself, so this version of the keys is not to blame.
+    /// True if the error may go away on a retry, even if the KV keys stay the same.
     pub is_transient: bool,
 }
 

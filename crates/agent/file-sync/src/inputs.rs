@@ -26,13 +26,14 @@ pub type Fetch = Arc<dyn Fn(String) -> BoxFuture<'static, Result<Fetched, Error>
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 const PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/');
 
-/// The newest data of each followed prefix and service. One that has not been read yet is absent.
+/// Watches KV prefixes and services with blocking queries, and holds the newest data of each. A
+/// prefix or service has no entry until it has been read.
 pub struct Inputs {
     fetch: Fetch,
     streams: SelectAll<BoxStream<'static, (Source, Result<Data, ReadError>)>>,
     followed: HashMap<Source, AbortHandle>,
     errors: SortedMap<Source, ReadError>,
-    /// The keys under each followed prefix.
+    /// The keys under each watched KV prefix.
     pub keys: BTreeMap<String, Keys>,
     /// The response of the health API for each followed service.
     pub(crate) services: HashMap<String, Value>,
@@ -70,8 +71,9 @@ pub struct ReadError {
 }
 
 impl ReadError {
-    /// Returns the value for [`tribune_api::push::SyncStatus::failed`]: an empty version for a
-    /// refusal, and `None` for a temporary error.
+    /// Returns the value for [`tribune_api::push::SyncStatus::failed`], which says for which
+    /// version of the KV keys the sync failed. If the agent refused the read, this is the version
+    /// with index 0, which stands for every version. It is `None` for a temporary error.
     pub fn version(&self) -> Option<KeysVersion> {
         self.is_refusal.then(KeysVersion::default)
     }
@@ -84,7 +86,8 @@ enum Source {
 }
 
 impl Source {
-    /// Returns true for any prefix, and for a service that is in `services`.
+    /// Returns true if this source is needed to compute the files. A KV prefix always is, and a
+    /// service is if `services` contains it.
     fn is_needed(&self, services: &BTreeSet<String>) -> bool {
         match self {
             Source::Keys(_) => true,
@@ -146,7 +149,8 @@ impl Inputs {
         self.streams.push(changes.boxed());
     }
 
-    /// Returns true once every followed prefix and service has either been read or has failed.
+    /// Returns true once the first read of every watched KV prefix and service has finished, with
+    /// data or with an error.
     pub fn is_complete(&self) -> bool {
         self.followed.keys().all(|source| {
             self.errors.contains_key(source)
@@ -157,8 +161,9 @@ impl Inputs {
         })
     }
 
-    /// Returns the error of a prefix, or of one of `services`, whose last read failed. A refusal is
-    /// preferred over a temporary error.
+    /// Returns an error if the last read of any watched KV prefix, or of a service in `services`,
+    /// has failed. If there are several errors, a read that the agent refused takes priority over a
+    /// temporary failure.
     pub fn error(&self, services: &BTreeSet<String>) -> Option<&ReadError> {
         let errors = self
             .errors
@@ -236,7 +241,8 @@ impl Reader {
         }
     }
 
-    /// Reads the source once. Returns the query parameters that wait for a change, and the data.
+    /// Reads the KV prefix or the service once. Returns the URL parameters that make the next read
+    /// a blocking query, and the data.
     async fn read(&self) -> Result<(String, Data), ReadError> {
         let (what, path, name) = match &self.source {
             Source::Keys(prefix) => ("the keys of", "/v1/agent/kv/", prefix),
@@ -299,8 +305,9 @@ impl Reader {
             .into_iter()
             .filter(|pair| !pair.key.ends_with('/'))
             .filter_map(|pair| Some((pair.key.strip_prefix(prefix)?.to_owned(), pair.value.0)));
-        // The next read should also return if the keys come from another cluster. While the
-        // cluster is unknown, it waits only briefly, so that we learn the cluster soon.
+        // Pass the id of the cluster that supplied these keys, so that the next blocking query also
+        // ends if the agent is moved to a different cluster. If the id is not known yet, block for
+        // only a second, in order to learn it soon.
         let origin_params = match origin.as_ref().map(|origin| origin.cluster.as_str()) {
             None => String::new(),
             Some("") => "&wait=1s".to_owned(),

@@ -111,7 +111,8 @@ impl SyncSettings {
         Ok(())
     }
 
-    /// Returns the path that the block writes to: its directory, or its template's output file.
+    /// Returns the path that these settings sync to: the destination directory, or the template's
+    /// output file.
     pub fn destination(&self) -> &Path {
         self.folder
             .as_deref()

@@ -17,10 +17,11 @@ use tribune_client::io_text;
 use crate::undefined_names;
 
 const SOURCE_BYTES_MAX: u64 = 1 << 20;
-/// The limit for a template's output, which is twice the size of the largest KV push.
+/// The size limit for a template's output. It is twice as much as one bulk write of KV keys (a
+/// push) may contain.
 const OUTPUT_BYTES_MAX: usize = 32 << 20;
-/// The limit for a template's work, which takes about a second. Writing one line for each of 50,000
-/// instances uses a fifth of this.
+/// The maximum number of instructions that a template may execute. Executing that many takes about
+/// a second. Writing one line for each of 50,000 instances uses a fifth of the limit.
 const INSTRUCTIONS_MAX: u64 = 10_000_000;
 /// The most services that one template may use. Each needs a connection to the agent, which accepts
 /// 200 from one address.
@@ -36,8 +37,8 @@ pub(crate) struct Job {
     pub services: HashMap<String, Json>,
 }
 
-/// A template's output, and the services that it asked for. The output is valid only if the job
-/// contained the data of all those services.
+/// A template's output, and the names of the services that the template asked for. The output is
+/// valid only if `Job::services` contained the data of all those services.
 pub(crate) type Rendered = (Result<Bytes, String>, BTreeSet<String>);
 
 pub(crate) fn render(job: Job) -> Rendered {

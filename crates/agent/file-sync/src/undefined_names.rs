@@ -14,19 +14,24 @@ use minijinja::{
 /// The deepest nesting that is checked, which is far more than the 128 levels `fromjson` accepts.
 const NESTING_MAX: usize = 1000;
 
-/// How deeply the arguments of a filter or test are checked for undefined values.
+/// How deeply the arguments of a Jinja filter or test (such as `sort` or `is even`) are searched
+/// for undefined values.
 #[derive(Clone, Copy)]
 enum Depth {
-    /// Only the arguments themselves are checked. Items are passed on, and checked where used.
+    /// Only the arguments themselves must be defined. An undefined item inside a list or map passes
+    /// through the filter, and causes an error where it is used.
     Arguments,
-    /// The items of lists and maps are checked too, because the filter compares or writes them.
+    /// The items inside list and map arguments must be defined too. This is for filters that
+    /// compare the items or turn them into text, such as `tojson`.
     Items,
-    /// The filter writes each item, or an attribute of it, so every item must have the attribute.
+    /// Every item of the list must be defined, and must have the attribute if one is named. This is
+    /// for `join`, which puts all those values into its output.
     EachItem(Attribute),
     /// The filter sorts or sums items by an attribute, which at least one item must have.
     AnyItem(Attribute),
-    /// The filter selects by an attribute that all items may lack. Service instances are the
-    /// exception: their fields are fixed, so a missing one must be a typo.
+    /// The filter names an attribute that no item needs to have, as in `selectattr`. The attribute
+    /// is still required if the items are service instances: their fields are fixed, so an unknown
+    /// name must be a typo.
     Optional(Attribute),
 }
 
@@ -60,14 +65,16 @@ const TESTS: [(&str, Depth); 2] = [
     ),
 ];
 
-/// Replaces the built-in filters and tests with ones that check their arguments first.
+/// Wraps minijinja's built-in filters and tests, so that they fail if an argument is undefined.
 pub(crate) fn refuse(environment: &mut Environment<'static>) {
     environment.set_undefined_behavior(UndefinedBehavior::Strict);
     environment.set_formatter(|out, state, value| {
         require_items(state, value)?;
         escape_formatter(out, state, value)
     });
-    // Some built-in filters have no public function, so a copy of the environment runs them.
+    // Each wrapper must call the built-in filter that it replaces, but minijinja does not export
+    // all of those as functions. So keep a copy of the environment that still has the originals,
+    // and call them by name there.
     let built_in = Arc::new(environment.clone());
     for (name, depth) in names(&FILTERS) {
         let built_in = built_in.clone();
@@ -133,7 +140,8 @@ fn names(table: &[(&'static str, Depth)]) -> impl Iterator<Item = (&'static str,
         .flat_map(|&(names, depth)| names.split(' ').map(move |name| (name, depth)))
 }
 
-/// Runs `work` in another environment, and charges the fuel that it uses to the template's `state`.
+/// Runs `work` in `environment` with a fresh state. The fuel that it uses (minijinja's count of
+/// instructions) is charged to the template's `state`, so that the template's limit still applies.
 fn run_in<T>(
     environment: &Environment<'static>,
     state: &State,
@@ -210,7 +218,8 @@ fn attribute_paths(
     }
 }
 
-/// Requires at least one item to have the first name of each path, such as `meta` in `meta.zone`.
+/// Fails if none of `items` has an attribute that `paths` names. `paths` is a comma-separated list
+/// of attribute paths, and only the first part of each is checked, such as `meta` in `meta.zone`.
 fn require_in_any<I: Iterator<Item = Value>>(
     state: &State,
     items: impl Fn() -> I,

@@ -45,10 +45,12 @@ pub trait AgentApi: Send + Sync {
         params: Vec<(&'static str, String)>,
     ) -> BoxFuture<'_, Result<Parts, Error>>;
 
-    /// Returns a channel that signals a change of tokens, after which open requests are outdated.
+    /// Returns a channel that signals when the agent's ACL tokens change. Requests in progress
+    /// still use the old token, and should then be restarted.
     fn tokens(&self) -> watch::Receiver<AgentTokens>;
 
-    /// Returns the cluster in which balancers share the certificates that they order.
+    /// Returns a handle to the Tribune cluster, through which load balancers share the TLS
+    /// certificates that they obtain by ACME.
     fn cluster(&self) -> tribune_acme::Cluster;
 }
 
@@ -115,7 +117,8 @@ impl Denial {
         let Error::Status { status: 403, body } = error else {
             return None;
         };
-        // The feed's error mentions `block_endpoints` if a route with the same data is blocked.
+        // Blocking an endpoint also blocks reading the same data from the change stream `/v1/feed`.
+        // That error has a different text, which names the setting `block_endpoints`.
         let is_blocked = body.contains(ENDPOINT_BLOCKED) || body.contains("block_endpoints");
         Some(if is_blocked {
             Denial::BlockedEndpoint

@@ -17,7 +17,8 @@ use crate::mesh_instances;
 
 type Identities = watch::Receiver<Option<Arc<Identity>>>;
 
-/// Starts a task for each backend that the edge asks for, until it is unused. Never returns.
+/// Starts a task for each backend service whose instances the proxy (`edge`) needs. Each task
+/// watches the instances until the proxy stops using that backend. Never returns.
 pub(crate) async fn follow_all(edge: Edge, api: Arc<dyn AgentApi>, identities: Identities) {
     let mut followers = JoinSet::new();
     loop {
@@ -38,7 +39,8 @@ pub(crate) async fn follow_all(edge: Edge, api: Arc<dyn AgentApi>, identities: I
 async fn follow(catalog_watch: &CatalogWatch, api: &dyn AgentApi, identities: Identities) {
     let source = catalog_watch.source();
     if source.is_mesh {
-        // Without a certificate the handshake would fail, and a healthy instance would be ejected.
+        // Wait until the load balancer has its own mesh certificate. Without it, the TLS handshakes
+        // with the backend would fail, and healthy instances would be ejected.
         wait_for_certificate(identities).await;
         mesh_instances::follow(source, api, catalog_watch).await;
     } else {

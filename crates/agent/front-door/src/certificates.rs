@@ -17,9 +17,11 @@ use tribune_routes::settings::Settings;
 
 use crate::tags::Progress;
 
-/// How long stopping waits for the cluster. After that, the balancer's sessions are left to expire.
+/// How long a stopping load balancer waits for the cluster to release its locks. After that, the
+/// sessions that hold the locks are left to expire.
 const STOP_TIME_MAX: Duration = Duration::from_secs(2);
-/// The pause between two scans of the hosts. Each scan reads all hosts, so changes are batched.
+/// The pause between two scans for host names that need a certificate. Each scan reads the hosts of
+/// all routes, so the pause lets one scan cover many changes.
 const NAMES_PAUSE: Duration = Duration::from_millis(200);
 
 /// The tasks that order certificates and report problems. They run until this value is dropped.
@@ -36,7 +38,8 @@ pub struct CertificateWork {
 pub(crate) struct SharedAcme(Arc<Mutex<Option<Acme>>>);
 
 impl CertificateWork {
-    /// Starts the tasks, and puts a new ACME client into `acme` in place of the previous one.
+    /// Starts the background tasks that order certificates by ACME and report expiring certificate
+    /// files. The new ACME client replaces the previous one in `acme`.
     pub(crate) fn start(
         settings: &Settings,
         edge: &Edge,

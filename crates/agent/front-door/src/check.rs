@@ -53,8 +53,8 @@ pub fn files(config: &FrontDoorConfig) -> Vec<&Path> {
         .collect()
 }
 
-/// Checks that the files of a front door can be loaded. The access log is skipped, because this
-/// check must not write anything.
+/// Checks that the files named in a load balancer's configuration can be loaded. The access log is
+/// skipped, because this check must not write anything.
 ///
 /// # Errors
 /// If a file cannot be used.

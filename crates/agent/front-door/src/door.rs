@@ -25,8 +25,9 @@ use crate::proxy::start_proxy;
 use crate::tags::{CatalogScope, Progress};
 use crate::{backends, check, tags};
 
-/// A running front door. It serves until it is dropped. Dropping blocks until the open requests
-/// have completed, which may take a long time.
+/// A running load balancer that takes its routes from its settings and from service tags. It serves
+/// until it is dropped. Dropping blocks until the open requests have completed, which may take a
+/// long time.
 pub struct FrontDoor {
     ports: Vec<Port>,
     /// The proxies of listeners that a reload has removed or changed, which still finish requests.
@@ -51,14 +52,16 @@ struct Port {
 /// Where a balancer runs, as far as that is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Location {
-    /// The balancer's node, with its region and zone.
+    /// The node on which the load balancer runs, with its region and zone. It is stored in the type
+    /// that also describes a backend's instances.
     pub instance: Instance,
     pub datacenter: String,
     /// The agent's data directory. `None` for `tribune lb` and for a development agent.
     pub data_dir: Option<PathBuf>,
 }
 
-/// The settings of a front door with all their files loaded, ready to be applied.
+/// The settings of a load balancer, with all the files that they name already loaded. They are
+/// ready to be applied at a start or a reload.
 pub struct Ready {
     scope: CatalogScope,
     config: Config,
@@ -70,8 +73,8 @@ pub struct Ready {
 struct OpenChallenges(Arc<Store>);
 
 impl Ready {
-    /// Loads the files of a configuration. On a reload, `earlier` is the running front door, whose
-    /// mesh identity is reused if its service name is unchanged.
+    /// Loads the files that a load balancer's configuration names. On a reload, `earlier` is the
+    /// running load balancer. Its mesh certificate is reused if its service name has not changed.
     ///
     /// # Errors
     /// If a file cannot be used.
@@ -124,10 +127,12 @@ impl Ready {
 }
 
 impl FrontDoor {
-    /// Starts a front door. `sockets` must contain one socket for each listener, in the same order.
+    /// Starts the load balancer. `sockets` must contain one socket for each configured listener, in
+    /// the same order.
     ///
     /// # Errors
-    /// If a thread cannot be started, or a file has changed since it was read.
+    /// If a thread cannot be started, or if a file named in the settings has changed since
+    /// `Ready::new` read it.
     pub fn start(
         ready: Ready,
         api: Arc<dyn AgentApi>,
@@ -164,8 +169,8 @@ impl FrontDoor {
             certificate_work: CertificateWork::default(),
             followers,
         };
-        // Start the certificate work first, so that even the first TLS handshake waits for a
-        // certificate that is being ordered.
+        // Start the ACME client before accepting connections, so that even the first TLS handshake
+        // waits for a certificate that is being ordered.
         door.start_certificate_work()?;
         door.serve(sockets)?;
         Ok(door)
@@ -174,7 +179,8 @@ impl FrontDoor {
     /// Applies new settings, which take effect from the next request on.
     ///
     /// # Errors
-    /// As for [`FrontDoor::start`]. The settings that did not fail are applied all the same.
+    /// As for [`FrontDoor::start`]. If one part fails, such as a listener, the rest of the new
+    /// settings still takes effect.
     pub fn change(&mut self, ready: Ready, sockets: &[TcpListener]) -> Result<(), Failure> {
         let old = self.scope.borrow().settings.clone();
         let new = ready.scope.settings.clone();
@@ -185,7 +191,8 @@ impl FrontDoor {
             *scope = ready.scope;
             is_new
         });
-        // Restart the certificate work only if necessary, since that interrupts a running order.
+        // Restart the tasks that manage TLS certificates only if necessary, because a restart
+        // interrupts any ACME order in progress.
         let is_same = old.tls == new.tls
             && old.listeners == new.listeners
             && self.acme.is_current(new.tls.acme.is_some());
@@ -197,8 +204,8 @@ impl FrontDoor {
         self.serve(sockets).and(started)
     }
 
-    /// Runs a task with the front door's certificate store, until the front door stops. Reloads do
-    /// not affect the task.
+    /// Spawns the task that `watch` returns, giving it the load balancer's certificate store. The
+    /// task runs until the load balancer stops, and is not affected by reloads.
     pub fn watch_certificates<F: Future<Output = ()> + Send + 'static>(
         &mut self,
         watch: impl FnOnce(Arc<CertificateStore>) -> F,
@@ -212,8 +219,9 @@ impl FrontDoor {
         std::mem::take(&mut self.replaced)
     }
 
-    /// Takes the certificate tasks out of the front door. Call this before dropping the front door
-    /// on a thread that has no async runtime.
+    /// Removes and returns the background tasks that manage certificates. They need an async
+    /// runtime to release their locks in the cluster, so call this before dropping `self` on a
+    /// thread that has no runtime.
     pub fn take_certificate_work(&mut self) -> CertificateWork {
         std::mem::take(&mut self.certificate_work)
     }
@@ -244,8 +252,9 @@ impl FrontDoor {
         }
     }
 
-    /// Gives each configured listener a proxy. A listener that has changed gets a new proxy, since
-    /// its open connections were accepted under its old name and protocol.
+    /// Makes sure that a `Proxy` accepts connections for each configured listener. An unchanged
+    /// listener keeps its `Proxy`. A changed one gets a new `Proxy`, because the old one's open
+    /// connections were accepted under the old listener name and protocol.
     fn serve(&mut self, sockets: &[TcpListener]) -> Result<(), Failure> {
         let settings = self.scope.borrow().settings.clone();
         let mut challenges: Option<Arc<dyn Challenges>> = None;
@@ -301,7 +310,8 @@ impl FrontDoor {
 
 impl Drop for FrontDoor {
     /// Drains all listeners in parallel, so that they share one `drain_timeout`. The tasks that
-    /// follow the catalog stop afterwards, since the last requests still need their instances.
+    /// watch the catalog stop only afterwards, because the last requests still need current lists
+    /// of backend instances.
     fn drop(&mut self) {
         let proxies = self
             .ports

@@ -21,7 +21,8 @@ pub struct FakeAgent {
 }
 
 impl FakeAgent {
-    /// Creates an agent that answers requests with `fetch`, and has no feed.
+    /// Creates a fake agent that answers ordinary requests with `fetch`. Requests for the change
+    /// stream (`/v1/feed`) get status 404.
     pub fn reading<F>(fetch: impl Fn(String) -> F + Send + Sync + 'static) -> FakeAgent
     where
         F: Future<Output = Result<Fetched, Error>> + Send + 'static,
@@ -33,7 +34,8 @@ impl FakeAgent {
         }
     }
 
-    /// Creates an agent that has only a feed, which sends the result of `events` and stays open.
+    /// Creates a fake agent that serves only the change stream (`/v1/feed`). The stream sends the
+    /// text that `events` returns, and then stays open. All other requests get status 404.
     pub fn streaming(
         events: impl Fn(&[(&'static str, String)]) -> Result<String, Error> + Send + Sync + 'static,
     ) -> FakeAgent {

@@ -15,8 +15,9 @@ use crate::catalog::CatalogError;
 use crate::identity::Identity;
 use crate::tags::Progress;
 
-/// Each text in a report is truncated to this length. Servers skip a report that is too long, so
-/// one long tag could otherwise hide all other problems.
+/// The maximum length of each message in the problem report that a load balancer sends to the
+/// cluster. Servers skip a report that is too long, so a message that quotes a very long service
+/// tag could otherwise hide all other problems.
 const TEXT_BYTES_MAX: usize = 400;
 
 #[derive(Clone)]
@@ -26,7 +27,7 @@ pub(crate) struct HealthInspector {
     pub identity: watch::Receiver<Option<Arc<Identity>>>,
 }
 
-/// The current problems of a front door. The fields mean the same as in [`RoutingReport`].
+/// The current problems of a load balancer. The fields mean the same as in [`RoutingReport`].
 #[derive(Default)]
 pub(crate) struct Problems {
     pub failures: Vec<String>,
@@ -80,8 +81,9 @@ impl HealthInspector {
         found
     }
 
-    /// Starts reporting problems to the cluster. Problems are reported only once two rounds in a
-    /// row have found some, because every start briefly has problems.
+    /// Starts a task that checks the load balancer every few seconds, and reports its problems to
+    /// the cluster. Problems are reported only if two checks in a row find some, because a load
+    /// balancer always has problems briefly after it starts.
     pub fn start_reporter(self, cluster: Cluster) -> Reporter {
         let mut had_problems = false;
         Reporter::of_routing(cluster, move || {
@@ -98,7 +100,8 @@ impl HealthInspector {
         })
     }
 
-    /// Describes the configured backends whose instances are hidden or have not been read yet.
+    /// Returns messages about the configured backends whose instances are unknown. Either the load
+    /// balancer's ACL token may not read the instances, or they have not been read yet.
     fn unread_services(&self, lacks_identity: bool) -> Vec<String> {
         let table = self.edge.table();
         let mut hidden = BTreeSet::new();
@@ -135,12 +138,13 @@ fn describe_services(start: &str, services: BTreeSet<&str>) -> Option<String> {
     Some(cut(&format!("{start} {names}")))
 }
 
-/// Builds the report for the cluster, or returns `None` if there is nothing to report.
+/// Builds the report of this load balancer's routing problems, which `tribune status` shows.
+/// Returns `None` if there are no problems.
 fn report(edge: &Edge, Problems { failures, delays }: Problems) -> Option<RoutingReport> {
     let table = edge.table();
     let left_out = edge.left_out_instances();
-    // Truncate the warning and its list of instances separately, so that a long warning does not
-    // push the instances out.
+    // Each message consists of a warning and the names of the service instances that it affects.
+    // Truncate the two parts separately, so that the names still appear after a long warning.
     let describe = |warning: &Warning| cut(&warning.to_string()) + &cut(&left_out.suffix(warning));
     let mut refused_tags = BTreeMap::new();
     for warning in refusals(&table) {

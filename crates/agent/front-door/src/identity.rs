@@ -72,8 +72,8 @@ impl Identity {
         })
     }
 
-    /// Returns the message for clients while the certificate or the roots are missing, so that no
-    /// call into the mesh can work.
+    /// Returns the error message for clients if the load balancer lacks its mesh certificate or the
+    /// CA roots. It cannot call services in the mesh until it has both.
     pub fn refusal(&self) -> Option<&'static str> {
         let mut states = self.states.iter().map(watch::Sender::borrow);
         states.find(|state| !state.has_answer).map(|state| match state.denial {

@@ -19,16 +19,17 @@ const PAUSE_AFTER_BAD_ANSWER: Duration = Duration::from_secs(1);
 
 /// Receives the instances of a service, as the `health/service` endpoint returns them.
 pub trait InstanceSink: Sync {
-    /// Returns the nodes that have disappeared from `rows`. The caller looks them up before
-    /// [`InstanceSink::set_rows`], to learn whether they have left the cluster.
+    /// Returns the nodes that had an instance before, but are absent from the new `rows`. The
+    /// caller looks them up in the catalog before calling [`InstanceSink::set_rows`], to learn
+    /// whether they have left the cluster.
     fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String>;
 
     /// Replaces the instances. `left` contains the nodes that have left the cluster. Returns false
     /// if the sink needs no more updates.
     fn set_rows(&self, rows: Vec<CheckServiceNode>, left: &BTreeSet<String>) -> bool;
 
-    /// Removes the instances, because the agent does not let the balancer read any of them. Returns
-    /// false if the sink needs no more updates.
+    /// Makes the load balancer forget all instances of the service, because its ACL token may not
+    /// read any of them. Returns false if the load balancer needs no more updates for this service.
     fn hide(&self) -> bool;
 }
 
@@ -112,8 +113,9 @@ pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink
             Err(error) => {
                 let denial = Denial::of(&error);
                 follower.report(denial.map_or(Problem::Unavailable, Problem::Denied), &error);
-                // Make the runner return the next answer even if it is unchanged, so that it clears
-                // the problem. The runner still pauses before it asks again.
+                // The blocking query normally skips an unchanged answer. Make it deliver the next
+                // answer regardless, because only an answer clears `follower.problem`. It still
+                // pauses before it retries.
                 runner.forget_answer();
                 if denial.is_some() {
                     let is_needed = sink.hide();
@@ -130,8 +132,9 @@ pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink
 }
 
 impl Follower<'_> {
-    /// Passes an answer to the sink, and returns how long to pause before the next one, so that a
-    /// large, busy service leaves CPU time for requests. Returns `None` if the sink is finished.
+    /// Decodes a response that lists the service's instances, and passes them to the load balancer
+    /// (`self.sink`). Returns how long to pause before the next read, so that a large, busy service
+    /// leaves CPU time for requests. Returns `None` if the load balancer needs no more updates.
     async fn apply(&mut self, answer: Fetched) -> Option<Duration> {
         let began = Instant::now();
         let rows = match Instances::decode(&answer.body) {
@@ -165,8 +168,11 @@ impl Follower<'_> {
         is_needed.then(|| Instances::pause_after(decode_time + began.elapsed()))
     }
 
-    /// Returns those of `nodes` that have left the cluster. A failed lookup counts as having left,
-    /// since the agent may be shutting down, and its own node may be one of `nodes`.
+    /// Looks up `nodes` in the catalog, and returns those that have left the cluster.
+    ///
+    /// A node also counts as having left if its lookup fails. When the agent that we query shuts
+    /// down, its own node leaves the cluster, and the agent cannot answer the lookup that would
+    /// confirm it.
     async fn left_nodes(&self, nodes: BTreeSet<String>) -> BTreeSet<String> {
         let mut left = BTreeSet::new();
         for node in nodes {

@@ -13,9 +13,11 @@ use tribune_mesh_control_core::service_health::join_instances;
 use crate::agent_api::AgentApi;
 use crate::instances::{self, InstanceSink, Source};
 
-/// Passes each change of a mesh backend to `sink`, until the sink needs no more updates.
+/// Watches a backend that is reached through the service mesh, and passes its list of sidecars to
+/// `sink` whenever the list changes. Returns when `sink` needs no more updates.
 pub(crate) async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink) {
-    // Tags and filters select sidecars, and need not match the instances behind them.
+    // Query the service's own instances without the backend's tags and filter. Those are meant to
+    // select sidecars, and could exclude the instance behind a selected sidecar.
     let service_source = Source {
         service: source.service.clone(),
         datacenter: source.datacenter.clone(),
@@ -54,15 +56,18 @@ struct EndpointSink<'a>(&'a Backend<'a>);
 struct ServiceSink<'a>(&'a Backend<'a>);
 
 impl Backend<'_> {
-    /// Applies a change and passes the result on. Returns false if the sink needs no more updates.
+    /// Applies `change` to the stored sidecars and instances. Then passes the sidecars, combined
+    /// with the health of their instances, to the load balancer. Returns false if the load balancer
+    /// needs no more updates.
     fn update(&self, change: impl FnOnce(&mut Rows)) -> bool {
         let mut rows = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut rows);
         let Some(mut endpoints) = rows.endpoints.clone() else {
             return true;
         };
-        // An empty list may just mean that the instances are unknown. Joining it would mark every
-        // sidecar as a last resort, which gains nothing because a balancer has no failover.
+        // An empty list may just mean that the instances are unknown, so ignore it. Otherwise
+        // `join_instances` would mark every sidecar as usable only if no other is available. That
+        // would gain nothing, because the load balancer has no other target to fail over to.
         if !rows.instances.is_empty() {
             join_instances(&mut endpoints, &rows.instances);
         }

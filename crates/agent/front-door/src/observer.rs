@@ -17,8 +17,8 @@ use tribune_routes::table::Table;
 use crate::certificates::SharedAcme;
 use crate::health::{HealthInspector, Problems};
 
-/// A read-only view of a front door. The listeners are those at the time the observer was created,
-/// and everything else is live.
+/// A read-only handle for inspecting a running load balancer. Its list of listeners is fixed when
+/// it is created, but everything else reflects the current state.
 #[derive(Clone)]
 pub struct Observer {
     pub(crate) edge: Edge,
@@ -29,7 +29,8 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Returns the front door's services and instances, listed under its first listener's address.
+    /// Returns the load balancer's backend services and their instances. All of them are listed
+    /// under the address of its first listener.
     pub fn status(&self) -> Vec<BalancedService> {
         self.listeners
             .first()
@@ -48,7 +49,7 @@ impl Observer {
             .map(move |(_, address)| row(address.to_string()))
     }
 
-    /// Returns the front door's health, along with the address of its first listener.
+    /// Returns the address of the load balancer's first listener, and the load balancer's health.
     pub fn health(&self) -> Option<(SocketAddr, Health)> {
         self.listeners
             .first()
@@ -97,8 +98,9 @@ impl Observer {
         }
     }
 
-    /// Removes trusted proxies from an `X-Forwarded-For` value. Allow lists skip such proxies, but
-    /// the route table, which explains a request, does not know which ones are trusted.
+    /// Removes the addresses of trusted proxies from an `X-Forwarded-For` value. For real requests,
+    /// IP allow lists skip those addresses. `explain::explain`, which simulates a request, does not
+    /// know which proxies are trusted, so they must be removed beforehand.
     fn without_trusted_hops(&self, forwarded_for: &str) -> String {
         let untrusted: Vec<String> = forwarded_addresses(forwarded_for.as_bytes())
             .filter(|hop| !self.edge.trusts(*hop))
@@ -107,7 +109,7 @@ impl Observer {
         untrusted.join(", ")
     }
 
-    /// Explains what the front door would do with a request, for `tribune why url`.
+    /// Explains what the load balancer would do with a request, for `tribune why url`.
     ///
     /// # Errors
     /// If the URL is not valid, or no listener matches it.
@@ -176,8 +178,8 @@ impl Observer {
         })
     }
 
-    /// Adds the longest-lived certificate for the host `name`, and notes if it is missing or
-    /// expired.
+    /// Stores the certificate for the host `name` in `report`, choosing the one that expires last.
+    /// If there is no valid certificate, records that as a problem in `report`.
     fn add_certificate(&self, report: &mut UrlReport, name: &str) {
         let covering = self
             .certificates()

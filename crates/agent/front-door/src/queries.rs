@@ -16,23 +16,26 @@ use crate::agent_api::AgentApi;
 /// The most services that get a blocking query, each of which holds a connection. By default an
 /// agent accepts 200 from one address, and other programs on the balancer's machine need some too.
 const BLOCKING_SERVICES_MAX: usize = 128;
-/// The most concurrent requests of all services that have no blocking query.
+/// The maximum number of polling requests in progress at once, across all services. Services are
+/// polled if they exceed `BLOCKING_SERVICES_MAX`.
 const POLLS_AT_ONCE_MAX: usize = 8;
 /// The limit on the rate of polls, which bounds the load on the agent and the servers.
 const POLLS_PER_SECOND_MAX: u32 = 100;
 /// The shortest time between two polls of one service.
 const POLL_PAUSE: Duration = Duration::from_secs(1);
 
-/// The limits on queries to a remote agent, shared by all balancers of a process.
+/// Limits the number and rate of queries to an agent that runs in another process. All load
+/// balancers in this process share these limits.
 pub struct QueryLimit {
     blocking: Semaphore,
     polls: Semaphore,
-    /// When the next service may poll. Turns are fixed in advance, so delays do not add up.
+    /// The earliest time for the next poll of the agent, by any service. Each poll reserves its
+    /// time in advance and then sleeps, so one late wake-up does not delay the polls after it.
     next_turn: Mutex<Instant>,
     warning: Once,
 }
 
-/// Sends the requests for one service.
+/// Queries the agent for the instances of one service, within the limits of `QueryLimit`.
 pub(crate) struct Queries<'a> {
     api: &'a dyn AgentApi,
     /// The path and query that read the instances at once, without waiting for a change.
@@ -54,8 +57,9 @@ impl Default for QueryLimit {
 impl QueryLimit {
     async fn wait_for_turn(&self) {
         sleep(POLL_PAUSE).await;
-        // Check for the warning only after the pause: during a reload, a service can briefly have
-        // two followers, and so use two permits.
+        // Sleep before deciding whether to warn that the blocking queries are used up. During a
+        // reload, an old and a new task can briefly watch the same service and hold one blocking
+        // query each, which would cause a false warning.
         if self.blocking.available_permits() == 0 {
             self.warning.call_once(|| {
                 tracing::warn!(
@@ -83,8 +87,9 @@ impl<'a> Queries<'a> {
         }
     }
 
-    /// Reads the instances. If `target` is a blocking query but this service has no permit for one,
-    /// this waits for its turn and polls instead.
+    /// Reads the service's instances with the request `target`. Only a limited number of services
+    /// may use blocking queries. If `target` is a blocking query and this service may not use one,
+    /// this pauses and then sends a non-blocking request instead.
     pub async fn instances(&self, target: String) -> Result<Fetched, Error> {
         let Some(limit) = self.limit() else {
             return self.api.fetch(target).await;
@@ -104,8 +109,9 @@ impl<'a> Queries<'a> {
         self.api.fetch(target).await
     }
 
-    /// Returns the limit that this service's requests must obey, or `None` if the service may hold
-    /// a connection of its own. Takes a permit for blocking queries if one is free.
+    /// Tries to reserve one of the limited blocking queries for this service. Returns `None` if the
+    /// service has one, or if the agent needs no limits. Otherwise the service must poll, and this
+    /// returns the limits for polling.
     fn limit(&self) -> Option<&'a QueryLimit> {
         let limit = self.api.query_limit()?;
         if self.blocking.get().is_some() {

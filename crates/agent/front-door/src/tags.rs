@@ -21,11 +21,13 @@ use crate::catalog::{CatalogError, CatalogEvent, Reader};
 const QUEUED_EVENTS_MAX: usize = 256;
 /// The longest that this task works before it yields to other tasks.
 const TURN_TIME_MAX: Duration = Duration::from_millis(2);
-/// After a slow batch, the task sleeps for as long as the batch took, up to this time. That way, a
-/// catalog that changes constantly leaves CPU time for requests.
+/// The longest pause after applying a batch of catalog updates. A slow batch is followed by a pause
+/// of the same length, up to this limit. That way, a catalog that changes constantly leaves CPU
+/// time for requests.
 const REST_MAX: Duration = Duration::from_millis(50);
 
-/// Selects the datacenter whose catalog a front door reads, and the tags that declare routes.
+/// Selects the datacenter whose catalog the load balancer reads, and the service tags that declare
+/// routes.
 #[derive(Clone)]
 pub(crate) struct CatalogScope {
     pub settings: Arc<Settings>,
@@ -44,10 +46,12 @@ struct Follower {
     edge: Edge,
     progress: Arc<Progress>,
     mirror: Mirror,
-    /// For each service with instances on nodes whose agents have left, the time at which the edge
-    /// must be given that service again.
+    /// When a service's last instances vanish because their agents have left, the proxy keeps its
+    /// routes for a while, in case the agents are only restarting. This maps each of those services
+    /// to the time at which to call `Edge::set_service` again, so that the routes can expire.
     away_until: HashMap<String, Instant>,
-    /// True while the edge has no instances, because the agent refuses to show them.
+    /// True while the agent refuses to show the catalog, and the proxy has therefore been told to
+    /// forget all instances.
     is_hidden: bool,
 }
 
@@ -60,8 +64,8 @@ impl CatalogScope {
     }
 }
 
-/// Follows the catalog and updates the edge, starting over whenever `scopes` changes. Returns
-/// only if the sender of `scopes` is dropped.
+/// Watches the catalog, and passes the services that have routing tags to the proxy (`edge`).
+/// Starts over whenever `scopes` changes. Returns only if the sender of `scopes` is dropped.
 pub(crate) async fn follow(
     edge: Edge,
     api: Arc<dyn AgentApi>,
@@ -95,7 +99,10 @@ pub(crate) async fn follow(
             reader.spawn(boxed(catalog.run()));
         } else {
             follower.progress.problem.send_replace(None);
-            // An empty snapshot removes all routes from tags, without any node counting as left.
+            // Routing by service tags is off, so apply an empty catalog to remove any routes that
+            // tags have declared. `ResetCause::Permissions` makes them go at once. Otherwise the
+            // missing nodes would count as having left, and their routes would be kept in case they
+            // restart.
             let empty_snapshot = Update {
                 reset: Some(ResetCause::Permissions),
                 ..Update::default()
@@ -144,7 +151,8 @@ impl Follower {
             }
         }
         if self.is_hidden && has_snapshot {
-            // The agent shows the instances again, so the edge needs all services, changed or not.
+            // The proxy forgot all instances when the agent refused to show the catalog. The read
+            // is allowed again, so pass every service to the proxy, even the unchanged ones.
             for name in self.mirror.names() {
                 changed.entry(name.clone()).or_default();
             }
@@ -162,8 +170,8 @@ impl Follower {
         }
     }
 
-    /// Passes the changed services to the edge. Removed services come last, so that a route that
-    /// moves from one service to another is never missing.
+    /// Passes the changed services to the proxy, which updates its routes. Removed services come
+    /// last, so that a route that moves from one service to another is never missing.
     async fn publish(&mut self, changed: Changed) {
         let (present, gone): (Vec<_>, Vec<_>) = changed
             .into_iter()

@@ -35,7 +35,8 @@ const HEADER_BYTES_MAX: usize = 256;
 /// The size limit for the arguments of a call. A Raft log entry is at most 1 MiB, but in
 /// MessagePack the field names may take more space than the values.
 const ARGUMENTS_BYTES_MAX: usize = 4 << 20;
-/// The time in which an agent must read a reply, plus the time for its bytes at the minimum speed.
+/// How long an agent may take to read a reply. A long reply gets one extra second for every
+/// `SPEED_BYTES_MIN` bytes.
 const REPLY_TIME_MAX: Duration = Duration::from_secs(60);
 /// A reply is written to its stream in pieces of at most this size.
 const FRAME_BYTES_MAX: usize = 16 << 10;
@@ -55,11 +56,11 @@ pub(super) struct Connection {
     pub peer: Arc<Peer>,
     /// Tracks the calls that have not been answered yet.
     pub calls: TaskTracker,
-    /// One permit for each byte that the streams may still queue for the socket. This is `None` for
-    /// a connection that does not use yamux.
+    /// Limits the bytes that wait to be written to the socket: a stream takes one permit for each
+    /// byte that it queues. This is `None` for a connection that does not use yamux.
     pub send_credit: Option<Arc<Semaphore>>,
-    /// Set by the first call that succeeds. It keeps the agent in `operator/consul-agents` until
-    /// the connection is dropped.
+    /// Set by the first call that succeeds. While this guard lives, the HTTP endpoint
+    /// `operator/consul-agents` lists the agent as one that this server serves.
     served: OnceLock<ServedConnection>,
 }
 
@@ -79,7 +80,8 @@ impl Connection {
     }
 
     fn note_success(&self) {
-        // A connection that only fetches a certificate does not show that other calls work.
+        // Operators use the list of served agents to see which agents work with this server. A
+        // connection that only fetches a certificate is no proof of that, so it is not recorded.
         if self.peer.purpose == Purpose::Certificate {
             return;
         }
@@ -193,8 +195,8 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
     }
 }
 
-/// Logs a finished call. If the call failed before the server could read and count it, also counts
-/// it as unreadable and logs a warning.
+/// Logs a finished call. If its method was unknown, or its arguments were malformed or too large,
+/// this also logs a warning and counts an unreadable request in the metrics.
 fn report(connection: &Connection, method: &str, error: Option<&RpcError>, started: Instant) {
     let Connection { port, peer, .. } = connection;
     let from = peer.address;
@@ -289,8 +291,9 @@ async fn send(
     }
 }
 
-/// Queues bytes on a stream once the connection has enough send credit for them. A stream whose own
-/// yamux window is full holds no credit while it waits, so that it does not block other streams.
+/// Writes bytes to a yamux stream, after taking one permit for each byte from `credit`. That
+/// semaphore limits how much all streams of the connection may queue together. While this stream's
+/// own flow-control window is full, it holds no permits, so that it does not block other streams.
 async fn write_with_credit(
     writer: &mut (impl AsyncWrite + Unpin),
     mut bytes: &[u8],
@@ -300,14 +303,15 @@ async fn write_with_credit(
         let count = u32::try_from(bytes.len()).map_err(invalid)?;
         let mut permits = Some(credit.acquire_many(count).await.map_err(invalid)?);
         let attempt = poll_fn(|context| {
-            // On a second poll, the stream's window has opened, but the permits were released when
-            // the first poll returned `Pending`. Report no progress, so that the loop acquires
-            // more.
+            // If the first poll found the stream's window full, it returned `Pending` and released
+            // the semaphore permits for `bytes`. In that case, report 0 bytes written, so that the
+            // enclosing `while` loop acquires permits again.
             let Some(mut permits) = permits.take() else {
                 return Poll::Ready(Ok(0));
             };
             let written = ready!(Pin::new(&mut *writer).poll_write(context, bytes))?;
-            // The socket returns the permits for these bytes when yamux passes them on.
+            // Each written byte keeps its semaphore permit while it is queued in yamux. `Socket`
+            // adds the permits back when yamux writes the bytes to it.
             if let Some(used) = permits.split(written) {
                 used.forget();
             }

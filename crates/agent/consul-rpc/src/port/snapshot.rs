@@ -112,8 +112,10 @@ async fn answer(
     Ok(response)
 }
 
-/// Forwards the archive from the agent to the restore route. This function never returns, because
-/// the route keeps working after the last chunk and must not be cancelled.
+/// Forwards a snapshot archive from the agent to the HTTP handler that restores it.
+///
+/// This function never returns. The caller runs it and the handler in one `select!`, so returning
+/// would cancel the handler, which keeps working after the last chunk.
 async fn forward_archive<T>(
     reader: &mut MessageReader<impl AsyncRead + Unpin>,
     parts: mpsc::Sender<io::Result<Bytes>>,

@@ -194,8 +194,9 @@ impl<'a> Serializer for Encoder<'a> {
     ) -> Result<Compound<'a>, CodecError> {
         let mut fields = self.begin(Marker::Map32);
         fields.is_variables = name == "Variables";
-        // Write the always-nil fields first. If the struct then writes a field of the same name,
-        // Go keeps that later value.
+        // Consul's version of this struct may have fields that Tribune's lacks, so write those as
+        // nil. They come first: if the struct does write a field of the same name, Go's decoder
+        // keeps the later value.
         for absent in absent_fields::of(name) {
             ser::SerializeStruct::skip_field(&mut fields, absent)?;
         }

@@ -13,10 +13,12 @@ pub struct Findings {
     pub needs: SortedSet<Need>,
     /// Missing data that would only add the addresses of SRV targets to the reply.
     pub optional_needs: SortedSet<Need>,
-    /// True if the answer is unknown, because servers did not respond.
+    /// True if the question cannot be answered, because the servers did not provide the data.
     pub has_failed: bool,
-    /// The name outside the domain to which the answer's alias leads.
+    /// The target of a CNAME record in the reply, if that target is outside the agent's DNS domain
+    /// (such as `consul.`).
     pub outside: Option<Name>,
-    /// Set if the reply has one answer for each instance of a local service, and nothing else.
+    /// The catalog query and index from which the reply was computed, if the reply may be cached.
+    /// That is the case if its answers are only the instances of a service in this datacenter.
     pub basis: Option<AnswerSource>,
 }

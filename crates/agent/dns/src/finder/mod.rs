@@ -38,7 +38,8 @@ use crate::{Shuffler, Source, limit, metadata, zones};
 
 /// The number of name servers in an answer.
 const NAME_SERVERS_MAX: usize = 3;
-/// The longest chain of aliases that is followed within the domain, so that a loop of aliases ends.
+/// The longest chain of CNAME records that the agent follows within its own DNS domain. The limit
+/// ends CNAME loops.
 const ALIAS_DEPTH_MAX: u8 = 3;
 /// Limits the total number of aliases that are followed for one answer, because each alias may lead
 /// to several more.
@@ -54,7 +55,8 @@ pub struct Finder<'a> {
     scope: Scope,
     aliases_left: u8,
     is_for_subnet: bool,
-    /// The query and index of the last read of a local service, with which the reply can be cached.
+    /// The most recent query for a service in this datacenter, and the index of its result. If the
+    /// reply is cached, the cache uses them to detect that the service has changed.
     service_read: Option<(Query, Index)>,
     /// For each instance, the position of its record among the answers.
     instances: Vec<usize>,
@@ -185,8 +187,8 @@ impl Finder<'_> {
         }
     }
 
-    /// Marks an empty lookup in all datacenters as failed if some of them did not answer, because
-    /// those may have the records.
+    /// Marks the lookup as failed if it searched all datacenters, found nothing, and got no
+    /// response from some of them. The datacenters that did not respond may have the records.
     fn check_found(&mut self, is_found: bool) {
         let is_partial = self.scope == Scope::All && !self.source.fetched.unanswered.is_empty();
         self.findings.has_failed |= is_partial && !is_found;
@@ -214,8 +216,11 @@ impl Finder<'_> {
         self.domain.to_lowercase()
     }
 
-    /// Returns the rows of a query in the current scope. If they must be fetched first, or the
-    /// fetch has failed, this notes that in `findings` and returns an empty value.
+    /// Returns the result of a catalog query in the datacenter that `self.scope` selects.
+    ///
+    /// If the result is not available, this returns an empty value. It then records in
+    /// `self.findings` either that the fetch has failed, or that the result must be fetched from
+    /// the servers before the lookup is repeated.
     fn ask<T: Clone + Default>(&mut self, typed: TypedQuery<T, Catalog>) -> T {
         let query = typed.query.into();
         let source = self.source;
@@ -313,8 +318,9 @@ impl Finder<'_> {
         (live, self.source.service_ttl_s(service.as_str()))
     }
 
-    /// Returns the instances that a prepared query selects, and their TTL. This also switches the
-    /// scope to the datacenter of those instances.
+    /// Returns the instances that a prepared query selects, and their TTL. The instances may be in
+    /// another datacenter, so this also sets `self.scope` to make further reads use their
+    /// datacenter.
     fn execute(&mut self, name: &str) -> Option<(Vec<InstanceStatus>, u32)> {
         let key = (self.scope.clone(), name.to_owned());
         let source = self.source;
@@ -354,8 +360,8 @@ impl Finder<'_> {
         };
         let typed = query::statuses(read.clone());
         let query = typed.query.clone().into();
-        // Read the index before the rows: for the cache, the rows may be newer than the index, but
-        // must not be older.
+        // The cache of DNS answers compares this index to detect changes, so read it before the
+        // rows. Otherwise, outdated rows could be cached under a newer index and look current.
         let index = if self.scope == Scope::Home {
             self.source.memory.index(&query)
         } else {
@@ -514,8 +520,9 @@ impl Finder<'_> {
         }
     }
 
-    /// Translates a name that is registered in the datacenter of `node`, so that it means the same
-    /// in a question to this agent.
+    /// Adds the datacenter to a DNS name that was registered as an address on `node`, if the node
+    /// is in another datacenter. For example, `db.service.consul` on a node in `west` becomes
+    /// `db.service.west.consul`. Without the label, this agent would resolve the name locally.
     fn name_from(&self, node: &NodeRow, name: Name) -> Option<Name> {
         let datacenter = self.datacenter(node);
         if self.is_home(datacenter) {
@@ -559,15 +566,17 @@ impl Finder<'_> {
     /// Returns the target name for an instance's SRV record, and the records that resolve it.
     fn target(&mut self, instance: &InstanceStatus, ttl_s: u32) -> Option<(Name, Vec<Record>)> {
         let data = address_data(address_of(instance))?;
-        // A node's name resolves to its LAN address in its own datacenter, so an address that was
-        // translated for the WAN needs an `addr` name instead.
+        // If the node's address was translated to its WAN address, the SRV target must be a name of
+        // the form `<ip>.addr.<datacenter>`. The node's own name would resolve to its LAN address
+        // in the node's datacenter.
         let is_translated =
             self.uses_wan_addresses(&instance.node) && wan_address(&instance.node).is_some();
         let (name, texts) = match data {
             Data::Cname(name) => {
                 let name = self.name_from(&instance.node, name)?;
                 // The SRV record is useful without the target's addresses, which the client can
-                // look up itself. Their needs are therefore optional, and failures are ignored.
+                // look up itself. So any data that must be fetched to resolve the target is marked
+                // as optional, and a failure to resolve it is ignored.
                 let required_needs = take(&mut self.findings.needs);
                 let has_failed = self.findings.has_failed;
                 let followed = self.follow(&name, TYPE_ANY, 1);

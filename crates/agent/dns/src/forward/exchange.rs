@@ -30,7 +30,8 @@ const PACKET_BYTES_MAX: usize = 4_096;
 /// Flags of the client that are forwarded: recursion desired, authentic data, checking disabled.
 const FLAGS_PASSED: u16 = FLAG_RECURSION_DESIRED | 0x0030;
 
-/// Asks a server. Each of the two transports may take `time_max`.
+/// Sends a question to a DNS server over UDP, and again over TCP if the answer is truncated. Each
+/// attempt may take `time_max`.
 ///
 /// # Errors
 /// If there is no answer in that time, or the server cannot be reached.

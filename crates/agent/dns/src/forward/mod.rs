@@ -31,12 +31,16 @@ use super::{Shuffler, TCP_BYTES_MAX};
 /// Limits the forwarded questions in progress, across all clients, because each occupies a socket.
 const FORWARDS_MAX: usize = 512;
 
-/// When `FORWARDS_MAX` is reached, a question must have waited this long before a new one from the
-/// same client may replace it. Most questions are answered by then. Two agents that are each
-/// other's recursors forward a question faster than this, so the limit ends such a loop.
+/// When `FORWARDS_MAX` questions are waiting for recursors, a client's new question can evict one
+/// of its waiting questions, but only one that is at least this old. Most questions are answered by
+/// then.
+///
+/// The minimum age also ends a loop between two agents that forward to each other. The looping
+/// question reaches `FORWARDS_MAX` in less than this time, and is then refused.
 const FORWARD_TIME_MIN: Duration = Duration::from_millis(250);
 
-/// How many records an answer over UDP without EDNS may have if a recursor has resolved its alias.
+/// The limit on the records in a UDP answer without EDNS is raised to this number if the answer
+/// includes addresses that a recursor returned for a CNAME target.
 const FOLLOWED_ANSWERS_MAX: usize = 5;
 
 /// The response code of a successful answer.
@@ -47,7 +51,8 @@ const CODE_NX_DOMAIN: u16 = 3;
 /// A question to a recursor.
 #[derive(Clone, Copy)]
 struct Question<'a> {
-    /// The client's request, which sets the flags, the class and the extensions.
+    /// The client's request. Its header flags, class and EDNS settings are used for the question to
+    /// the recursor.
     request: &'a Request,
     name: &'a Name,
     qtype: u16,
@@ -66,11 +71,13 @@ fn code(answer: &[u8]) -> Option<u16> {
 pub struct Forward {
     pub request: Request,
     pub limits: Limits,
-    /// The agent's own answer, which ends in an alias, and the alias's name outside the domain.
+    /// Set if the agent's own reply ends in a CNAME record that points outside its DNS domain.
+    /// Holds that reply, and the CNAME target that the recursors must resolve.
     pub alias: Option<(Reply, Name)>,
 }
 
-/// Forwards the questions of all listeners.
+/// Forwards questions to the recursors (the upstream DNS servers). All DNS listeners share one
+/// `Forwarder`.
 #[derive(Debug)]
 pub struct Forwarder {
     slots: Arc<ClientSlots>,
@@ -138,7 +145,8 @@ impl Forwarder {
             qtype,
             bytes_max: TCP_BYTES_MAX,
         };
-        // If no recursor answers, the client gets only the alias, which it can resolve itself.
+        // If no recursor answers, the client gets only the CNAME record, and can resolve its target
+        // itself.
         let answer = self.ask(config, &question).await.unwrap_or_default();
         let found = records::addresses(&answer)
             .into_iter()

@@ -16,7 +16,9 @@ use super::permissions::FileAccess;
 use super::{Changes, Folder, FolderError, RESERVED, check_names};
 
 const PREFIX_BYTES_SHOWN: usize = 200;
-/// The most files whose permissions the ledger remembers, which is as many as one push can delete.
+/// The maximum number of files whose mode and owner are remembered, so that a deleted file gets
+/// them back if it is created again. This equals the number of keys that one bulk KV write (a push)
+/// can delete.
 const PRIVATE_MAX: usize = tribune_api::push::PUSH_KEYS_MAX;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -32,10 +34,12 @@ impl Ledger {
         format!("{RESERVED}files{}", folder.tag)
     }
 
-    /// Reads the ledger of a directory. A missing file yields an empty ledger.
+    /// Reads the ledger, the hidden file that records which KV keys were synced to this directory.
+    /// A missing file yields an empty ledger.
     ///
     /// # Errors
-    /// If the file cannot be read, or the directory holds the files of another prefix.
+    /// If the file cannot be read, or if it shows that the directory is synced from a KV prefix
+    /// other than `prefix`.
     pub fn read(folder: &mut Folder, prefix: &str) -> Result<Ledger, FolderError> {
         let name = Ledger::name(folder);
         let is_template = !folder.tag.is_empty();
@@ -66,15 +70,17 @@ impl Ledger {
         Ok(ledger)
     }
 
-    /// Adds the ledger's next version to `changes`, unless only the index of the keys has changed.
+    /// Adds an updated ledger (the hidden file that records the synced keys) to the files that
+    /// `changes` will write. The ledger is not rewritten if nothing but the KV index has changed.
     pub fn update(mut self, folder: &Folder, keys: HeldKeys, changes: &mut Changes) {
         if self.is_up_to_date(&keys, changes) {
             return;
         }
 
         let mut names: Vec<&String> = changes.deleted.iter().collect();
-        // Without a configured mode, also record the files that stay, since somebody may remove
-        // any of them later.
+        // The ledger remembers the permissions of the files in `names`, to restore them if a file
+        // is deleted and created again. If no mode is configured, include the files that this
+        // update keeps, since somebody else may delete them later.
         if folder.permissions.mode.is_none() {
             names.extend(changes.written.keys());
             if folder.tag.is_empty() {

@@ -33,7 +33,7 @@ pub type Files = BTreeMap<String, Bytes>;
 const RESERVED: &str = ".tribune-";
 /// Linux's limit for the length of one path segment.
 const PART_BYTES_MAX: usize = 255;
-/// Our own limit for the number of segments in a path.
+/// The maximum number of segments in a path. This limit is Tribune's choice, not the file system's.
 const PARTS_MAX: usize = 64;
 /// How long an update waits for another process that is updating the same files.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -71,8 +71,11 @@ fn name_problem(name: &str, files: &Files) -> Option<&'static str> {
 }
 
 /// Refuses names that a case-insensitive file system would confuse with each other, or with the
-/// files `kept` below `root`. This check does not write, so it only detects clashes of ASCII
-/// letters, and only if the disk already holds a name to test with. [`Folder::compare`] is exact.
+/// existing files in `kept`, whose paths are relative to `root`.
+///
+/// This check writes nothing, so it can miss clashes. It compares only the case of ASCII letters,
+/// and it needs an existing file to learn whether the file system ignores case. [`Folder::compare`]
+/// is exact.
 ///
 /// # Errors
 /// For the first name that clashes.
@@ -90,8 +93,9 @@ pub fn check_spellings<'a>(
 #[derive(Debug)]
 pub struct Folder {
     tree: Tree,
-    /// A suffix for the names of hidden files, so that several writers can share one directory. It
-    /// is empty if the writer manages the directory rather than a single file.
+    /// A suffix for the names of Tribune's hidden bookkeeping files, so that several templates can
+    /// write their output files to one directory. It is empty if a KV prefix is synced to the whole
+    /// directory.
     tag: String,
     permissions: Permissions,
     /// The mode and owner of files that were not world-readable, to be reused if such a file is
@@ -103,14 +107,16 @@ pub struct Folder {
     pub(crate) was_rolled_back: bool,
 }
 
-/// What an update will do.
+/// The files to write and to delete in order to bring a directory up to date.
 #[derive(Debug, Default)]
 pub struct Changes {
     pub written: Files,
     pub deleted: BTreeSet<String>,
-    /// Maps a new file or directory to the old, differently spelled name that must make way for it.
+    /// Maps a new path to an existing path that the file system treats as the same name, such as
+    /// `DB` and `db`. The existing path must be deleted first.
     respelled: BTreeMap<String, String>,
-    /// True if the changes cannot be determined until the directory is locked and compared again.
+    /// True if the changes are not known yet. The caller must lock the directory and call
+    /// `Folder::compare` again.
     needs_lock: bool,
 }
 
@@ -119,7 +125,8 @@ impl Changes {
         self.written.is_empty() && self.deleted.is_empty() && !self.needs_lock
     }
 
-    /// Returns `name`, or the directory above it, if that replaces a differently spelled name.
+    /// Returns `name` or one of its parent directories, whichever replaces an existing entry that
+    /// differs only in case or Unicode normalisation. Returns `None` if none of them does.
     fn respelled_path<'a>(&self, name: &'a str) -> Option<&'a str> {
         paths(name).find(|path| self.respelled.contains_key(*path))
     }
@@ -131,8 +138,9 @@ impl Folder {
     /// # Errors
     /// If the directory cannot be opened or created, or the rollback fails.
     pub fn open(path: &Path, tag: &str, permissions: Permissions) -> Result<Folder, FolderError> {
-        // A directory for a single file may also hold files of other owners, so it does not get
-        // the configured mode and owner.
+        // An empty `tag` means that the whole directory is synced. Otherwise only one file in it
+        // is, and the directory may also hold other people's files, so it does not get the
+        // configured mode and owner.
         let root_permissions = if tag.is_empty() {
             permissions
         } else {
@@ -180,8 +188,10 @@ impl Folder {
         Ok(false)
     }
 
-    /// Finds the files that differ from the disk, and the names in `old` that are no longer wanted.
-    /// The result may be applied only if the directory was locked before the comparison.
+    /// Compares the wanted `files` with the directory on disk, and returns what must be written and
+    /// deleted. `old` names the files that were synced before, and those missing from `files` are
+    /// to be deleted. The result may be applied only if the directory was locked before the
+    /// comparison.
     ///
     /// # Errors
     /// If a name is refused, or a file cannot be read.
@@ -222,8 +232,11 @@ impl Folder {
         Ok(changes)
     }
 
-    /// Decides what an update removes. Returns `None` if that requires probing the file system with
-    /// test files, which is possible only while the directory is locked.
+    /// Decides which files to delete, given the wanted `files` and the names that are `gone`.
+    ///
+    /// If a name exists on disk with another case or Unicode normalisation, the decision requires
+    /// creating test files. That is allowed only while the directory is locked, so this returns
+    /// `None` if it is not.
     fn removals(
         &self,
         files: &Files,
@@ -283,7 +296,8 @@ impl Folder {
         Ok(bytes == content)
     }
 
-    /// Writes a copy of all files for the check command, and returns the copy's directory.
+    /// Writes `files` to the staging directory, and returns that directory's path. The user's check
+    /// command validates this copy before the real files are replaced.
     pub(crate) fn stage_copy(&self, files: &Files) -> Result<PathBuf, FolderError> {
         let staging = staging_name(&self.tag);
         for (name, content) in files {
@@ -293,8 +307,9 @@ impl Folder {
         Ok(self.tree.path.join(staging))
     }
 
-    /// Removes the copy made for the check command, so that a program that reads its directory
-    /// recursively does not find it.
+    /// Empties the staging directory, which holds a copy of the new files for the user's check
+    /// command. Otherwise an application that reads the destination directory recursively would
+    /// find that copy too.
     pub(crate) fn drop_copy(&self) {
         if self.lock.is_none() {
             return;
@@ -326,7 +341,8 @@ impl Folder {
         Moves::plan(self, changes)?.run(changes)?;
         for name in &changes.deleted {
             for parent in parents(name).rev() {
-                // Keep an empty directory with custom permissions, which it would otherwise lose.
+                // Keep an empty directory if somebody has customised its permissions. If it were
+                // removed and later created again, those permissions would be lost.
                 if !self.tree.has_new_permissions(parent, self.permissions) {
                     break;
                 }

@@ -24,7 +24,8 @@ use super::{Changes, Folder, FolderError, Permissions, RESERVED};
 /// With more files than this, syncing each whole file system once is faster than syncing each file.
 const SINGLE_SYNCS_MAX: usize = 64;
 
-/// What a move does. Several moves of the same name run in the order of these variants.
+/// How one rename changes a path in the synced directory. If a path has several actions, they run
+/// in the order of these variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Action {
     Delete,
@@ -74,7 +75,9 @@ impl<'a> Moves<'a> {
             all.extend(actions.iter().map(|action| (name.to_owned(), *action)));
         }
 
-        // Old spellings must be deleted first, wherever their new spellings come in the sort order.
+        // Some existing names differ from a new name only in case or Unicode normalisation, such as
+        // `db` and `DB`. The file system treats the two as one name, so delete the existing names
+        // before anything is added.
         let first = old_spellings
             .into_iter()
             .map(|name| (name.to_owned(), Action::Delete));
@@ -117,7 +120,9 @@ impl<'a> Moves<'a> {
             }
             moves.rename_list("intent", "plan")?;
         } else if let Ok(Some(text)) = tree.text(&moves.list("plan")) {
-            // A damaged plan counts as empty: if writing it was interrupted, no other file exists.
+            // The file `plan` lists the renames of an update. If it is damaged, treat the list as
+            // empty. The file is written first, so if writing it was interrupted, no other
+            // temporary file needs cleaning up.
             moves.all = parse_list(&text).unwrap_or_default();
         }
 
@@ -130,8 +135,9 @@ impl<'a> Moves<'a> {
         Ok(intent.is_some())
     }
 
-    /// Returns the error for an `intent` that cannot be parsed. The file is complete before it gets
-    /// that name, so something else has damaged it, and only an operator can sort out the files.
+    /// Returns the error for a damaged `intent` file, which lists the renames that a rollback must
+    /// undo. A crash cannot cause this, because the list is fully written before it is renamed to
+    /// `intent`. An operator must therefore check the synced files.
     fn damaged_intent(&self) -> FolderError {
         FolderError(format!(
             "cannot roll back an interrupted update of {}, so old and new files may be mixed: {} \
@@ -141,7 +147,9 @@ impl<'a> Moves<'a> {
         ))
     }
 
-    /// Does all the work that needs disk space, and then renames `plan` to `intent`.
+    /// Does all the work that needs disk space: writes the list of renames and the new files, and
+    /// backs up the files to be replaced. Then renames the list's file from `plan` to `intent`,
+    /// which tells a process that starts after a crash to roll the update back.
     pub fn prepare(&self, changes: &Changes) -> Result<(), FolderError> {
         let tree = &self.folder.tree;
         for (name, hidden) in self.directories() {
@@ -176,7 +184,9 @@ impl<'a> Moves<'a> {
         self.rename_list("plan", "intent")
     }
 
-    /// Creates the hidden directory for `directory`. The top one also gets the list of moves.
+    /// Creates `hidden`, the subdirectory that holds the temporary files for `directory`. If
+    /// `directory` is the root of the synced tree, also writes the list of planned renames to the
+    /// file `plan` in it.
     fn create_hidden_directory(&self, directory: &str, hidden: &str) -> io::Result<()> {
         let tree = &self.folder.tree;
         tree.hidden_directory(hidden)?;
@@ -188,8 +198,9 @@ impl<'a> Moves<'a> {
         Ok(())
     }
 
-    /// Writes the future file `name` to the path `staged`. `move_source` is what the move will
-    /// rename: either `staged` itself or a new directory above it.
+    /// Writes the new content of the file `name` to the temporary path `staged`. `move_source` is
+    /// the temporary path that will later be renamed into place. That is `staged` itself, or one of
+    /// its parents if a whole new directory is being added.
     fn stage_file(
         &self,
         staged: &str,
@@ -226,7 +237,8 @@ impl<'a> Moves<'a> {
         }
     }
 
-    /// Makes the move with this number. If `is_back` is true, undoes it instead, if it was made.
+    /// Performs the rename at position `number` in `self.all`. If `is_back` is true, undoes that
+    /// rename instead, or does nothing if it never happened.
     pub fn go(&self, number: usize, is_back: bool) -> Result<(), FolderError> {
         let Some((name, action)) = self.all.get(number) else {
             return Ok(());
@@ -247,7 +259,8 @@ impl<'a> Moves<'a> {
         rename().map_err(|error| tree.failure(name, &error))
     }
 
-    /// Renames the list of moves durably, after making all earlier renames durable.
+    /// Renames the file that lists the update's renames, from `plan` to `intent` or back. All
+    /// earlier renames are synced to disk first, and this one is synced afterwards.
     fn rename_list(&self, from: &str, to: &str) -> Result<(), FolderError> {
         self.sync_directories()?;
         let tree = &self.folder.tree;
@@ -261,7 +274,7 @@ impl<'a> Moves<'a> {
         self.for_each_directory(&mut |directory| sync_all(directory))
     }
 
-    /// Syncs each file system that a move touches, once.
+    /// Flushes each file system on which this update renames files. Each one is flushed only once.
     fn sync_file_systems(&self) -> Result<(), FolderError> {
         let mut devices = BTreeSet::new();
         self.for_each_directory(&mut |directory| {
@@ -273,7 +286,8 @@ impl<'a> Moves<'a> {
         })
     }
 
-    /// Calls `visit` for each directory with a move, and for its hidden directory.
+    /// Calls `visit` for each directory in which this update renames files, and for the hidden
+    /// subdirectory that holds its temporary files.
     fn for_each_directory(
         &self,
         visit: &mut dyn FnMut(&File) -> io::Result<()>,
@@ -291,7 +305,8 @@ impl<'a> Moves<'a> {
         Ok(())
     }
 
-    /// Returns the top directory and each directory with a move, paired with its hidden directory.
+    /// Returns the root of the synced tree and each directory in which this update renames files.
+    /// Each comes with the path of the hidden subdirectory that holds its temporary files.
     fn directories(&self) -> Vec<(&str, String)> {
         let names = self.all.iter().map(|(name, _)| split(name).0).chain([""]);
         let names: SortedSet<&str> = names.collect();
@@ -301,8 +316,10 @@ impl<'a> Moves<'a> {
             .collect()
     }
 
-    /// Returns the path of the hidden directory in `directory`. Its name includes the depth, so it
-    /// cannot clash with that of another block whose destination is this subdirectory.
+    /// Returns the path of the hidden subdirectory that holds the temporary files for `directory`.
+    ///
+    /// Its name includes how deep `directory` lies below the root of the synced tree. If another
+    /// `sync` block has `directory` as its own root, the two therefore use different names.
     fn hidden(&self, directory: &str) -> String {
         let tag = &self.folder.tag;
         match directory {
@@ -323,7 +340,8 @@ impl<'a> Moves<'a> {
     }
 }
 
-/// Parses a list of moves. Returns `None` if it is damaged, or a name could leave the directory.
+/// Parses the JSON list of an update's renames. Returns `None` if the list is damaged, or if a path
+/// has a segment such as `..` and could point outside the synced directory.
 fn parse_list(text: &str) -> Option<Vec<(String, Action)>> {
     let moves: Vec<(String, Action)> = serde_json::from_slice(text.as_bytes()).ok()?;
     let mut segments = moves.iter().flat_map(|(name, _)| name.split('/'));

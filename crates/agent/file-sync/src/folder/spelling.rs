@@ -19,7 +19,8 @@ use super::{Permissions, RESERVED};
 /// On a disk such as exFAT, macOS keeps the attributes of `NAME` in `._NAME`.
 const COMPANION_PREFIX: &str = "._";
 
-/// The file system operations that reveal how names are compared.
+/// The file system operations needed to test whether it ignores case or Unicode normalisation in
+/// file names.
 pub(super) trait Names {
     /// Returns the file names in a directory, spelled as the file system stores them.
     fn list(&self, directory: &str) -> io::Result<BTreeSet<String>>;
@@ -58,7 +59,8 @@ pub(super) enum SpellingError {
     Io(#[from] io::Error),
 }
 
-/// The key or file that already occupies the name a key needs. The text tells the user what to do.
+/// What a KV key clashes with, when the file system cannot tell the key's file name from another
+/// name. The message tells the user how to resolve the clash.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Occupant {
     #[error("{path:?} of the key {key:?}. Rename or delete one of the keys")]
@@ -69,27 +71,34 @@ pub(super) enum Occupant {
     Reserved,
 }
 
-/// What an update removes.
+/// The files and directories to remove in order to bring the synced directory up to date.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Removals {
-    /// The files to delete, spelled as their directories list them.
+    /// The files to delete. Each path has the case and Unicode normalisation that a directory
+    /// listing shows.
     pub deleted: BTreeSet<String>,
-    /// Maps a new file or directory to the old, differently spelled name that must make way for it.
+    /// Maps a new path to an existing path that the file system treats as the same name, such as
+    /// `DB` and `db`. The existing path must be deleted first.
     pub respelled: BTreeMap<String, String>,
 }
 
 /// What a path resolves to on the disk.
 enum Found {
-    /// The path is free, or was created with this spelling. Holds the path as the disk lists it.
+    /// The path does not exist, or exists under exactly the requested name. Holds the path as a
+    /// directory listing shows it.
     SameSpelling(String),
-    /// The path resolves to an entry that was created with another spelling, which this holds.
+    /// The path resolves to an entry whose name differs in case or Unicode normalisation. Holds the
+    /// path of that entry.
     OtherSpelling(String),
 }
 
-/// Examines the spellings in a directory tree. Listings are cached, so use it for one update only.
+/// Finds file names that differ only in case or Unicode normalisation, and that the file system
+/// treats as equal. Directory listings are cached, so create a new value after the files have
+/// changed.
 pub(super) struct Spellings<'a, N> {
     names: &'a N,
-    /// Experiments go below this directory, which the caller removes.
+    /// The directory for the test files that reveal how the file system compares names. The caller
+    /// removes it.
     scratch: &'a str,
     experiments: usize,
     /// The cached listing of each directory, or `None` if the directory could not be listed.
@@ -106,13 +115,14 @@ impl<'a, N: Names> Spellings<'a, N> {
         }
     }
 
-    /// Returns true if any experiment has created files below the scratch directory.
+    /// Returns true if test files have been created in the directory `scratch`, which the caller
+    /// must then remove.
     pub fn has_written(&self) -> bool {
         self.experiments > 0
     }
 
-    /// Returns true if a name, or a directory above it, exists under another spelling. This check
-    /// does not write to the disk.
+    /// Returns true if `name`, or a directory above it, exists on disk with a different case or
+    /// Unicode normalisation. This check does not write to the disk.
     pub fn has_alias(&mut self, name: &str) -> bool {
         paths(name).any(|path| self.is_alias(path))
     }
@@ -153,7 +163,9 @@ impl<'a, N: Names> Spellings<'a, N> {
 
     /// Refuses two keys that would share a file or a directory.
     fn check_keys(&mut self, wanted: &[&str]) -> Result<(), SpellingError> {
-        // Maps each directory to the paths in it, and each path to the first key that needs it.
+        // Group the paths of all keys and of their parent directories by the directory that
+        // contains them. Each path maps to the first key in which it occurs, for use in error
+        // messages.
         let mut directories = SortedMap::<&str, SortedMap<&str, &str>>::new();
         for key in wanted {
             for path in paths(key) {
@@ -195,8 +207,9 @@ impl<'a, N: Names> Spellings<'a, N> {
         Ok(())
     }
 
-    /// Tests whether the file system ignores case or Unicode normalisation at all. Most do not,
-    /// and this one experiment then saves creating a test file for each key.
+    /// Tests whether the file system ignores case or Unicode normalisation at all, using a single
+    /// test file. Most file systems do not, and the caller can then skip creating a test file for
+    /// each key.
     fn ignores_spelling(&mut self) -> io::Result<bool> {
         let alone = self.create_alone("a\u{e9}")?;
         Ok(["A\u{e9}", "ae\u{301}"]
@@ -204,7 +217,9 @@ impl<'a, N: Names> Spellings<'a, N> {
             .any(|other| self.names.exists(&join(&alone, other))))
     }
 
-    /// Resolves a name segment by segment, and stops at the first that has another spelling.
+    /// Looks up `name` on disk, one path segment at a time. Stops at the first segment whose name
+    /// on disk differs in case or Unicode normalisation. Returns the part of `name` that was
+    /// examined, and what was found there.
     fn find<'n>(&mut self, name: &'n str) -> io::Result<(&'n str, Found)> {
         let mut listed = String::new();
         for path in paths(name) {
@@ -262,8 +277,10 @@ impl<'a, N: Names> Spellings<'a, N> {
 
     fn is_alias(&mut self, path: &str) -> bool {
         let (directory, part) = split(path);
-        // Listing a large directory is slow, so cheap lookups come first. For a non-ASCII name only
-        // the listing can tell, since a file system may ignore normalisation but not case.
+        // `path` is an alias if it exists although the directory listing does not contain that
+        // exact name. Listing a large directory is slow, so first check cheaply whether a variant
+        // of the name exists, such as with swapped case. That shortcut works only for ASCII names:
+        // other names may also have variants in Unicode normalisation, which it does not try.
         let exists = |other: String| self.names.exists(&join(directory, &other));
         let may_be_alias = !part.is_ascii() || other_spellings(part).any(exists);
         may_be_alias
@@ -293,15 +310,17 @@ impl<'a, N: Names> Spellings<'a, N> {
     }
 }
 
-/// Refuses a key that differs only in the case of ASCII letters from another key, or from a file
-/// that is kept, if `ignores_case` holds for the directory of the two names.
+/// Refuses a key that differs only in the case of ASCII letters from another key, or from an
+/// existing file in `kept`. Two names clash only if `ignores_case` returns true for the directory
+/// that contains them.
 pub(super) fn check_case<'n>(
     wanted: impl Iterator<Item = &'n str>,
     kept: impl Iterator<Item = &'n str>,
     ignores_case: impl Fn(&str) -> bool,
 ) -> Result<(), SpellingError> {
     let folded = |path: &'n str| (split(path).0, split(path).1.to_ascii_lowercase());
-    // The first spelling seen for each path, with the key that needs it (`None` for a kept file).
+    // Maps each path, with its last segment in lower case, to the first actual path seen for it and
+    // the KV key that it came from. The key is `None` for an existing file from `kept`.
     let mut first: HashMap<_, _> = kept
         .flat_map(paths)
         .map(|path| (folded(path), (path, None)))
@@ -349,8 +368,9 @@ pub(super) fn ignores_case(directory: &Path) -> bool {
         .unwrap_or(false)
 }
 
-/// Tests whether a name in the top directory can also be found in another case. Returns `None` if
-/// the directory contains no suitable name.
+/// Tests whether the file system ignores letter case, by looking up an existing name of the top
+/// directory with its case swapped. Returns `None` if that directory has no ASCII name that
+/// contains a letter.
 fn finds_other_case(names: &impl Names) -> Option<bool> {
     let listed = names.list("").ok()?;
     let name = listed
@@ -360,8 +380,9 @@ fn finds_other_case(names: &impl Names) -> Option<bool> {
     Some(!listed.contains(&other) && names.exists(&other))
 }
 
-/// Returns false if neither case nor normalisation can make one of these names equal to another, or
-/// to a name reserved for Tribune.
+/// Returns true if a file system that ignores case or Unicode normalisation might confuse two of
+/// these names, or confuse one with a name reserved for Tribune. Any non-ASCII name counts as a
+/// possible clash.
 fn may_clash<'n>(parts: impl Iterator<Item = &'n str>) -> bool {
     let mut seen = BTreeSet::new();
     for part in parts {
@@ -376,8 +397,9 @@ fn may_clash<'n>(parts: impl Iterator<Item = &'n str>) -> bool {
     false
 }
 
-/// Returns test spellings of an ASCII name: first with swapped case, then with Unicode equivalents.
-/// If a file system finds the name under any other spelling, it finds it under one of these.
+/// Returns the variants of an ASCII name that reveal whether a file system matches it inexactly.
+/// The first has its letter case swapped, and the second uses equivalent Unicode characters. A file
+/// system that accepts any variant of the name accepts one of these two.
 ///
 /// Source: `UnicodeData.txt`, in which three characters are canonically equivalent to ASCII.
 fn other_spellings(part: &str) -> impl Iterator<Item = String> {

@@ -186,7 +186,8 @@ impl Tree {
         }
     }
 
-    /// Returns true if a directory would get its current permissions if it were created again.
+    /// Returns true if the directory `name` has the same permissions that a newly created directory
+    /// would get in its place. Removing it and creating it again then loses nothing.
     pub fn has_new_permissions(&self, name: &str, permissions: Permissions) -> bool {
         let metadata = |path: &str| self.directory(path)?.metadata();
         match (metadata(name), metadata(split(name).0)) {
@@ -208,8 +209,8 @@ impl Tree {
         Ok((self.directory(directory)?, last))
     }
 
-    /// Opens a directory one segment at a time. If `permissions` is given, missing segments are
-    /// created with them.
+    /// Opens the directory `name`, one path component at a time. If `permissions` is `Some`,
+    /// missing directories on the way are created with those permissions.
     fn descend(&self, name: &str, permissions: Option<Permissions>) -> io::Result<File> {
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let mut parent = self.root.try_clone()?;

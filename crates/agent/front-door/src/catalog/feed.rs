@@ -26,8 +26,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// An agent that has had no contact with a leader for this long counts as cut off. Normally, a
 /// client agent hears from its server every five seconds.
 const AGE_MS_MAX: u64 = 15_000;
-/// If the catalog stays empty for this long, the token must be hiding it, because even a new
-/// cluster lists its servers sooner.
+/// If the catalog appears empty for this long, assume that the ACL token lacks permission to read
+/// it. Even a new cluster registers its own servers in less time.
 const EMPTY_TIME_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -41,13 +41,16 @@ pub(super) struct CatalogFeed {
 
 struct Response(Parts);
 
-/// Collects feed events until they form a complete write or snapshot.
+/// Groups the events of the agent's change stream (`/v1/feed`) into updates. An update is released
+/// only when all events of a catalog write, or of a snapshot, have arrived.
 #[derive(Default)]
 struct Collector {
     update: Update,
-    /// When the last snapshot started, as long as no instance has been seen since.
+    /// The time at which the latest snapshot began. It becomes `None` as soon as a service instance
+    /// arrives, so it tells how long the catalog has appeared empty.
     empty_since: Option<Instant>,
-    /// True if the last bookmark event showed that the agent has lost contact with the leader.
+    /// True if the agent has lost contact with the leader, according to the last `bookmark` event
+    /// (a status message in the change stream).
     is_cut_off: bool,
 }
 
@@ -108,8 +111,8 @@ impl CatalogFeed {
 }
 
 impl Response {
-    /// Prepares a stream of the feed. The request is sent only at the first read, so the timeout
-    /// for a silent stream covers the request too.
+    /// Prepares a request for the agent's stream of catalog changes, `/v1/feed`. The request is
+    /// sent only at the first read, so the timeout for a silent stream covers the request too.
     fn open(reader: &Reader, from: String, is_stale: bool) -> Response {
         let mut params = vec![
             ("topic", "services".to_owned()),
@@ -137,7 +140,8 @@ impl EventStream for Response {
 }
 
 impl Collector {
-    /// Adds an event, and returns the collected update if the event completes a write or snapshot.
+    /// Adds an event of the change stream to the pending update. A catalog write or a snapshot can
+    /// span several events. If this event is the last of them, returns the finished update.
     fn add(
         &mut self,
         event: &RawEvent,
@@ -145,7 +149,9 @@ impl Collector {
     ) -> Result<Option<Update>, CatalogError> {
         let is_complete = match event.name.as_str() {
             "reset" => {
-                // An interrupted snapshot restarts with another reason, so keep the earlier cause.
+                // If a change of permissions caused a snapshot and that snapshot is interrupted,
+                // the next `reset` event gives a different reason. Keep `ResetCause::Permissions`
+                // in that case.
                 let have_permissions_changed = decode::<Reset>(event)?.reason == "rights"
                     || self.update.reset == Some(ResetCause::Permissions);
                 let cause = if have_permissions_changed {
@@ -169,7 +175,8 @@ impl Collector {
                     ..
                 } = decode(event)?;
                 let row = after.and_then(|row| Row::of(row, settings));
-                // A snapshot replaces everything, so it needs no entries for absent instances.
+                // A row of `None` tells the receiver to remove the instance. A snapshot replaces
+                // all known instances anyway, so it needs no `None` rows.
                 if row.is_some() || self.update.reset.is_none() {
                     self.update.rows.push((RowId { node, id: name }, row));
                 }

@@ -16,7 +16,8 @@ use super::mirror::{ResetCause, Row, RowId, Update};
 use super::{CatalogError, CatalogEvent, Reader};
 
 const READS_AT_ONCE_MAX: usize = 8;
-/// The pause after each round, which limits the load because every round reads the whole catalog.
+/// The pause before the catalog is read again. It limits the load, because every change causes the
+/// whole catalog to be read.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
 
 const SERVICES: &str = "/v1/catalog/services";

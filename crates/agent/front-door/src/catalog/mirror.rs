@@ -13,14 +13,14 @@ use tribune_sorted::{SortedMap, SortedSet};
 #[derive(Debug, Default)]
 pub(crate) struct Mirror {
     rows: HashMap<RowId, Row>,
-    /// An index of the instances by service name. One set serves all services, since a separate map
-    /// for each would be larger than its few rows.
+    /// An index of the instances by service name. It is a single set of pairs, because most
+    /// services have few instances, and a collection for each service would waste memory.
     by_service: SortedSet<(String, RowId)>,
     /// The lowercased names of all nodes in the catalog.
     nodes: BTreeSet<String>,
 }
 
-/// Identifies an instance, as the feed does.
+/// Identifies a service instance by its node and its service id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct RowId {
     /// The lowercased name of the instance's node.
@@ -46,13 +46,14 @@ pub(crate) struct Update {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ResetCause {
-    /// The token's permissions may have changed, so a missing node may just be hidden, and does not
-    /// count as having left.
+    /// The snapshot was sent because the token's permissions may have changed. A node that is
+    /// missing from it may only be hidden from the token, so it does not count as having left the
+    /// cluster.
     Permissions,
     Other,
 }
 
-/// The services that have changed, each with the nodes of its instances that have left the cluster.
+/// Maps each changed service to the nodes that ran one of its instances and have left the cluster.
 pub(crate) type Changed = SortedMap<String, BTreeSet<String>>;
 
 impl Row {

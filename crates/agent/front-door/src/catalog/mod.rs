@@ -20,7 +20,7 @@ use crate::agent_api::{AgentApi, Denial};
 /// The pause after a failure, before the whole catalog is read again.
 const RESTART_PAUSE: Duration = Duration::from_millis(500);
 
-/// Reads the catalog for one front door.
+/// Watches the catalog on behalf of one load balancer, and sends the changes to `sender`.
 pub(crate) struct Reader {
     pub api: Arc<dyn AgentApi>,
     pub settings: Arc<Settings>,
@@ -34,7 +34,8 @@ pub(crate) struct Reader {
 #[derive(Debug)]
 pub(crate) enum CatalogEvent {
     Update(Update),
-    /// The agent answers with status 403. A snapshot follows once it permits the read again.
+    /// The agent has refused to show the catalog, with status 403. Once the agent allows the read
+    /// again, a full snapshot of the catalog is sent.
     Refused,
 }
 
@@ -51,7 +52,7 @@ pub(crate) enum CatalogError {
 }
 
 impl Reader {
-    /// Reads the catalog and sends its changes. Never returns.
+    /// Watches the catalog, and sends its changes to `self.sender`. Never returns.
     pub async fn run(self) {
         let mut feed = CatalogFeed::default();
         let mut tokens = self.api.tokens();
@@ -63,11 +64,14 @@ impl Reader {
         }
     }
 
-    /// Follows one stream until it fails, or reads one round of lists if the agent has no feed.
+    /// Reads catalog changes from the agent's change stream (`/v1/feed`) until the stream fails. If
+    /// the agent lacks that endpoint, as Consul's does, reads the whole catalog once and waits for
+    /// it to change instead.
     async fn read(&self, feed: &mut CatalogFeed) {
         let mut error = feed.follow(self).await;
         let has_feed = error.status() != Some(404);
-        // After a failed request the feed pauses by itself. Any other failure needs a pause here.
+        // After a failed request, `CatalogFeed` pauses by itself before it reconnects. For any
+        // other failure, this function must pause before the next attempt.
         let must_pause = !has_feed || !matches!(error, CatalogError::Request(_));
         if !has_feed {
             *feed = CatalogFeed::default();

@@ -128,7 +128,8 @@ pub(super) async fn list<N: Noun>(context: Context, filter: ListFilter) -> Resul
     }
     let response = request.send().await;
     response.check()?;
-    // Unlike serde, `decode` accepts null as an empty list. The summary of a policy needs that.
+    // The JSON that lists policies can contain null in place of a list. `decode` reads null as an
+    // empty list, whereas serde would fail.
     let rows: Vec<N> = decode(&response.reply.body, Unknown::Ignore)
         .map_err(|error| RpcError::failed(format!("cannot read this server's list: {error}")))?;
     Reply::with_meta(response.meta(), &Field(N::LIST_FIELD, rows))
@@ -170,7 +171,8 @@ async fn put<N: Noun>(request: RouteRequest<'_>, row: &N) -> Result<Reply, RpcEr
     Reply::of(&decode_row::<N>(&response)?)
 }
 
-/// Decodes the ACL object in a response, with the decoder that [`list`] needs anyway.
+/// Decodes the ACL object in a response of the HTTP API. This uses the same decoder as [`list`], so
+/// that each type needs only one decoder.
 fn decode_row<N: Noun>(response: &RouteResponse) -> Result<N, RpcError> {
     response.check()?;
     decode(&response.reply.body, Unknown::Ignore).map_err(|error| {

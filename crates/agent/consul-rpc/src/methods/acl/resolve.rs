@@ -56,7 +56,8 @@ enum IdKind {
 struct TokenReply<'a> {
     token: Option<Token>,
     redacted: bool,
-    /// An agent accepts a local token only from its own datacenter.
+    /// The datacenter that resolved the token. A Consul agent accepts a local token only if this is
+    /// the datacenter in which the agent runs.
     source_datacenter: &'a str,
 }
 
@@ -65,8 +66,9 @@ pub(super) async fn token(context: Context, name: TokenName) -> Result<Reply, Rp
     let (token, meta) = match name.kind {
         IdKind::Accessor => by_accessor(&context, name.id.expose()).await?,
         IdKind::Secret => match by_secret(&context, &context.api, name.id.expose().into()).await? {
-            // An agent resolves a token with a stale read. Any other read comes from a client of
-            // `acl/token/self`, which must see the token as it is stored.
+            // A stale read means that a Consul agent is resolving the token, so it gets the token
+            // with all rules merged into one policy. A read that is not stale comes from a client
+            // of `acl/token/self`, which must see the token as it is stored.
             Some((row, meta)) if context.options.allow_stale => {
                 (Some(token_for_agent(&context, &row, name.id).await?), meta)
             }
@@ -263,10 +265,11 @@ fn linked_ids(row: &AclRow, wanted: AclKind) -> impl Iterator<Item = String> {
     })
 }
 
-/// Reads the `wanted` roles or policies, and skips those that have been deleted.
+/// Reads the roles or policies whose ids are in `wanted`, and skips those that have been deleted.
 ///
-/// If one of them exists but is not in `linked`, the whole call is denied. Omitting it would make
-/// the agent cache it as deleted for all tokens, whereas a denial makes it read the token again.
+/// `linked` holds the ids that belong to the caller's token. If a wanted row exists but is not in
+/// `linked`, the whole call is denied, and the agent then reads the token again. If the row were
+/// omitted instead, the agent would cache it as deleted for all tokens.
 async fn read_linked_rows(
     context: &Context,
     kind: AclKind,
@@ -319,7 +322,8 @@ fn merged_policy(id: String, permissions: &Permissions) -> AclRow {
         .unwrap_or_default();
     let mut merged = SortedMap::new();
     for rule in policies.iter().flat_map(|policy| policy.rules.iter()) {
-        // The map key sorts a rule for intentions directly after the rule for the same service.
+        // File an intention rule under the resource `Service`, so that in `merged` it sorts
+        // directly after the `service` rule with the same name.
         let is_intention = rule.resource == Resource::Intention;
         let block = if is_intention {
             Resource::Service

@@ -109,8 +109,9 @@ async fn propose(
 
 /// Returns the gossip member called `node`, if the call comes from that member's address.
 ///
-/// An agent's calls about its own node keep its services correct in the catalog, so a loaded server
-/// refuses them last. They need the same permissions as any other call.
+/// This identifies an agent that is syncing its own node to the catalog (anti-entropy). An
+/// overloaded server gives these calls priority, so that the catalog stays correct. They need the
+/// same permissions as any other call.
 fn calling_member(context: &Context, node: &str) -> Option<Member> {
     let membership = &context.api.membership;
     if node.is_empty() || membership.is_remote {
@@ -210,8 +211,9 @@ async fn services_by_id(context: Context, request: CatalogRequest) -> Result<Rep
 
 /// Lists the services of a node, which anti-entropy compares with the agent's local services.
 ///
-/// Virtual addresses are hidden from an old agent. It would mistake them for a difference, and
-/// register its proxies again at each full sync.
+/// Virtual addresses are hidden from Consul agents that are too old to know them, such as 1.8.
+/// Those agents would mistake the addresses for a difference, and register their proxies again at
+/// each full sync.
 async fn services_of_node(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
     let wanted = query::node(request.node_name()?);
     let is_old_agent = request.is_from_old_agent();

@@ -19,7 +19,8 @@ use tribune_state::query;
 use crate::Context;
 use crate::methods::catalog::rows::numbers_as_floats;
 
-/// The maximum number of upstreams in one call. No machine has spare ports for that many.
+/// The maximum number of upstreams in one call. A proxy listens on a local port for each upstream,
+/// and no machine has that many ports to spare.
 const UPSTREAMS_MAX: usize = 10_000;
 
 #[derive(Default, Deserialize)]

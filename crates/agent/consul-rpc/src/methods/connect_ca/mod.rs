@@ -68,8 +68,9 @@ fn for_agents(mut roots: CaRoots) -> CaRoots {
     let cluster_id = cluster_id(&roots);
     for root in &mut roots.roots {
         root.external_trust_domain.clone_from(&cluster_id);
-        // An agent keeps renewing its leaf certificates until `signing_key_id` is the id of their
-        // issuer's key. In a secondary datacenter, the issuer is an intermediate and not the root.
+        // A Consul agent compares `signing_key_id` with the key that signed its leaf certificates.
+        // If they differ, it renews the certificates over and over. In a secondary datacenter an
+        // intermediate CA signs them, so report the intermediate's key.
         let issuer = root
             .intermediate_certs
             .as_ref()

@@ -180,13 +180,15 @@ async fn sign_for_agent(
     }
     let node = percent_decode_str(node).decode_utf8_lossy().into_owned();
 
-    // The server adds `localhost` and the loopback addresses to the certificate itself.
+    // Remove `localhost` and the loopback addresses from the requested names, because the server
+    // adds them to the certificate anyway.
     names.dns_names.retain(|name| name != LOCALHOST);
     names
         .addresses
         .retain(|address| !["127.0.0.1", "::1"].contains(&&*address.to_string()));
-    // Consul's servers sign any name. Names that a client may not have are dropped rather than
-    // refused, because a refusal would cut the agent off when its current certificate expires.
+    // Consul's servers sign any DNS name, so an agent may ask for names that Tribune does not allow
+    // in a client's certificate. Leave those names out but still sign, because a refusal would cut
+    // the agent off when its current certificate expires.
     let (dns_names, left_out): (Vec<_>, Vec<_>) = names
         .dns_names
         .into_iter()

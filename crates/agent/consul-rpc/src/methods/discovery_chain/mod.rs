@@ -76,10 +76,12 @@ async fn get(context: Context, mut arguments: ChainArguments) -> Result<Reply, R
     context.variant_reply(&rows, &variant, encode).await
 }
 
-/// Compiles the chain with only those overrides that change it, as Consul 1.8.7 does.
+/// Compiles a discovery chain. Like Consul 1.8.7, this ignores each override in the request (such
+/// as the protocol) that would not change the result.
 ///
-/// Agents send their defaults as overrides. A hash of the applied overrides is part of the names of
-/// Envoy's clusters, and a migration from Consul must not change those names.
+/// Agents send even their default settings as overrides, and the names of Envoy's clusters contain
+/// a hash of the applied overrides. Applying all of them would therefore rename those clusters
+/// during a migration from Consul.
 fn compile(
     arguments: &ChainArguments,
     facts: &ChainFacts,

@@ -66,7 +66,8 @@ async fn services(context: Context, arguments: GatewayArguments) -> Result<Reply
             };
             return context.variant_reply(&entries, &variant, encode).await;
         }
-        // The gateway gained a wildcard while the call waited, so the call must not wait again.
+        // While this blocking call waited, the gateway's configuration entry was changed to include
+        // all services (`*`). The call must report that change, so the read below must not block.
         options = non_blocking;
     }
     reply_with_catalog(&context, &options, gateway, encode_links).await

@@ -133,11 +133,12 @@ async fn match_destinations(context: &Context, services: Vec<String>) -> Result<
     context.variant_reply(&rows, &variant, encode).await
 }
 
-/// Builds the query for the intentions of these destinations.
+/// Builds the query for the intentions that have these services as their destination.
 ///
-/// If the caller may read the destinations' defaults, the query includes them as part of the
-/// discovery chains, because `restriction::denial` needs them. Any other caller does not see that
-/// denial. This is safe, because such a caller is not a proxy: a proxy has `service:write`.
+/// If the caller may read the services' `service-defaults`, the query also fetches their discovery
+/// chains, which include those entries. `restriction::denial` needs the entries to decide whether
+/// to deny all connections to a service. Skipping that decision for other callers is safe: they
+/// cannot be proxies, because a proxy has `service:write`.
 async fn destination_query(context: &Context, services: &[String]) -> Result<EntryQuery, RpcError> {
     let mut may_read_defaults = context
         .permissions()

@@ -13,8 +13,9 @@ use tribune_mesh_model::{EntryRow, EntryTables, ProxyKind, Registration, WILDCAR
 use tribune_mesh_rules::intention::Intention;
 use tribune_mesh_rules::plan::{self, PlanInputs};
 
-/// Returns the intentions that replace all others for a destination, if its `service-defaults` or
-/// the `proxy-defaults` contain a protection that Tribune cannot pass on to Consul's agents.
+/// Returns a "deny all" intention if the destination's `service-defaults` or the `proxy-defaults`
+/// contain a security setting that Tribune cannot pass on to Consul's agents, such as an Envoy
+/// extension. The result replaces the destination's stored intentions.
 pub(super) fn denial(entries: &EntryTables, destination: &str) -> Option<Vec<Intention>> {
     let description = reason(entries, destination)?;
     let source = IntentionSource {
@@ -29,8 +30,9 @@ pub(super) fn denial(entries: &EntryTables, destination: &str) -> Option<Vec<Int
 
 /// Returns the reason why all callers of `service` must be denied, if there is one.
 ///
-/// This builds the plan of a sidecar that has no intentions and allows by default. Any deny rule in
-/// that plan must come from the defaults, and the name of the rule is the reason.
+/// To find out, this computes the configuration of an imaginary sidecar that has no intentions and
+/// allows connections by default. If the result still has a deny rule, a `service-defaults` or
+/// `proxy-defaults` entry has caused it. The name of that rule describes the reason.
 fn reason(entries: &EntryTables, service: &str) -> Option<String> {
     let sidecar = Registration {
         id: String::new(),
@@ -64,8 +66,9 @@ fn reason(entries: &EntryTables, service: &str) -> Option<String> {
     None
 }
 
-/// Returns the defaults entries that Consul's agents do not receive. The `Config` of the global
-/// `proxy-defaults` is left out, because the agents receive all of it and enforce it themselves.
+/// Returns the `proxy-defaults` and the service's `service-defaults`, which Consul's agents do not
+/// receive in full. The `Config` field of the `proxy-defaults` is cleared in the result, because
+/// the agents do receive that field and enforce it themselves.
 fn withheld_defaults(entries: &EntryTables, service: &str) -> Vec<Arc<EntryRow>> {
     let global = ProxyDefaults {
         name: kind::GLOBAL.to_owned(),

@@ -50,7 +50,8 @@ async fn all_nodes(context: Context, request: CatalogRequest) -> Result<Reply, R
 }
 
 async fn one_node(mut context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
-    // The agent sends the filter of its request, but Consul's servers ignore it here.
+    // The agent passes on the filter of its HTTP request. Consul's servers ignore the filter when
+    // they return a single node, so do the same.
     context.options.filter.clear();
     let wanted = query::node_info(request.node_name()?);
     request
@@ -131,8 +132,8 @@ struct ServiceDump {
     nodes: Vec<CheckServiceNode>,
     /// The instances of cluster peers. This is always nil, because Tribune has no peers.
     imported_nodes: (),
-    /// The links between gateways and services, which the UI of a newer agent would show in its
-    /// list of services. This is always nil.
+    /// The links between gateways and services. Tribune always sends nil, although the web UI of
+    /// recent Consul versions could show the links in its list of services.
     gateways: (),
 }
 

@@ -122,15 +122,16 @@ async fn read(context: Context, request: TxnRequest) -> Result<Reply, RpcError> 
     run(&context, plan, &notes).await
 }
 
-/// Converts the operations of a request, checks their number and size, and adds them to the notes
-/// for the audit log.
+/// Converts the operations of a request, and checks their number and size. Also records the
+/// operations in `notes`, from which the request's entry in the audit log is written.
 fn plan(
     context: &Context,
     request: TxnRequest,
     notes: &AuditNotes,
 ) -> Result<TxnOperations, RpcError> {
     let limits = &context.home.config.limits;
-    // Check the number of operations before converting them, which makes each several times larger.
+    // Converting an operation makes it several times larger in memory, so check the number of
+    // operations first.
     if request.ops.len() > OPS_MAX {
         return Err(RpcError::failed(messages::txn_too_many_ops(
             request.ops.len(),
