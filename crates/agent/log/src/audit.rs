@@ -21,12 +21,14 @@ use super::file::{ClockReading, LogFile, Rotation};
 
 /// The limit on the total size of the lines that are queued for one file.
 const AUDIT_BYTES_MAX: usize = 16 << 20;
-/// An enforced sink refuses new requests when its queue is larger than this. The rest of the queue
-/// is kept for the lines of requests that are already running.
+/// If an audit log file has `delivery_guarantee = "enforced"` and more than this many bytes are
+/// queued for it, the agent refuses new requests that need auditing. The rest of the queue is kept
+/// for the lines of requests that are already running.
 const BACKLOG_BYTES_MAX: usize = AUDIT_BYTES_MAX / 4;
 /// The disk space that is reserved beyond the end of the file, enough for thousands of lines.
 const RESERVED_BYTES: u64 = 1 << 20;
-/// How often an idle file is checked, and how often a failed write is retried.
+/// How often a failed write to an audit log file is retried. While there is nothing to write, the
+/// writer checks equally often that the file still exists and has disk space.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a response waits for its line to be written, and how long shutdown waits for each sink.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(2);
@@ -35,7 +37,8 @@ const WRITE_TIME_MAX: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub struct AuditLog {
     sinks: Vec<Arc<Sink>>,
-    /// Whether all reads are logged too.
+    /// Whether every read request is logged. If false, the log has only writes and a few reads,
+    /// such as those that return secrets.
     pub has_reads: bool,
 }
 
@@ -57,7 +60,8 @@ struct Queue {
     dropped: u64,
     /// Whether the last attempt to write lines or to reserve disk space failed.
     is_failing: bool,
-    /// Whether lines cannot be written at all, not even into the reserved space.
+    /// Whether writing to the file fails altogether. This is false if the disk is full but lines
+    /// still fit into the space that was preallocated for the file.
     is_stuck: bool,
 }
 
@@ -97,7 +101,9 @@ impl AuditLog {
         !self.sinks.is_empty()
     }
 
-    /// Whether audited requests must be refused, because an enforced sink is failing or far behind.
+    /// Whether requests that need auditing must be refused. That is the case while a log file with
+    /// `delivery_guarantee = "enforced"` cannot be written, cannot reserve disk space, or has too
+    /// many lines queued.
     pub fn refuses(&self) -> bool {
         self.sinks
             .iter()
@@ -123,14 +129,16 @@ impl AuditLog {
         }
     }
 
-    /// Waits until the enforced sinks have written all lines that were queued so far.
+    /// Waits until the lines queued so far are in every audit log file that has `delivery_guarantee
+    /// = "enforced"`.
     pub async fn await_enforced(&self) {
         for sink in self.sinks.iter().filter(|sink| sink.config.is_enforced) {
             sink.await_written().await;
         }
     }
 
-    /// Waits until every sink, enforced or not, has written all lines that were queued so far.
+    /// Waits until the lines queued so far are in every audit log file, whatever its
+    /// `delivery_guarantee`.
     pub async fn flush(&self) {
         for sink in &self.sinks {
             sink.await_written().await;

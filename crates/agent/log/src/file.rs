@@ -39,7 +39,7 @@ pub(super) struct Rotation {
 pub(super) struct ClockReading {
     /// The wall clock time, which goes into the name of a rotated file.
     wall_ms: u64,
-    /// The monotonic clock measures the age of a file.
+    /// The time on the monotonic clock, from which the age of a log file is computed.
     since_boot: Duration,
 }
 
@@ -99,8 +99,9 @@ impl LogFile {
     /// If a file operation fails. The line may be lost.
     pub fn write(&mut self, line: &[u8], now: ClockReading) -> io::Result<()> {
         if self.is_stream {
-            // The agent's log writes to the standard output too. Hold its lock, so that none of its
-            // lines lands in the middle of a long line of this file.
+            // This "file" may really be the standard output or error, where the agent prints its
+            // ordinary log too. Lock the standard output, so that no other log line lands in the
+            // middle of a long `line`.
             let _lock = self.is_standard.then(|| io::stdout().lock());
             return self.file.write_all(line);
         }
@@ -130,8 +131,8 @@ impl LogFile {
     /// If the disk is full, or the file has been deleted.
     pub fn reserve(&mut self, bytes: u64) -> io::Result<()> {
         if self.is_stream {
-            // A stream has no space to reserve, but an empty write finds a device that refuses
-            // writes.
+            // Disk space cannot be reserved for a pipe or a device. Write zero bytes instead, which
+            // at least detects a device that rejects all writes.
             return self.file.write(&[]).map(drop);
         }
         let found = self.file.metadata()?;
@@ -203,7 +204,8 @@ impl LogFile {
             let stamp = name
                 .strip_prefix(&prefix)
                 .and_then(|rest| rest.strip_suffix(&extension))
-                // A shorter number, such as a date, means that another program created the file.
+                // Our timestamps have at least `STAMP_DIGITS` digits. A file with a shorter number
+                // in its name, such as a date, belongs to another program.
                 .filter(|stamp| stamp.len() >= STAMP_DIGITS)
                 .and_then(|stamp| stamp.parse::<u128>().ok());
             if let Some(stamp) = stamp {

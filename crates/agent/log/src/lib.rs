@@ -57,8 +57,11 @@ pub struct Listening {
     pub lines: mpsc::Receiver<Bytes>,
 }
 
-/// The maximum number of simultaneous subscriptions, each of which has a queue. This is twice the
-/// HTTP API's limit on streams, because a stream that is evicted for a new one ends a moment later.
+/// The maximum number of clients that can follow the log at once through `agent/monitor`. Each has
+/// its own queue of lines.
+///
+/// This is twice the HTTP API's limit on streaming responses. When the API closes an old stream to
+/// make room for a new one, the old one stays subscribed for a moment longer.
 pub const LISTENERS_MAX: usize = 128;
 
 static INSTALLED: OnceLock<Log> = OnceLock::new();
@@ -128,7 +131,8 @@ impl Log {
         Ok(Log(Arc::new(shared)))
     }
 
-    /// Changes the level of the standard output, the file and syslog. Subscriptions keep their own.
+    /// Changes the log level of the standard output, the log file and syslog. Clients that follow
+    /// the log through `agent/monitor` keep the level that they asked for.
     pub fn set_level(&self, to: LogLevel) {
         self.change(|readers| readers.level = level(to));
     }

@@ -11,8 +11,8 @@ use super::format::Line;
 
 impl Subscriber for Log {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
-        // The answer can be definite, because `Log` rebuilds the callsite cache when a level
-        // changes.
+        // `tracing` caches `always` and `never` for each callsite. That is safe here, because `Log`
+        // rebuilds the cache whenever a log level changes.
         if self.enabled(metadata) {
             Interest::always()
         } else {

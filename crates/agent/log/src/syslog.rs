@@ -113,8 +113,8 @@ impl Connection {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(()),
                 sent => sent.map(drop),
             },
-            // On a stream, even a full buffer is an error: a partly written line would run into the
-            // next one, which only a new connection prevents.
+            // On a stream socket, even a full buffer is an error, so that the caller reconnects.
+            // Otherwise the next line could be appended to a partly written one.
             Connection::Stream(stream) => stream.write_all(format!("{packet}\n").as_bytes()),
         }
     }

@@ -15,29 +15,33 @@ use tribune_replica::agents::{CERTIFIED_AGENT, UNCERTIFIED_AGENT};
 use tribune_replica::consul_members::is_consul;
 use tribune_sorted::{SortedMap, SortedSet};
 
-/// How long an agent is reported after its last refusal. An agent that is still broken tries again
-/// well within this time.
+/// After a server has refused an agent, it lists the agent's name in its gossip tags for this long.
+/// An agent that is still broken tries again well within this time, and so stays listed.
 pub(crate) const AGENT_SHOWN_FOR: Duration = Duration::from_secs(120);
-/// Limits the agents that a server reports, because its gossip tags have no room for more. The log
-/// still mentions every refused agent.
+/// The maximum number of refused Consul agents that a server names in one gossip tag, because the
+/// size of tags is limited. The server's log still mentions every refused agent.
 pub(crate) const NAMES_MAX: usize = 32;
-/// Limits the stored proofs to the number of connections that a server accepts. For agents beyond
-/// that, a refusal is not cleared by a proof, and simply expires.
+/// The maximum number of agents for which a server remembers that their certificate works. It
+/// equals the number of connections that a server accepts. Beyond that, a repaired agent stays
+/// listed as lacking a certificate until `AGENT_SHOWN_FOR` has passed.
 const PROOFS_MAX: usize = 8192;
 
-/// Evidence that a refused agent works again. The variants are ordered: `Signed` also counts as
-/// `Connected`.
+/// Evidence that a Consul agent has a valid certificate. It lets the servers stop reporting an
+/// agent whose certificate or signing request they refused earlier. `Signed` is the stronger
+/// evidence, and also counts as `Connected`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Proof {
     /// The agent has connected with a valid certificate.
     Connected,
-    /// The agent has received a new certificate. Only this clears a refused renewal, because such
-    /// an agent can still connect until its old certificate expires.
+    /// The agent has received a new certificate. If a server refused to renew an agent's
+    /// certificate, only this shows that the problem is solved. Connecting does not, because the
+    /// old certificate works until it expires.
     Signed,
 }
 
 impl Proof {
-    /// Formats this proof for the agent `name` as a line of the tag [`CERTIFIED_AGENT`].
+    /// Formats the line of the gossip tag [`CERTIFIED_AGENT`] that tells other servers that the
+    /// agent `name` has connected with a valid certificate, or has received a new one.
     fn line(self, name: &str) -> String {
         match self {
             Proof::Connected => format!("c {name}"),
@@ -48,16 +52,20 @@ impl Proof {
 
 #[derive(Debug, Default)]
 pub(crate) struct CertificateRefusals {
-    /// For each agent's name, the time of its last refusal and the proof that would clear it.
+    /// The agents whose certificate or signing request this server has refused, by name. The value
+    /// is the time of the last refusal, and what the agent must do to count as repaired.
     refused: SortedMap<String, (Instant, Proof)>,
-    /// The latest proof for each agent. The key is the agent's address, because looking up its name
-    /// in the pool for every connection would take too long.
+    /// The latest evidence that each agent has a valid certificate. The key is the agent's address,
+    /// because looking up its name in the gossip pool for every connection would take too long.
     proofs: HashMap<IpAddr, (Instant, Proof)>,
-    /// The agents whose proofs this server currently announces in its `CERTIFIED_AGENT` tag.
+    /// The agents that this server currently lists in its gossip tag `CERTIFIED_AGENT`, to tell the
+    /// other servers that their certificates work again.
     announced: HashSet<IpAddr>,
 }
 
-/// The lines of a server's `UNCERTIFIED_AGENT` and `CERTIFIED_AGENT` tags.
+/// The contents of two gossip tags of a server, with one line per Consul agent. `UNCERTIFIED_AGENT`
+/// lists the agents that lack a valid certificate, and `CERTIFIED_AGENT` lists those whose
+/// certificate works again.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct CertificateTags {
     pub uncertified: Vec<String>,
@@ -86,8 +94,9 @@ impl CertificateRefusals {
         }
     }
 
-    /// Forgets refusals that have expired or are repaired, and returns the tags that this server,
-    /// whose name is `own_name`, should publish.
+    /// Stops reporting the agents whose certificate works again, or that this server has not
+    /// refused recently. Returns the gossip tags that this server should publish. `own_name` is
+    /// this server's name.
     pub fn update(&mut self, members: &Members, own_name: &str, now: Instant) -> CertificateTags {
         let is_recent = |at: &Instant| now.duration_since(*at) < AGENT_SHOWN_FOR;
         self.proofs.retain(|_, (at, _)| is_recent(at));
@@ -117,8 +126,9 @@ impl CertificateRefusals {
                 announced.insert(address);
             }
         }
-        // A proof is discarded once it has been announced and is no longer needed, so that it does
-        // not hide a later refusal by another server.
+        // Once no other server reports an agent as broken any more, forget that its certificate
+        // worked. If another server refuses the agent later, the old evidence would wrongly mark it
+        // as repaired.
         for address in self.announced.difference(&announced) {
             self.proofs.remove(address);
         }

@@ -33,7 +33,8 @@ use crate::pool_marks::{self, MET_CONSUL};
 use crate::stepping_back::{self, ClaimTracker};
 use crate::{LanPool, own_cluster, refused_agents};
 
-/// How long to wait for a member's state before asking another member.
+/// The time limit for exchanging member lists with another gossip member. After that, this server
+/// tries the next member.
 const EXCHANGE_TIME_MAX: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// `follow_pool` sleeps this many times as long as it took to examine the members, which limits its
@@ -45,16 +46,21 @@ const MODE_WAIT_MAX: Duration = Duration::from_secs(600);
 const WARNING_DELAY: Duration = Duration::from_secs(5);
 /// The time that gossip needs to tell the whole pool that a server has returned.
 const SPREAD_TIME: Duration = Duration::from_secs(1);
-/// How many times the return of a Consul server is confirmed to the pool, because an agent may hear
-/// of the return late.
+/// When a Consul server rejoins the gossip pool after it had left, this server tells all members
+/// that it is back. The message is sent this many times, because some agents may hear of the rejoin
+/// late.
 const CONFIRMATIONS: usize = 3;
-/// The time within which the agents in `retry_join` answer, if they are running.
+/// How long after startup this server waits before it looks for Consul servers in its gossip pool.
+/// The agents in `retry_join` are assumed to answer within this time, if they are running.
 const FIRST_JOIN_TIME: Duration = Duration::from_secs(1);
-/// The time within which the first leader puts a new cluster in standby, if it does so at all.
+/// How long the first leader of a new cluster may need to decide whether the cluster starts in
+/// standby (rejecting writes until data is migrated from Consul).
 const DECISION_TIME: Duration = Duration::from_secs(2);
 
-/// Adjusts an agent's initial tags for a pool that Consul's agents can join, so that they do not
-/// take it for one of their servers. The true role moves to a tag that only Tribune reads.
+/// Sets an agent's initial gossip tags for a pool that Consul's agents can join. The `role` tag
+/// always says "client", so that Consul's agents do not mistake a Tribune server for one of their
+/// own. Whether the agent really is a server goes into `TRIBUNE_ROLE`, a tag that only Tribune
+/// reads.
 pub(crate) fn hide(tags: &mut BTreeMap<String, String>, config: &RuntimeConfig) {
     let role = if config.role.server {
         agents::TRIBUNE_ROLE_SERVER
@@ -76,8 +82,10 @@ pub(crate) fn hide(tags: &mut BTreeMap<String, String>, config: &RuntimeConfig) 
     }
 }
 
-/// Keeps deciding whether this server offers itself to Consul's agents and answers their calls,
-/// until it leaves the pool. Returns immediately if the pool has a label, which keeps them out.
+/// Decides whether this server advertises itself to Consul's agents (with the gossip tag
+/// `role=consul`) and answers their RPCs. It decides again after every change, until the server
+/// leaves the gossip pool. Returns immediately if the pool has a gossip label, because Consul's
+/// agents cannot join it then.
 pub async fn run_on_server(pool: Arc<LanPool>, server: Server, config: RuntimeConfig) {
     if !config.join.label.is_empty() {
         return;
@@ -114,7 +122,8 @@ pub async fn run_on_server(pool: Arc<LanPool>, server: Server, config: RuntimeCo
     }
 }
 
-/// Copies the cluster's mode into `candidate` whenever the replicated system state changes.
+/// Keeps `candidate.mode` equal to the cluster's replicated `Mode` setting, which says whether the
+/// cluster accepts writes and is visible to Consul's agents.
 async fn follow_mode(server: &Server, candidate: &watch::Sender<Candidate>) {
     let mut index = Index(0);
     loop {
@@ -135,7 +144,9 @@ async fn follow_mode(server: &Server, candidate: &watch::Sender<Candidate>) {
     }
 }
 
-/// Reconsiders the server's role after each change of the members or of the candidate.
+/// Sets or removes the gossip tag `role=consul`, which makes Consul's agents use this server.
+/// Decides again whenever the pool's members change, or `candidates` reports a change of this
+/// server's own state.
 async fn follow_pool(
     pool: &LanPool,
     gossip: &Gossip,
@@ -176,21 +187,24 @@ async fn follow_pool(
         }
         server.set_consul_quorum(policy.consul_quorum);
 
-        // Consul's agents may know this address from an earlier server, so their calls are refused
-        // until the cluster's mode is decided. Otherwise they could read an empty state.
+        // Consul's agents may still call this address because another server used to run here.
+        // Refuse their calls until the leader has decided whether this new cluster must wait for
+        // data from Consul. Otherwise they could read an empty catalog and KV store.
         let is_undecided = others.is_undecided(candidate.mode);
         let answers = policy.answers_consul_agents() && !asks_for_standby && !is_undecided;
         publish(&pool.answers_consul_agents, answers);
         let is_settled = policy.has_replaced_consul() && sees_all_peers(pool, server, datacenter);
         publish(&pool.is_settled, is_settled);
 
-        // Until this server's own tags contain its cluster, it cannot tell the servers of that
-        // cluster from others.
+        // Wait until this server's gossip tags contain its cluster id. Without the id, it cannot
+        // tell the servers of its own cluster from those of other clusters.
         let awaits_tag = candidate.is_current && !is_offered && !has_cluster_tag(pool);
         let is_free = others.winner.is_none() && !is_undecided && !awaits_tag;
         let offers = is_free && candidate.offers_itself(&census);
-        // A cluster with a mode has already met Consul's servers, so a complete member list is
-        // enough. Any other may be joining them right now, and needs a fresh exchange of state.
+        // Before this server advertises itself to Consul's agents, it must be sure that it has not
+        // overlooked a Consul server. If `mode` is set, the cluster has already met Consul's
+        // servers, so a complete member list is enough. Otherwise it may be joining them right now,
+        // and must first fetch a fresh list from another member.
         let trusts_member_list = candidate.mode.is_some() && is_complete;
         let is_sure = has_exchanged || trusts_member_list;
         if offers != is_offered {
@@ -239,9 +253,12 @@ fn publish(sender: &watch::Sender<bool>, value: bool) {
     });
 }
 
-/// Records, in a tag and on disk, that this server has seen another cluster's servers in the pool.
-/// The first leader of a new cluster needs to know that, but may be elected only after those
-/// servers have stopped and this one has restarted.
+/// Records, in a gossip tag and on disk, that this server has seen another cluster's servers in the
+/// pool. The first leader of a new cluster then makes it reject writes, because data may have to be
+/// migrated first.
+///
+/// The leader cannot rely on what it sees itself. By the time it is elected, the other cluster's
+/// servers may have stopped, and this server may have restarted.
 async fn note_other_servers(
     pool: &LanPool,
     server: &Server,
@@ -258,8 +275,9 @@ async fn note_other_servers(
     if has_tag(pool, MET_SERVERS) == has_met {
         return Ok(());
     }
-    // Only a meeting with Consul's servers is saved on disk. A server that meets another Tribune
-    // cluster may go on to join it, and must not put that cluster in standby.
+    // Save this on disk only if the other servers run Consul. If they run Tribune, this server may
+    // restart and join their cluster. The saved file could then wrongly make that cluster reject
+    // writes.
     pool_marks::note(
         pool.data_dir.as_deref(),
         MET_CONSUL,
@@ -269,9 +287,12 @@ async fn note_other_servers(
     pool.set_tags([(MET_SERVERS, has_met.then_some("1"))]).await
 }
 
-/// Removes the tags that ask for standby, once this server's cluster is established. A cluster that
-/// is in use never gets a mode, so the tags would keep its servers from offering themselves
-/// forever. Call this only when the server's state is current.
+/// Removes the gossip tags that ask the leader to put a new cluster in standby (rejecting writes),
+/// once this server's cluster is established.
+///
+/// The leader ignores the request if the cluster is already in use. If the tags stayed, the servers
+/// would wait forever for its decision, and never advertise themselves to Consul's agents. Call
+/// this only after the server has caught up with the leader.
 async fn stop_asking_for_standby(pool: &LanPool, server: &Server) -> Result<(), Stopped> {
     let mut cluster = server.watch_cluster();
     cluster
@@ -314,9 +335,12 @@ fn sees_all_peers(pool: &LanPool, server: &Server, datacenter: &str) -> bool {
         })
 }
 
-/// Runs `joins`, but pauses them while this server has replaced Consul's and sees all its peers.
-/// After a migration, `retry_join` may still list the old machines. A rollback starts Consul's
-/// servers there without data, and they must stay out of the pool until they have it.
+/// Runs the `retry_join` attempts in `joins`. They are paused while this cluster has taken over
+/// from Consul's servers and this server sees all its Raft peers alive.
+///
+/// After a migration, `retry_join` may still list the machines of the old Consul servers. A
+/// rollback starts Consul there with empty data directories. Joining would pull those servers into
+/// the gossip pool before their data is restored.
 pub(crate) async fn join_until_settled<F: Future>(pool: &LanPool, joins: impl Fn() -> F) {
     let mut settled = pool.is_settled.subscribe();
     // `wait_for` cannot fail, because the pool owns the sender.
@@ -329,8 +353,9 @@ pub(crate) async fn join_until_settled<F: Future>(pool: &LanPool, joins: impl Fn
     }
 }
 
-/// Chooses the member to exchange state with. Successive attempts rotate through the members that
-/// need this server to offer itself.
+/// Chooses the member from which to fetch a fresh member list. Successive attempts rotate through
+/// Consul's client agents and the agents of older Tribune versions, which both recognise a server
+/// only by the tag `role=consul`.
 fn member_to_ask(census: &PoolCensus, attempt: usize) -> Option<SocketAddr> {
     let all = [&census.consul_clients[..], &census.earlier_agents[..]].concat();
     all.get(attempt.checked_rem(all.len())?).copied()
@@ -357,8 +382,8 @@ async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<()
         (true, true) => {
             tracing::info!("this server now offers itself to Consul's agents");
             gossip.announce_tags(tags).await?;
-            // The new tags give Consul's agents a server, but only the new-leader event makes them
-            // register immediately.
+            // The new tags tell Consul's agents that this is a server. Send the new-leader event
+            // too, because it makes them register in the catalog immediately.
             let name = pool.name.clone().into_bytes();
             gossip
                 .send_event(NEW_LEADER_EVENT.to_owned(), name)
@@ -410,9 +435,11 @@ fn living_server_names(census: &PoolCensus) -> String {
     names.join(", ")
 }
 
-/// Tells the pool that Consul's servers have returned, when they do. A migration marks them as
-/// having left. If they come back under the same names, they would otherwise consider each other
-/// to be leaving, and therefore unhealthy.
+/// Watches for Consul servers that rejoin the gossip pool, and tells all members that they are
+/// back.
+///
+/// A migration to Tribune marks Consul's servers as having left. If they restart under the same
+/// names, they would otherwise see each other as still leaving, and therefore as unhealthy.
 async fn confirm_returns(gossip: &Gossip, server: &Server, datacenter: &str) {
     let mut members = gossip.watch();
     let mut known = BTreeSet::new();
@@ -432,8 +459,9 @@ async fn confirm_returns(gossip: &Gossip, server: &Server, datacenter: &str) {
     }
 }
 
-/// Waits until this datacenter has no living Consul server. Until then, Consul's other datacenters
-/// would mistake a Tribune server that joins their WAN pool for one of Consul's.
+/// Waits until this datacenter has no living Consul server. A Tribune server must not join the WAN
+/// pool while Consul still runs here, because Consul's other datacenters would mistake it for one
+/// of this datacenter's Consul servers.
 pub(crate) async fn await_no_consul_server(pool: &LanPool, datacenter: &str) {
     sleep(FIRST_JOIN_TIME).await;
     let is_free =

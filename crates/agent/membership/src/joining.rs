@@ -23,7 +23,8 @@ const CLOUD_DELAY_MIN: Duration = Duration::from_secs(1);
 /// How many of the addresses from a cloud provider one attempt joins. A sample is enough, because
 /// any agent that answers knows the others.
 const CLOUD_AGENTS_MAX: usize = 32;
-/// A warning is logged once an agent that should be joined has not answered for this long.
+/// A warning is logged once a join target, such as an address in `retry_join`, has not answered for
+/// this long.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Why this agent has not joined another one.
@@ -63,11 +64,12 @@ pub async fn join_one(gossip: &Gossip, address: SocketAddr) -> Result<Option<Nod
     }
 }
 
-/// Joins `agent`, retrying until it answers, and joins it again whenever `is_complete` is false for
-/// the pool's members. Returns once this agent has left the pool.
+/// Joins the gossip pool through the address `agent`, retrying until it answers. Joins again, and
+/// logs the message `loss`, whenever `is_complete` finds that needed members are missing from the
+/// pool. Returns once the local agent has left the pool.
 ///
-/// After each join, `answered` receives the names of the agents that answered, which are empty if
-/// `agent` is this agent itself. `loss` is the log message for when the members become incomplete.
+/// After each join, `answered` receives the names of the agents that answered. The list is empty if
+/// the address turns out to be the local agent's own.
 pub async fn keep_joining_agent(
     gossip: &Gossip,
     agent: &str,
@@ -129,7 +131,8 @@ async fn join_until_answered(
     let mut report_at = Some(Instant::now() + SILENCE_MAX);
     loop {
         let joined = gossip.join(&[agent.to_owned()]).await?;
-        // Reaching one of the addresses behind a name is enough, because it knows the others.
+        // A host name may resolve to several agents. Reaching one is enough, because that agent
+        // knows all other members.
         if !joined.reached.is_empty() {
             return Ok(joined.reached);
         }

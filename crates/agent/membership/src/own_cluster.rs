@@ -21,8 +21,9 @@ use tribune_server::Identity;
 
 use crate::LanPool;
 
-/// The error with which a server stops because another cluster replaces its own. The server joins
-/// that cluster after a restart.
+/// The error with which a server stops when its own cluster is new and empty, and it finds an
+/// established cluster in the gossip pool. The server then restarts and joins the established
+/// cluster.
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
 pub struct Successor {
@@ -32,8 +33,9 @@ pub struct Successor {
     pub text: String,
 }
 
-/// Moves the Raft log of the former cluster aside, and restarts this program with `exec`. The
-/// process keeps its id, so a service manager does not see it exit. Returns only if that fails.
+/// Restarts a server that is giving up its own cluster to join `successor.cluster`. Moves the old
+/// Raft log aside, and runs this program again with `exec`. The process keeps its id, so a service
+/// manager does not see it exit. Returns only on failure.
 pub fn start_again(data_dir: &Path, successor: &Successor) -> Failure {
     if let Err(error) = tribune_server::leave_log(data_dir, successor.cluster) {
         return format!("{successor}. The log cannot be moved aside: {error}").into();
@@ -64,17 +66,19 @@ pub fn remembered(config: &RuntimeConfig) -> Option<RememberedCluster> {
     }
 }
 
-/// Returns the cluster tag with which this agent enters the gossip pool.
+/// Returns the initial value of the gossip tag in which this agent announces which cluster it
+/// belongs to.
 pub fn first_tag(config: &RuntimeConfig, identity: &Identity) -> ClusterTag {
-    // A server on its first start has no data, even if it remembers an earlier cluster.
+    // A server that starts for the first time has no Raft data, so ignore any cluster id that is
+    // left in its data directory.
     if config.role.server && identity.boot_count < 2 {
         return ClusterTag::Empty;
     }
     remembered(config).map_or(ClusterTag::Unknown, |known| ClusterTag::Of(known.id))
 }
 
-/// Whether this agent may meet other agents: either `retry_join` lists some, or it knew some before
-/// a restart. An agent in dev mode always stays alone.
+/// Whether this agent will try to join other agents at startup: either `retry_join` lists some, or
+/// it knew some before a restart. Always false in dev mode, or if gossip is disabled.
 pub fn joins_others(config: &RuntimeConfig) -> bool {
     if config.network.serf_lan.is_none() || config.dev {
         return false;
@@ -99,13 +103,17 @@ fn may_be_other_agent(agent: &str, config: &RuntimeConfig) -> bool {
         .or_else(|_| host.trim_matches(['[', ']']).parse());
     match ip {
         Ok(ip) => ip != config.network.advertise && ip != config.network.server.ip(),
-        // Resolving a host name would take too long here, so assume that it has other addresses.
+        // The entry is not an IP address. Resolving a host name would take too long here, so assume
+        // that it leads to another machine.
         Err(_) => true,
     }
 }
 
-/// Publishes this agent's cluster in the pool and writes it to disk, after each change. `read`
-/// extracts the tag, and the `earlier` and `size` fields of [`RememberedCluster`].
+/// Announces in gossip tags which cluster this agent belongs to and how healthy its disk is,
+/// whenever either changes. The cluster's id is also saved on disk.
+///
+/// `read` converts a value of the `cluster` channel into the `ClusterTag` to announce, and the
+/// `earlier` and `size` fields of [`RememberedCluster`].
 pub async fn publish<T>(
     pool: Arc<LanPool>,
     config: RuntimeConfig,

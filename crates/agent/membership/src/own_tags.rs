@@ -10,7 +10,8 @@ use tribune_replica::agents::{
     SILENT_PROXIES, STREAMING_AGENT, UNCERTIFIED_AGENT,
 };
 
-/// The tags that only inform the diagnosis, in the order in which they get the remaining space.
+/// The gossip tags that only help `tribune status` to report problems. An agent's tags must fit
+/// into 512 bytes, so these are added after the required tags, in this order, as far as they fit.
 const OPTIONAL_TAGS: [&str; 10] = [
     CUT_OFF,
     LOW_SPACE,
@@ -26,7 +27,8 @@ const OPTIONAL_TAGS: [&str; 10] = [
 
 #[derive(Debug)]
 pub(crate) struct OwnTags {
-    /// All tags that this agent wants to publish, including those that do not fit.
+    /// All gossip tags that this agent wants to publish, including any that are left out because of
+    /// the 512-byte limit on tags.
     wanted: BTreeMap<String, String>,
     shortage: Option<Shortage>,
 }
@@ -70,7 +72,8 @@ impl OwnTags {
 pub(crate) struct TagUpdate {
     /// The tags to publish, or `None` if the pool should keep the current ones.
     pub tags: Option<Tags>,
-    /// The tags that did not fit, unless the same shortage has already been reported.
+    /// Says which tags were left out because of gossip's size limit, so that the caller can log a
+    /// warning. It is `None` if all tags fit, or if the same warning was already returned.
     pub shortage: Option<Shortage>,
 }
 
@@ -109,7 +112,8 @@ fn fit(wanted: &BTreeMap<String, String>) -> TagUpdate {
         };
     };
 
-    // Each optional tag first gets space for its first line.
+    // An optional tag may hold a list, with one item per line. Start by adding only the first line
+    // of each tag, so that one long list cannot use up gossip's size limit.
     let mut left_out = Vec::new();
     for (name, value) in optional.iter().flatten() {
         kept.insert(
@@ -124,7 +128,8 @@ fn fit(wanted: &BTreeMap<String, String>) -> TagUpdate {
         }
     }
 
-    // The remaining lines of multi-line tags share the space that is still free.
+    // Then add the further lines of each optional tag, as long as all tags together stay within
+    // gossip's size limit.
     for (name, value) in optional.iter().flatten() {
         if left_out.contains(name) {
             continue;

@@ -12,7 +12,8 @@ use crate::own_cluster;
 
 /// The marker file of a server that saw Consul's servers before its own cluster had any data.
 pub(crate) const MET_CONSUL: &str = "met-consul-servers";
-/// The marker file of an agent whose last start had `serve_consul_agents`, and so no gossip label.
+/// This file exists in the data directory if the agent was last started with `serve_consul_agents`.
+/// That setting empties the gossip label, so that Consul's agents can join the pool.
 const SHARES_POOL: &str = "shares-pool-with-consul";
 
 /// Creates or removes a marker file while the agent runs. A failure is only logged, because it just
@@ -44,7 +45,9 @@ fn set(dir: &Path, mark: &str, is_set: bool) -> Result<(), Failure> {
     result.map_err(|error| format!("cannot change {file:?}: {error}").into())
 }
 
-/// Records at startup whether this agent has `serve_consul_agents`, for [`check_label`].
+/// Runs [`check_label`] at startup, and then records on disk whether `serve_consul_agents` is set.
+/// The next start can then detect that the setting has changed, which changes the default of
+/// `gossip_label`.
 ///
 /// # Errors
 /// If [`check_label`] fails, or the marker file cannot be changed.
@@ -56,10 +59,13 @@ pub fn keep_label(config: &RuntimeConfig) -> Result<(), Failure> {
     }
 }
 
-/// Checks that the agent's default gossip label is the same as at its last start.
+/// Checks that a change of `serve_consul_agents` does not cut this agent off from its gossip pool.
+/// That setting changes the default of `gossip_label`, and agents with different labels cannot talk
+/// to each other.
 ///
 /// # Errors
-/// If `serve_consul_agents` has changed, and would silently take this agent out of a pool.
+/// If `serve_consul_agents` has changed since the last start, `gossip_label` is not set, and this
+/// agent knows other agents.
 pub fn check_label(config: &RuntimeConfig) -> Result<(), Failure> {
     let Some(dir) = own_cluster::data_dir(config) else {
         return Ok(());

@@ -20,11 +20,12 @@ use crate::certificate_refusals::{
 /// The minimum time between two updates of a tag, because each one is sent to the whole pool.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The Consul agents that this server refused, for streaming or because of their certificates.
+/// The Consul agents whose requests this server has refused recently. Either they tried to use
+/// Consul's streaming backend, which Tribune does not support, or they lack a valid certificate.
 #[derive(Debug)]
 pub struct RefusedAgents {
     members: watch::Receiver<Members>,
-    /// The time of each agent's last attempt to stream, by the agent's name.
+    /// When each agent last tried to use Consul's streaming backend, by the agent's name.
     streaming: watch::Sender<SortedMap<String, Instant>>,
     uncertified: watch::Sender<CertificateRefusals>,
 }
@@ -55,7 +56,8 @@ impl RefusedAgents {
         self.refuse(address, Proof::Connected);
     }
 
-    /// Records that this server refused to renew an agent's certificate, which may still be valid.
+    /// Records that this server refused to renew an agent's certificate. The agent may still
+    /// connect with its old one, so it counts as repaired only when it gets a new certificate.
     pub fn note_unrenewed(&self, address: IpAddr) {
         self.refuse(address, Proof::Signed);
     }
@@ -92,7 +94,8 @@ impl RefusedAgents {
     }
 }
 
-/// Keeps this server's tags about refused agents up to date, until the pool stops.
+/// Keeps up to date the gossip tags in which this server lists the Consul agents whose requests it
+/// has refused. Runs until gossip shuts down.
 pub(crate) async fn publish(pool: &LanPool) -> Result<((), ()), Stopped> {
     tokio::try_join!(publish_streaming(pool), publish_certificates(pool))
 }

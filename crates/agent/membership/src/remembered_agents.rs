@@ -41,8 +41,8 @@ pub(crate) async fn record(
     let written = use_disk(data_dir.clone(), |dir| known_agents::read(dir, LAN)).await;
     let mut written = written.unwrap_or_default();
     while members.changed().await.is_ok() {
-        // The first list is written without delay, because `check_label` at the next start depends
-        // on whether this agent knew any others.
+        // If no agents are on disk yet, save them without delay. At the next start, `check_label`
+        // guards against a changed gossip label only if the file shows that this agent knew others.
         if !written.is_empty() {
             sleep(RECORD_DELAY).await;
         }

@@ -43,8 +43,9 @@ pub(crate) async fn follow(
     }
 }
 
-/// Returns the removed datacenters that fit in the tag, most recent first. `earlier` is the
-/// previous result, and `listed` contains the datacenters that the pool had before it changed.
+/// Returns the names of the datacenters that have vanished from the WAN pool, most recent first, as
+/// many as fit into a gossip tag of `TAG_BYTES_MAX` bytes. `earlier` is the previous result, and
+/// `listed` contains the datacenters that the pool had before its latest change.
 fn still_removed(earlier: &[String], listed: &BTreeSet<String>, pool: &Members) -> Vec<String> {
     let present = datacenters(pool.values());
     let newly_listed = listed.iter().filter(|name| !earlier.contains(name));
@@ -89,5 +90,6 @@ fn datacenters<'a>(members: impl Iterator<Item = &'a Member>) -> BTreeSet<String
         .collect()
 }
 
-/// Limits the tag of removed datacenters, because all tags of a server must share 512 bytes.
+/// The maximum size of the gossip tag that lists the datacenters that were removed from the WAN
+/// pool. It is small because all tags of a server must share 512 bytes.
 const TAG_BYTES_MAX: usize = 80;

@@ -31,7 +31,7 @@ static BUILD: OnceLock<Build> = OnceLock::new();
 impl Build {
     /// Sets the build information that this process reports. Only the first call has an effect.
     pub fn install(self) {
-        // `set` fails only if a build is already installed, and that one stays.
+        // `set` fails only if `BUILD` already has a value, which is then kept.
         let _ = BUILD.set(self);
     }
 

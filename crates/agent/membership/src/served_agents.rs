@@ -14,7 +14,8 @@ use tribune_sorted::SortedMap;
 pub struct ServedAgents(Arc<Mutex<SortedMap<IpAddr, usize>>>);
 
 impl ServedAgents {
-    /// Counts `address` as served until the returned guard is dropped.
+    /// Records that this server is answering the calls of the Consul agent at `address`. The
+    /// address is listed in `addresses` at least until the returned guard is dropped.
     pub fn add(&self, address: IpAddr) -> ServedConnection {
         *self.counts().entry(address).or_default() += 1;
         ServedConnection {

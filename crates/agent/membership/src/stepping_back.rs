@@ -15,18 +15,21 @@ use crate::remembered_agents::use_disk;
 
 const FILE: &str = "claim-to-consul-agents.json";
 
-/// Reads the claim that this server saved before its restart, which becomes its initial tag.
+/// Reads from disk the priority that this server's cluster had, before the restart, for acting as
+/// the servers of Consul's agents. The server announces it in its initial gossip tags.
 pub(crate) fn recall(data_dir: Option<&Path>) -> ClaimTag {
     let stored = data_dir.and_then(|dir| known_agents::read_list::<String>(dir, FILE).ok());
     ClaimTag::parse(&stored.unwrap_or_default().concat())
 }
 
-/// Tracks this server's claim to Consul's agents, and whether it yields them to another cluster.
+/// If several Tribune clusters share a gossip pool, only the one with the highest priority may act
+/// as the servers of Consul's agents. This type tracks the priority of this server's cluster, and
+/// whether another cluster has precedence.
 pub(crate) struct ClaimTracker<'a> {
     pool: &'a LanPool,
     stored: ClaimTag,
-    /// The server's serving state at the previous update, or `None` if its state was not current
-    /// then.
+    /// The `serving` argument of the previous call to `update`. It is `None` if this server had not
+    /// yet caught up with the Raft log then.
     last_serving: Option<ServingState>,
 }
 
@@ -53,8 +56,9 @@ impl<'a> ClaimTracker<'a> {
         }
     }
 
-    /// Updates the claim in the tag and on disk. `serving` is `None` while this server's state may
-    /// be out of date, and the claim then stays as it is.
+    /// Recomputes this cluster's priority for acting as the servers of Consul's agents, announces
+    /// it in a gossip tag, and saves it on disk. `serving` is `None` until this server has caught
+    /// up with the Raft log, and the priority then stays as it is.
     pub async fn update(
         &mut self,
         others: &OtherServers,
@@ -63,7 +67,9 @@ impl<'a> ClaimTracker<'a> {
         let claim = serving.map_or(self.stored.claim, |serving| {
             others.own_claim.next(serving, wall_ms())
         });
-        // An operator who switches the cluster to serving ends the wait for another cluster.
+        // After a restart, this server may be waiting to hear from another cluster that Consul's
+        // agents used before. An operator can end that wait with `tribune operator mode
+        // -set=serving`.
         let is_ordered_to_serve = match (self.last_serving, serving) {
             (Some(before), Some(now)) => {
                 before.policy.mode != Some(Mode::Serving) && now.policy.mode == Some(Mode::Serving)

@@ -19,8 +19,9 @@ use tribune_server::copies::Announcement;
 
 use crate::removed_datacenters;
 
-/// A conflict is logged once it has lasted this long. A server that has lost its data may have a
-/// cluster of its own for a moment, until it finds the others.
+/// If two clusters in the WAN pool use the same datacenter name for this long, a warning is logged.
+/// The delay avoids false alarms: a server that has lost its data may form a cluster of its own for
+/// a moment, until it finds the others.
 const CONFIRM_TIME: Duration = Duration::from_secs(3);
 /// How long a server may take to accept a connection before it counts as not running.
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
@@ -38,8 +39,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Keeps the tags for the cluster, the primary and the removed datacenters up to date, without
-/// changing this server's other tags.
+/// Keeps up to date the WAN gossip tags in which this server announces its cluster id, the name of
+/// its primary datacenter, and the names of removed datacenters. Its other tags stay unchanged.
 async fn publish(
     gossip: &Gossip,
     mut cluster: watch::Receiver<ClusterTag>,
@@ -154,8 +155,9 @@ async fn warn_of_conflicts(gossip: &Gossip) {
     }
 }
 
-/// Whether at least two clusters of a conflict really have a running server. Gossip alone cannot
-/// tell, because the old servers of a rebuilt datacenter count as alive until their probes fail.
+/// Checks that at least two of the clusters that use the same datacenter name really have a running
+/// server, by connecting to them. Gossip alone cannot tell: after a datacenter is rebuilt, its old
+/// servers count as alive until their probes fail.
 async fn is_confirmed(pool: &PoolHandle, conflict: &NameConflict) -> bool {
     let mut running = 0;
     for servers in &conflict.clusters {

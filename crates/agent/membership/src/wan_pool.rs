@@ -49,8 +49,9 @@ pub struct WanPool {
 
 /// How often the agent checks that all servers of its datacenter are also in the WAN pool.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
-/// The first pause between attempts to join other servers, which then doubles. It is short, so that
-/// a new server does not miss a change of the gossip keys.
+/// The first pause between attempts to join other servers, which then doubles. It is short because
+/// a change of the gossip keys reaches only the current members of the WAN pool, so a new server
+/// that joins late could miss one.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
 impl WanPool {
@@ -139,7 +140,8 @@ impl WanPool {
             .unwrap_or_default()
     }
 
-    /// Joins the configured servers and this datacenter's servers. Never returns.
+    /// Keeps this server joined, in the WAN pool, to the servers in `retry_join_wan` and to the
+    /// other servers of its own datacenter. Never returns.
     pub fn keep_joining<'a>(
         &'a self,
         config: &'a JoinConfig,
@@ -168,7 +170,8 @@ impl WanPool {
             let mut pause = FIRST_PAUSE;
             loop {
                 for address in missing(&lan.members(), &self.members()) {
-                    // A failed join is retried at the next comparison.
+                    // If the join fails, the server is still missing in the next round of this
+                    // loop, and is tried again.
                     let _ = join_one(gossip, address).await;
                 }
                 sleep(pause).await;
@@ -176,7 +179,8 @@ impl WanPool {
             }
         };
         let rejoin = async {
-            // An earlier version saved only the servers' addresses, so read that format too.
+            // Older versions of Tribune saved the WAN servers as a list of addresses, without names
+            // and tags. Read that format too.
             let earlier = use_disk(self.data_dir.clone(), |dir| known_agents::read(dir, WAN)).await;
             let earlier = earlier.unwrap_or_default();
             let mut pause = FIRST_PAUSE;
@@ -203,7 +207,8 @@ impl WanPool {
         );
     }
 
-    /// Keeps the servers of other datacenters on disk, for the next start.
+    /// Saves the names, addresses and tags of other datacenters' servers whenever they change, so
+    /// that this server still knows them after a restart.
     async fn record_servers(&self, gossip: &Gossip, datacenter: &str) {
         let mut members = gossip.watch();
         let mut written = self.recalled.clone();
@@ -309,8 +314,11 @@ fn tag_values(members: &Members, tag: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// Warns if running servers disagree about the primary datacenter, once for each set of names. They
-/// disagree briefly during a promotion, so the check is delayed if a promotion is known.
+/// Warns if running servers name different primary datacenters. The warning is repeated only when
+/// the set of names changes.
+///
+/// Servers disagree briefly while `tribune operator promote` changes the primary, so the check is
+/// delayed if any server announces such a change.
 async fn warn_of_primaries(gossip: &Gossip) {
     let mut members = gossip.watch();
     let mut known = BTreeSet::new();

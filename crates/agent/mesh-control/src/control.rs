@@ -23,14 +23,17 @@ use crate::roster::SharedRoster;
 
 /// How long the status of the servers is reused.
 const STATUS_AGE_MAX: Duration = Duration::from_secs(5);
-/// How long to wait for the servers' status if an older one is cached and can be used instead.
+/// How long to wait when asking a server for its mesh settings (`ServerStatus`), if an expired
+/// answer is cached. After this time, the cached answer is used.
 const STATUS_WAIT_MAX: Duration = Duration::from_millis(300);
-/// The longest wait without a new read. Changes that move no index, such as a new default policy of
-/// the servers, are noticed within this time.
+/// The timeout of the blocking queries for mesh data, after which the data is read again. Some
+/// changes wake no blocking query, such as a new default intention policy on the servers. They are
+/// noticed within this time.
 pub(crate) const QUIET_TIME_MAX: Duration = Duration::from_secs(60);
 /// The pause after a failed read, and the interval at which tokens are polled for changes.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// How often the agent asks the servers again while they refuse or hide something from a proxy.
+/// How often the agent asks the servers again while a proxy's ACL token lacks a permission, or may
+/// not see any instance of a service that the proxy calls.
 pub(crate) const REFUSAL_PAUSE: Duration = Duration::from_secs(2);
 /// How long to wait for fresh permissions before the cached ones are used instead.
 const PERMISSIONS_WAIT_MAX: Duration = Duration::from_millis(500);
@@ -46,7 +49,8 @@ pub struct MeshControl {
     pub federation: Option<Arc<Federation>>,
     pub local: Option<Local>,
     pub settings: Arc<MeshSettings>,
-    /// Returns the token with which the agent reads for a proxy that has lost its own.
+    /// Returns the agent's own ACL token. If a proxy's token is revoked, the agent uses its own to
+    /// keep reading the proxy's intentions.
     pub own_token: Arc<dyn Fn() -> Caller + Send + Sync>,
     /// Cancelled when the agent stops.
     pub ending: CancellationToken,
@@ -56,7 +60,8 @@ pub struct MeshControl {
 /// The agent's configuration, as far as it concerns the mesh.
 pub struct MeshSettings {
     pub is_enabled: bool,
-    /// True if the agent denies calls without an intention, whatever the servers do.
+    /// True if this agent denies calls that match no intention, even if the servers' default is to
+    /// allow them.
     pub denies_by_default: bool,
     pub node: String,
     pub uses_wan_addresses: bool,

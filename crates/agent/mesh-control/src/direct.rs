@@ -29,8 +29,9 @@ impl Readable {
             .require(Resource::Service.read(DirectName::parse(name).service))?)
     }
 
-    /// Takes the task that yields the next `Readable` once the permissions or the services may have
-    /// changed.
+    /// Returns a future that waits until the client's permissions or the list of services may have
+    /// changed, and then reads both again. Call this only once: a second call returns a future that
+    /// never completes.
     pub fn take_next(&mut self) -> Task<Result<Readable, ControlError>> {
         std::mem::replace(&mut self.next, boxed(pending()))
     }
@@ -89,8 +90,9 @@ fn read_with_cached_permissions(
     })
 }
 
-/// Returns false for the names of sidecars, and for names that an xDS client would misread or
-/// reject.
+/// Whether a service is included in the list of services that an xDS client without a sidecar gets.
+/// Sidecar proxies are left out, and so are names that are too long or have a special meaning in an
+/// xDS resource name.
 fn is_listed(name: &str) -> bool {
     const BYTES_MAX: usize = 255;
     name.len() <= BYTES_MAX

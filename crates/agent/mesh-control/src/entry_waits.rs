@@ -19,10 +19,12 @@ use tribune_state::{Caller, Index};
 
 use crate::control::NextAnswer;
 
-/// The size of the table of waits, enough for the queries of about 10,000 services. A wait that is
-/// evicted continues, but other subscriptions can no longer join it.
+/// The memory limit of the table of running blocking queries, through which proxies share one query
+/// for the same configuration entries. It is enough for about 10,000 services. An evicted query
+/// keeps running, but no further proxy can share it.
 const WAITS_BYTES_MAX: usize = 8 << 20;
-/// The memory of one wait, not counting its token and the names in its query.
+/// The estimated memory for one blocking query in the `EntryWaits` table, not counting its ACL
+/// token and the names that it asks for.
 const WAIT_FIXED_BYTES: usize = 320;
 
 type EntryRows = Rows<Vec<Arc<EntryRow>>>;
@@ -33,8 +35,8 @@ pub(crate) struct EntryWaits(Mutex<Cache<WaitKey, Weak<SharedWait>, WAITS_BYTES_
 
 struct SharedWait {
     known: EntryRows,
-    /// The result of the wait. One subscription runs the blocking query, and if that subscription
-    /// is cancelled, another one takes over.
+    /// The result of the blocking query that several proxies share. The task of one proxy runs the
+    /// query. If that task is cancelled, the task of another proxy takes over.
     next: OnceCell<NextAnswer>,
 }
 
@@ -64,8 +66,9 @@ impl EntryWaits {
         let mut waits = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let running = waits.find(&key, |wait| wait.upgrade());
         match running.filter(|wait| !wait.next.initialized()) {
-            // The running wait began at a later index, so the servers will answer this subscription
-            // at once. Its wait is not stored, so that others still find the newer one.
+            // The running blocking query started from a newer index than this caller has, so the
+            // servers will answer the caller at once. Give the caller a query of its own, and leave
+            // the running one in the table for others to share.
             Some(wait) if index(&wait.known) > index(known) => new(),
             Some(wait) if *wait.known == **known => wait,
             _ => {

@@ -30,20 +30,22 @@ const QUERY_INTERVAL: Duration = Duration::from_secs(5);
 /// After an update, the next read waits this many times as long as the update took to compute, but
 /// at most for a second. This limits the CPU time that a large, busy service costs.
 const PAUSE_FACTOR: u32 = 20;
-/// How many nodes of the previous reading are looked up when a service has no healthy instance
-/// left. A sample is enough: a proxy keeps using the instances on nodes that have left the cluster,
-/// and one of them keeps the service reachable.
+/// When a service has no healthy instance left, the agent checks whether the nodes that ran it
+/// before have left the cluster. A proxy keeps using the instances on such nodes. At most this many
+/// nodes are checked, because one usable instance is enough to keep the service reachable.
 const LOOKUPS_MAX: usize = 16;
 
 struct Found {
     service: String,
     /// The instances, sidecars or gateways that the proxy connects to.
     endpoints: Vec<Instance>,
-    /// The service behind the endpoints, or `None` if no endpoint is a proxy.
+    /// If `endpoints` contains sidecars or gateways, this describes the instances of the service
+    /// that they forward to. It is `None` if no endpoint is a proxy.
     behind_proxies: Option<ServiceBehindProxies>,
     /// True if instances exist, but the token may not read any of them.
     is_hidden: bool,
-    /// The nodes of earlier instances that have left the cluster.
+    /// The nodes that ran an instance of this service at the previous read, and have since left the
+    /// cluster.
     left: Vec<String>,
     change: Task,
 }
@@ -54,15 +56,19 @@ struct Listing {
     change: Task,
 }
 
-/// The servers of the datacenter that has the instances.
+/// Access to the servers of the datacenter from which a service's instances are read. This may be
+/// the agent's own datacenter or a remote one.
 struct Origin {
     control: MeshControl,
     caller: Caller,
     is_remote: bool,
 }
 
-/// Reads the instances of `source`. On entry, `earlier_nodes` holds a sample of the nodes of the
-/// previous reading. It is replaced with a sample of this reading.
+/// Reads the instances of the service or prepared query that `source` names.
+///
+/// `earlier_nodes` holds some of the nodes that had instances at the previous call. If no healthy
+/// instance remains, the result says which of them have left the cluster. This function then
+/// refills `earlier_nodes` for the next call.
 pub(crate) async fn read(
     control: &MeshControl,
     caller: &Caller,
@@ -104,8 +110,8 @@ pub(crate) async fn read(
         tokio::select! {
             () = change => {}
             () = origin.leader_change(has_leader) => {}
-            // Hidden instances are polled, because no index moves when a token is replicated to
-            // another datacenter or gains a permission.
+            // Poll while the ACL token may not read any of the instances. A blocking query would
+            // not wake when the token gains a permission, or is replicated to another datacenter.
             () = sleep(REFUSAL_PAUSE), if is_hidden => {}
         }
     });
@@ -272,8 +278,9 @@ impl Origin {
         missing
     }
 
-    /// Runs the prepared query of `source`. `home` and `caller` belong to the agent's own
-    /// datacenter, from which any datacenter that the query fails over to can be reached.
+    /// Runs the prepared query that `source` names. The query may fail over to any datacenter. To
+    /// read more about the instances that it finds there, this function needs `home` and `caller`:
+    /// the handle and the token for the agent's own datacenter.
     async fn execute(
         &self,
         source: &Source,
@@ -294,8 +301,9 @@ impl Origin {
         let cluster = &self.control.cluster;
         let call = ServerCall::ExecuteForProxy(request.clone().into());
         let outcome = match cluster.call(call, self.caller.clone()).await {
-            // A server of an earlier version does not know `ExecuteForProxy`. With the older call,
-            // it decides on a failover by the health of the proxies alone.
+            // Servers of older Tribune versions do not know `ExecuteForProxy`, so fall back to
+            // `ExecuteForWatch`. That call decides on a failover by the health of the proxies only,
+            // and ignores the health of the service behind them.
             Err(ClusterError::UnknownRequest) => {
                 let call = ServerCall::ExecuteForWatch(request.into(), Consistency::Stale);
                 cluster.call(call, self.caller.clone()).await?

@@ -26,8 +26,8 @@ use crate::{ControlError, MeshControl};
 
 /// How long a signing request is retried while the server is at its rate limit.
 const BUSY_TIME_MAX: Duration = Duration::from_secs(60);
-/// The capacity of the certificate cache. It always keeps at least half this many entries, which is
-/// more services than one machine has.
+/// The capacity of the cache of leaf certificates. Eviction always leaves at least half of the
+/// capacity filled, which is still enough for all services of one machine.
 const LEAVES_MAX: usize = 8192;
 
 pub struct CurrentLeaf {
@@ -203,8 +203,8 @@ async fn sign(
     let Signature { pem, trust, index } = sign_request(control, caller, &request).await?;
     let info = CertificateInfo::parse_pem(pem.as_bytes()).pop();
     let info = info.ok_or(ClusterError::UnknownRequest)?;
-    // Signing is not a write and moves no Raft index, but a blocking query for the certificate
-    // returns only on a higher index.
+    // Give the new certificate a higher index than the old one, so that blocking queries for it
+    // return. The Raft index alone may not have changed, because signing is not a write.
     let old_index = slot.leaf.borrow().as_ref().map_or(0, |old| old.index);
     let leaf_index = 1 + old_index.max(index.0);
     let leaf = Arc::new(Leaf {
@@ -236,7 +236,8 @@ fn validity_of(leaf: &CertificateInfo, trust: &Trust) -> Validity {
     }
 }
 
-/// A certificate, with the roots and the index at its signing.
+/// A newly signed certificate, with the CA roots and the Raft index that the server had when it
+/// signed.
 pub struct Signature {
     pub pem: String,
     pub trust: Trust,
@@ -286,8 +287,9 @@ impl Leaf {
         self.info.not_after_s.unsigned_abs()
     }
 
-    /// Returns the newer of two sets of roots: those in `read`, or those that came with the
-    /// signature. A stale read may be older than the signature.
+    /// Returns the newer of two sets of CA roots: those in `read`, or those that the server sent
+    /// when it signed this certificate. `read` may be the older set, because it can come from a
+    /// stale read.
     fn newest_trust(&self, read: &Rows<Trust>) -> Trust {
         let is_newer = read.shared().answer().index > self.signed_at;
         if is_newer {
@@ -323,8 +325,9 @@ impl Leaves {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.find(key, |slot| Some(slot.clone())).unwrap_or_else(|| {
             let slot = Arc::<Slot>::default();
-            // Entries with many host names count for more: a gateway with many hosts has a large
-            // certificate, and gets a new one after each change of its hosts.
+            // Each KiB of host names counts as one more entry towards the cache's capacity. A
+            // gateway with many hosts has a large certificate, and gets a new one after each change
+            // of its hosts.
             let host_bytes: usize = key.host_names.iter().map(String::len).sum();
             all.insert(key.clone(), slot.clone(), 1 + (host_bytes >> 10));
             slot

@@ -10,10 +10,12 @@ pub use tribune_mesh_control_core::{Holder, OverBudget, Reservation};
 static BUDGET: LazyLock<Arc<Budget>> =
     LazyLock::new(|| Budget::new(tribune_os::machine::allowance::bytes() / 3));
 
-/// Reserves memory from the budget of the process.
+/// Reserves `bytes` from the memory that this process allows for its proxies and xDS clients.
+/// `holder` says what the memory is for.
 ///
 /// # Errors
-/// Fails if the budget has no room for this kind of holder.
+/// Fails if too little memory is left. As memory runs out, xDS clients are refused first and
+/// proxies last.
 pub fn reserve(holder: Holder, bytes: usize) -> Result<Reservation, OverBudget> {
     let mut reservation = BUDGET.reservation(holder);
     reservation.resize(bytes)?;

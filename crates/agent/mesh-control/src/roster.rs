@@ -25,30 +25,38 @@ use tribune_ordering::CollectOrdered as _;
 use crate::{MeshControl, MeshMemory};
 
 const FILE_NAME: &str = "proxies.json";
-/// The size limit of the roster's file, enough for a full roster with registrations of several
+/// The size limit of `proxies.json`, in which the agent saves its list of current and recently
+/// connected proxies. It is enough for the maximum number of proxies, with registrations of several
 /// kilobytes each.
 const FILE_BYTES_MAX: u64 = 64 << 20;
-/// Changes of the roster within this time are published and saved together.
+/// After the list of connected proxies changes, the agent waits this long before it saves the list
+/// and updates the proxies' ports and health checks. Further changes are then handled in the same
+/// batch.
 const BATCH_TIME: Duration = Duration::from_millis(200);
-/// How often the roster is checked while a timeout in it is pending.
+/// How often the list of proxies is checked while a timeout is pending, for example while a
+/// disconnected proxy is expected to reconnect.
 const SHORT_PAUSE: Duration = Duration::from_secs(1);
-/// How often the roster is checked while no timeout is pending.
+/// How often the list of current and recently connected proxies is checked while no timeout is
+/// pending for any of them.
 const LONG_PAUSE: Duration = Duration::from_secs(600);
 const WRITE_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub struct SharedRoster {
     roster: Mutex<Roster>,
-    /// Signals that records, ports or faults may have changed, which needs a pass over all proxies.
+    /// Signals that a proxy's saved record, its port or its configuration errors may have changed.
+    /// The background task then goes through all proxies.
     changed: Notify,
-    /// Signals that a plan was sent or confirmed, which only moves the next deadline.
+    /// Signals that a configuration was sent to a proxy, or that a proxy acknowledged one. The
+    /// background task then only recomputes when the next acknowledgment is due.
     plans_changed: Notify,
-    /// The ports and faults that were last sent to the agent's local services. Holding the lock
-    /// while sending keeps the requests in order.
+    /// The proxies' ports and configuration errors, as last sent to the task that manages this
+    /// agent's services and checks. The lock is held while sending, which keeps the updates in
+    /// order.
     published: tokio::sync::Mutex<ProxyFacts>,
 }
 
-/// Marks a proxy as connected in the roster, until this guard is dropped.
+/// Marks a proxy as connected in the agent's list of proxies, until this guard is dropped.
 pub(crate) struct ConnectionGuard {
     memory: Arc<MeshMemory>,
     proxy: String,
@@ -62,7 +70,8 @@ impl SharedRoster {
         roster
     }
 
-    /// Records a proxy's report that the plan with this version is in effect, except for `fault`.
+    /// Records a proxy's acknowledgment that it has applied the configuration with this version.
+    /// `fault` describes any part that the proxy could not apply.
     pub fn confirm(&self, version: u64, fault: Option<&str>) {
         let has_changed = self.lock().confirm(version, fault, now_s());
         if has_changed {
@@ -72,7 +81,8 @@ impl SharedRoster {
         }
     }
 
-    /// Records a heartbeat from the proxy that runs this plan version.
+    /// Records a heartbeat from a proxy. The proxy is identified by `version`, the version of the
+    /// configuration that it runs.
     pub fn note_alive(&self, version: u64) {
         let has_changed = self.lock().note_alive(version, now_s());
         if has_changed {
@@ -113,7 +123,9 @@ impl SharedRoster {
         }
     }
 
-    /// Publishes the port of one proxy, ahead of the next pass.
+    /// Tells the agent's service registry at once which port a proxy listens on, so that the port
+    /// is not assigned to another sidecar. The background task would do the same for all proxies,
+    /// but only later.
     async fn publish_port(&self, local: &Local, proxy: &str) {
         let mut published = self.published.lock().await;
         let Some(port) = self.lock().port(proxy) else {
@@ -128,8 +140,10 @@ impl SharedRoster {
         }
     }
 
-    /// Waits until `pause` has elapsed, the roster changes, or a plan becomes overdue that was not
-    /// yet overdue at `passed_s`, the time of the last pass.
+    /// Waits until the background task should go through all proxies again. That is when `pause`
+    /// has elapsed, the list of proxies changes, or a proxy misses its deadline for acknowledging a
+    /// configuration. Deadlines up to `passed_s`, the time of the task's previous round, are
+    /// ignored.
     async fn await_next_pass(&self, passed_s: u64, pause: Duration) {
         let end = Instant::now() + pause;
         while Instant::now() < end {
@@ -148,8 +162,9 @@ impl SharedRoster {
     }
 }
 
-/// Restores the roster from the file of an earlier run. Call this before the agent accepts
-/// requests. The returned future keeps the file and the agent's local services up to date.
+/// Loads the list of recently connected proxies that the agent saved before its restart. Call this
+/// before the agent accepts requests. The returned future keeps the file up to date, and reports
+/// the proxies' ports and configuration errors to `local`.
 pub async fn restore(
     memory: Arc<MeshMemory>,
     local: Local,
@@ -209,7 +224,8 @@ fn read_records(path: &Path) -> std::io::Result<Vec<ProxyRecord>> {
     Ok(serde_json::from_slice(&bytes)?)
 }
 
-/// Saves the records and returns them, or logs a warning and returns `None`.
+/// Saves the agent's list of proxies to `path`, and returns the list. If that fails, logs a warning
+/// and returns `None`.
 fn write(path: &Path, records: Vec<ProxyRecord>) -> Option<Vec<ProxyRecord>> {
     let bytes = serde_json::to_vec(&records).map_err(std::io::Error::from);
     if let Err(error) = bytes.and_then(|bytes| private_file::write(path, &bytes)) {
@@ -220,8 +236,8 @@ fn write(path: &Path, records: Vec<ProxyRecord>) -> Option<Vec<ProxyRecord>> {
 }
 
 impl ConnectionGuard {
-    /// Admits a proxy to the roster. Before returning, it publishes the proxy's port, so that the
-    /// agent cannot assign that port to a new sidecar.
+    /// Adds a connecting proxy to the agent's list of proxies. Before returning, it reserves the
+    /// proxy's port, so that the agent cannot assign that port to a new sidecar.
     pub async fn admit(
         control: &MeshControl,
         applicant: ConnectingProxy,
@@ -270,7 +286,8 @@ pub(crate) fn now_s() -> u64 {
     steady_ms() / 1000
 }
 
-/// The monotonic clock starts at the wall-clock time, so the two agree until the wall clock is set.
+/// Returns the milliseconds since the Unix epoch on a monotonic clock. The clock starts at the
+/// wall-clock time of the first call, and does not follow later adjustments of the system time.
 fn steady_ms() -> u64 {
     static START_MS: LazyLock<u64> = LazyLock::new(wall_ms);
     static SINCE_START: LazyLock<Clock> = LazyLock::new(Clock::start);

@@ -18,14 +18,16 @@ use tribune_state::{Caller, NodeName, Query, query};
 use crate::control::{NextAnswer, QUIET_TIME_MAX, RETRY_PAUSE};
 use crate::{ControlError, MeshControl, instances, leaves};
 
-/// A reading, and a task that completes when the reading may have changed.
+/// Data that was read for a proxy, such as its intentions or the instances of a service, and a task
+/// that completes when the data may have changed.
 pub(crate) struct Watched {
     reading: Reading,
     change: Task<NextAnswer>,
 }
 
 impl Watched {
-    /// Pairs a reading with a `change` task that yields no answer, so the topic must be read again.
+    /// Pairs data with a `change` task that only signals a possible change. The task does not
+    /// deliver the new data, so the caller must read again when it completes.
     pub fn new(reading: Reading, change: Task) -> Watched {
         Watched {
             reading,
@@ -41,8 +43,9 @@ fn without_answer(change: impl Future<Output = ()> + Send + 'static) -> Task<Nex
     })
 }
 
-/// Follows one subscription, and sends its updater a reading whenever the topic may have changed.
-/// If the updater is slow, intermediate readings are skipped.
+/// Follows one piece of data that a proxy's configuration depends on, such as the instances of a
+/// service. Sends the data to `inputs` at the start, and again whenever it may have changed. If the
+/// receiver is slow, intermediate values are skipped.
 pub(crate) async fn follow(
     control: MeshControl,
     proxy_token: Caller,
@@ -58,7 +61,8 @@ pub(crate) async fn follow(
             Reader::Proxy => proxy_token.clone(),
             Reader::Agent => (control.own_token)(),
         };
-        // The answer of the last wait is discarded if the agent's token was replaced meanwhile.
+        // `next` may hold the result of the previous blocking query. Discard it if the agent's
+        // token has been replaced since, because it was read with the old token.
         let awaited = if caller == last_caller { next } else { None };
         let watched = read(&control, &caller, &topic, awaited, &mut earlier_nodes);
         let (result, change) = match watched.await {
@@ -76,8 +80,10 @@ pub(crate) async fn follow(
     }
 }
 
-/// Reads a topic once. `awaited` is the answer that the last wait returned, which can save a read.
-/// The future is boxed, so that a subscription needs little memory while it waits.
+/// Reads the data that `topic` names, once. `awaited` is the result of the previous blocking query
+/// for that data, if there is one. Using it can save a request.
+///
+/// The future is boxed, so that the calling task needs little memory while it waits between reads.
 fn read<'a>(
     control: &'a MeshControl,
     caller: &'a Caller,
@@ -141,8 +147,9 @@ async fn entries(
     let control = control.clone();
     let caller = caller.clone();
     let which = which.clone();
-    // This task joins a shared wait only when it is polled, after the updater has taken the
-    // reading. So a slow updater never holds up the answer for other updaters.
+    // Proxies share one blocking query for the same entries. This task starts or joins that query
+    // only when it is first polled, after `reading` has been delivered. So a proxy that is slow to
+    // accept updates never delays the query's result for other proxies.
     let change = boxed(async move {
         let waits = &control.memory.entry_waits;
         let key = (caller.clone(), which);

@@ -28,11 +28,12 @@ use crate::memory::{self, Holder, OverBudget, Reservation};
 use crate::roster::{ConnectionGuard, now_s};
 use crate::{ControlError, MeshControl, topics};
 
-/// How many updates may be queued for a slow proxy. When the queue is full, the updater and its
-/// subscriptions wait.
+/// How many updates may be queued for a slow proxy. When the queue is full, the tasks that read
+/// data and compute updates for that proxy wait.
 const UPDATES_MAX: usize = 4;
-/// The first character of the roster id of a proxy that has no registration and is described only
-/// by its command line. It keeps these ids apart from those of registered proxies.
+/// The first character of the id that the agent makes up for a proxy that is configured by its
+/// command line instead of a service registration. It keeps these ids apart from those of
+/// registered proxies.
 const DESCRIBED_ID_START: char = '\0';
 
 /// The receiving end of an updater. The updater's memory stays reserved until both this value and
@@ -60,34 +61,40 @@ impl Updates {
             .map(|update| update.map(|update| *update))
     }
 
-    /// Returns the error if the updater has ended for lack of memory.
+    /// Returns the error if this stream of updates has ended because the mesh's memory budget ran
+    /// out.
     pub fn refusal(&self) -> Option<OverBudget> {
         self.memory.refusal.get().copied()
     }
 }
 
-/// Returns a token that may be replaced at any time.
+/// A function that returns the current value of an ACL token. The token can be replaced while the
+/// agent runs, so call the function each time instead of keeping its result.
 pub type CurrentToken = Arc<dyn Fn() -> Caller + Send + Sync>;
 
 /// How a proxy asks for its updates.
 #[derive(Clone)]
 pub struct ProxyRequest {
     pub caller: Caller,
-    /// If the agent chooses the proxy's token, this returns the token for the proxy's next request.
-    /// When that token changes to another one that may run the proxy, the updates end, so that the
-    /// proxy reconnects. If the new token may not run it, the updates carry only intentions.
+    /// Set if the proxy uses the agent's default ACL token. The function returns the current
+    /// default token, which the proxy would get if it reconnected.
+    ///
+    /// If that token is replaced by one with `service:write` for the proxy's service, the stream of
+    /// updates ends, so that the proxy reconnects. If the new token lacks that permission, the
+    /// stream stays open but carries only intentions.
     pub next_caller: Option<CurrentToken>,
     /// True if the proxy is reconnecting after an earlier stream.
     pub is_running: bool,
-    /// True if the proxy will confirm each plan that it has applied.
+    /// True if the proxy will acknowledge each configuration that it has applied.
     pub confirms_plans: bool,
 }
 
-/// Starts the updater of a proxy that is or was registered at this agent. The updates end when the
-/// agent stops, or if the proxy's token loses its permission before the first certificate.
+/// Starts the stream of configuration updates for a proxy that is or was registered at this agent.
+/// The stream ends when the agent stops. It also ends if the proxy's token is revoked before the
+/// proxy has received any certificate.
 ///
 /// # Errors
-/// Fails if there is no such proxy, or the caller may not run it.
+/// Fails if there is no such proxy, or the caller lacks `service:write` for its service.
 pub fn of_registered(
     control: MeshControl,
     id: String,
@@ -136,8 +143,8 @@ pub async fn of_described(
     request: ProxyRequest,
 ) -> Result<Updates, ControlError> {
     control.require_enabled()?;
-    // The caller controls the whole description, so the roster stores only a short form of it, and
-    // holds no port for it.
+    // `proxy` comes entirely from the caller's command line. So the agent's list of proxies stores
+    // only a short summary of it, and the agent does not reserve the port that it names.
     let id = format!("{DESCRIBED_ID_START}{} {}", proxy.port, proxy.service);
     let brief = Registration {
         id: id.clone(),
@@ -252,8 +259,8 @@ async fn follow_registration(
         changes.mark_unchanged();
         let row = local.service(&id);
         let new = registration(&local, &id).await.and_then(Result::ok);
-        // If the agent is stopping, it can no longer list the exposed checks, so `new` may be
-        // incomplete and must not be sent.
+        // While the agent is stopping, the lookup of the proxy's exposed checks fails. The
+        // registration in `new` may then lack them, so it must not be sent.
         if changes.has_changed().is_err() {
             return;
         }
@@ -268,8 +275,9 @@ async fn follow_registration(
         let exposes_checks = known
             .as_ref()
             .is_some_and(|known| known.proxy.expose.checks);
-        // Exposed checks belong to another service, so watching the proxy's own row is not enough
-        // for a proxy that has them.
+        // With `expose.checks`, the proxy's configuration includes the health checks of the service
+        // behind it. In that case wait for a change of any local service or check, not only of the
+        // proxy's own registration.
         if !exposes_checks && let Some(row) = row {
             local.outdated(&row).await;
         } else if changes.changed().await.is_err() {
@@ -288,13 +296,17 @@ struct Driver {
     updates: mpsc::Sender<Box<Update>>,
     memory: Arc<UpdaterMemory>,
     next_caller: Option<CurrentToken>,
-    /// True once the client has had a plan, from this updater or an earlier one.
+    /// True once the proxy or xDS client has received a configuration, on this connection or an
+    /// earlier one.
     is_running: bool,
     /// True once the proxy's id has been registered again for a different service.
     has_other_service: bool,
-    /// For a proxy without a registration, the short description that the roster stores instead.
+    /// For a proxy that is configured by its command line instead of a service registration, a
+    /// short summary of that configuration. The agent's list of proxies stores it in place of a
+    /// registration.
     described: Option<Registration>,
-    /// The proxy's connection in the roster, or `None` for a client without a sidecar.
+    /// Marks the proxy as connected in the agent's list of proxies. It is `None` for an xDS client
+    /// without a sidecar.
     connection: Option<ConnectionGuard>,
     registration_task: Option<AbortOnDropHandle<()>>,
 }
@@ -336,8 +348,8 @@ impl Driver {
         Ok((driver, Updates { receiver, memory }))
     }
 
-    /// Runs the updater in a task, until the updater ends, its receiver is dropped or the agent
-    /// stops.
+    /// Spawns the task that computes and sends the updates for this proxy or xDS client. The task
+    /// runs until the updates end, their receiver is dropped, or the agent stops.
     fn spawn(self) {
         let updates = self.updates.clone();
         let ending = self.control.ending.clone();
@@ -350,8 +362,9 @@ impl Driver {
         }));
     }
 
-    /// Returns the token that the agent now chooses for the proxy, if that has replaced the token
-    /// of this stream, or if the proxy now belongs to a different service.
+    /// For a proxy that connected with the agent's default ACL token, returns the current default
+    /// token if it has to be checked. That is the case if the token has been replaced, or if the
+    /// proxy's id was registered again for a different service.
     fn replacement_token(&self) -> Option<Caller> {
         let next_caller = self.next_caller.as_ref()?;
         let next = next_caller();
@@ -359,9 +372,12 @@ impl Driver {
         is_replaced.then_some(next)
     }
 
-    /// Checks whether the agent has chosen a new token for the proxy. Returns `None` if the new
-    /// token works, so that the updater ends and the proxy reconnects. If the new token would be
-    /// refused, the proxy stays connected and gets only intentions.
+    /// Handles a change of the agent's default ACL token, for a proxy that connected with that
+    /// token. If the new token has `service:write` for the proxy's service, returns `None`, which
+    /// ends the updates and makes the proxy reconnect.
+    ///
+    /// If the new token lacks that permission, the proxy stays connected. It is treated as revoked,
+    /// and gets no more updates except for intentions.
     async fn check_token(&self) -> Option<Input> {
         let (Some(next), Some(proxy)) = (self.replacement_token(), self.updater.registration())
         else {
@@ -380,7 +396,8 @@ impl Driver {
         Some(Input::TokenWithdrawn(true))
     }
 
-    /// Keeps the cached permissions of the updater's token current, until the task is dropped.
+    /// Spawns a task that regularly refreshes the cached permissions of the proxy's ACL token,
+    /// until the returned handle is dropped.
     fn spawn_permissions_renewal(&self) -> AbortOnDropHandle<()> {
         let control = self.control.clone();
         let caller = self.caller.clone();
@@ -403,8 +420,8 @@ impl Driver {
                 Ok(effects) => effects,
                 Err(error) => {
                     self.memory.refusal.get_or_init(|| error);
-                    // Do not wait for a slow client: the updater holds more memory than it has
-                    // reserved.
+                    // The mesh's memory budget is exceeded, so this task must end and free its
+                    // memory at once. Use `try_send`, which does not wait for a slow client.
                     let problem = Update::Problem(error.to_string());
                     let _ = self.updates.try_send(problem.into());
                     return;
@@ -449,7 +466,9 @@ impl Driver {
     fn step(&mut self, input: Input) -> Result<Vec<Effect>, OverBudget> {
         let was_revoked = self.updater.status().is_revoked;
         let mut effects = Vec::new();
-        // The token of one service must not run the proxy of another, even for a moment.
+        // The proxy's id may have been registered again for a different service. Treat its token as
+        // revoked until it is checked again. Otherwise a token for the old service could briefly
+        // get the configuration of the new one.
         if let (Input::Registration(Some(new)), Some(old)) = (&input, self.updater.registration())
             && new.service != old.service
             && self.next_caller.is_some()

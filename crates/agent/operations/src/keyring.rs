@@ -76,7 +76,9 @@ impl PoolOutcome {
     /// only some confirmed it. Returns `None` if no node did.
     pub fn change(&self) -> Option<String> {
         let report = self.report.as_ref().ok()?;
-        // A server that predicts a failure changes nothing, and reports the keys it found instead.
+        // Before a server switches to a key or removes one, it lists every node's keys. If the
+        // change would fail on any node, it changes nothing and returns that listing. So a report
+        // that contains keys means that nothing was changed.
         if !report.keys.expose().is_empty() {
             return None;
         }

@@ -73,8 +73,8 @@ impl ConsulFiles {
         reader.warn_of_snapshot(&snapshot, &config.node.name);
 
         let reports = reader.decode_directory(REPORTS_DIR, registrations::report, "")?;
-        // A damaged TTL report is only a warning: Consul does not flush these files to disk, and
-        // the catalog has the check's status too.
+        // Consul saves the last status of each TTL check in a file. If one is damaged, only warn:
+        // Consul does not fsync those files, and the catalog has the check's status too.
         for fault in std::mem::take(&mut reader.faults) {
             reader.warnings.push(format!(
                 "{fault}Its check begins with its status in the catalog"
@@ -216,7 +216,8 @@ impl Reader<'_> {
         Ok(tokens)
     }
 
-    /// Decodes the files of a subdirectory, oldest first. `remedy` is added to each fault.
+    /// Decodes the files of a subdirectory, oldest first. For each file that cannot be used, an
+    /// error message is recorded. It ends with `remedy`, which tells the operator what to do.
     fn decode_directory<T>(
         &mut self,
         subdirectory: &str,

@@ -50,8 +50,9 @@ impl Report {
     }
 }
 
-/// Takes over Consul's node id, and makes this start count as the node's first. Both are harmless
-/// if the import fails afterwards.
+/// Takes over the node id of Consul's agent, and marks Tribune's data directory as not yet fully
+/// set up. As on a first start, the agent then accepts missing files, and exits if it finds only
+/// Consul's servers. Both changes are harmless if the import fails afterwards.
 pub fn adopt_identity(
     own_dir: &Path,
     identity: &mut Identity,
@@ -59,7 +60,8 @@ pub fn adopt_identity(
 ) -> Result<(), TakeoverError> {
     identity.node_id = node_id.unwrap_or(identity.node_id);
     identity.is_complete = false;
-    // Forget the cluster: the fleet may have returned to Consul, and then moved to a new cluster.
+    // Delete the saved id of the Tribune cluster that this agent belonged to. Since it was saved,
+    // the datacenter may have gone back to Consul, and then migrated to a new Tribune cluster.
     let cluster_file = own_dir.join(own_cluster::FILE);
     if cluster_file.exists() {
         fs::remove_file(cluster_file)?;
@@ -67,8 +69,9 @@ pub fn adopt_identity(
     Ok(identity.save(&mut FileDisk::open_existing(own_dir)?)?)
 }
 
-/// Computes the new content of each file in `own_dir` that the import changes, including the new
-/// record. Nothing is written yet.
+/// Computes the new content of each file in `own_dir` that the import of Consul's data changes. One
+/// of these files is the `Record`, which tells the next import what this one has read. Nothing is
+/// written yet.
 pub fn convert(
     files: ConsulFiles,
     earlier: &Record,

@@ -42,7 +42,7 @@ pub struct Takeover {
     consul_dir: PathBuf,
 }
 
-/// Why the agent cannot take over.
+/// Why this agent cannot take over the data directory of a Consul client agent.
 #[derive(Debug, thiserror::Error)]
 pub enum TakeoverError {
     #[error(
@@ -75,7 +75,8 @@ impl Takeover {
         if has(IDENTITY_FILE) || CONSUL_SERVER_FILES.into_iter().any(has) {
             return None;
         }
-        // Look for our own record too: the operator may have deleted Consul's files by now.
+        // If Tribune has imported this directory before, the operator may have deleted Consul's
+        // files since. The file that the import wrote still identifies the directory.
         let is_taken_over = dir.join(OWN_DIR).join(RECORD_FILE).exists();
         let can_begin = !config.role.server && CONSUL_CLIENT_FILES.into_iter().any(has);
         if !is_taken_over && !can_begin {
@@ -86,8 +87,9 @@ impl Takeover {
         })
     }
 
-    /// Points the configured data directory at Tribune's subdirectory. Unless `gossip_label` is
-    /// set, this also clears the label, because Consul's agents use none.
+    /// Changes `data_dir` in `config` to the `tribune` subdirectory of Consul's data directory.
+    /// Also empties the gossip label, because Consul's agents use none, unless the operator has set
+    /// `gossip_label`.
     pub fn configure(&self, config: &mut RuntimeConfig) {
         config.role.data_dir = Some(self.own_dir());
         if !config.settings.is_set("gossip_label") {

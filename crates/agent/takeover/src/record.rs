@@ -18,15 +18,18 @@ pub struct Record {
     pub keyring: Option<Digest>,
     /// The digest of each token's secret, keyed by the kind of token.
     pub tokens: BTreeMap<String, Digest>,
-    /// The digest of each service's file, keyed by service id. These digests, and those of
-    /// `checks`, include the file's modification time, so that a repeated registration counts as
-    /// new.
+    /// The digest of the file in which Consul's agent saved each service, keyed by service id. The
+    /// next import takes over only the files whose digest has changed.
+    ///
+    /// These digests, and those in `checks`, include the file's modification time. So a service
+    /// that was registered with Consul again is imported again, even if its definition is the same.
     pub services: BTreeMap<String, Digest>,
     pub checks: BTreeMap<String, Digest>,
 }
 
 impl Record {
-    /// Reads the record of the last import, or returns `None` if there has been no import yet.
+    /// Reads the file that lists what Tribune last imported from Consul's data directory. Returns
+    /// `None` if nothing has been imported yet.
     pub fn read(own_dir: &Path) -> Result<Option<Record>, TakeoverError> {
         let file = own_dir.join(RECORD_FILE);
         let Some(bytes) = read_file(&file)? else {

@@ -62,7 +62,7 @@ struct ReportFile {
     check_id: String,
     status: String,
     output: String,
-    /// When the report expires, in seconds since the Unix epoch.
+    /// When the check's TTL runs out, in seconds since the Unix epoch.
     expires: u64,
 }
 

@@ -95,8 +95,8 @@ impl SerfSnapshot {
         self.agents.get(node).map(|(_, address)| *address)
     }
 
-    /// Returns the addresses of the other agents. The latest to join come first, because after a
-    /// migration the new servers are among them.
+    /// Returns the addresses of the other agents, starting with those that joined the pool last. If
+    /// the cluster has just migrated from Consul to Tribune, Tribune's servers are among these.
     pub fn others(&self, own_name: &str) -> Vec<SocketAddr> {
         let others = self.agents.iter().filter(|(name, _)| *name != own_name);
         let mut others: Vec<_> = others.map(|(_, agent)| *agent).collect();

@@ -28,7 +28,8 @@ pub fn commit(dir: &Path, files: &[StagedFile]) -> io::Result<()> {
     sync_dir(dir)
 }
 
-/// Moves committed files into place, if there are any.
+/// Completes an atomic replacement of files, by moving them from the subdirectory `COMMITTED` into
+/// `dir`. Does nothing if that subdirectory does not exist.
 pub fn finish(dir: &Path) -> io::Result<()> {
     let committed = dir.join(COMMITTED);
     if !committed.exists() {

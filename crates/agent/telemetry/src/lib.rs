@@ -125,7 +125,8 @@ impl Telemetry {
         statsd::lines(&self.snapshot(), &self.names, dialect)
     }
 
-    /// Returns a receiver that is notified each time an interval ends.
+    /// Returns a receiver that is notified at the end of each ten-second interval over which
+    /// metrics are aggregated.
     pub fn intervals(&self) -> watch::Receiver<usize> {
         self.registry.intervals()
     }
@@ -149,7 +150,8 @@ impl Telemetry {
         while shutdown.run_until_cancelled(next_end()).await.is_some() {
             self.registry.rotate();
         }
-        // The collectors send the metrics of the unfinished interval before the agent exits.
+        // The agent is exiting. End the current interval early, and give the sending tasks a moment
+        // to deliver its metrics.
         self.registry.rotate();
         let _ = timeout(END_TIME_MAX, async {
             while sending.join_next().await.is_some() {}

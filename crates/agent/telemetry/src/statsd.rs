@@ -29,8 +29,9 @@ const LINES_PER_SAMPLE_MAX: u64 = 100;
 /// Values are rounded to six decimal places, which is one nanosecond for a time in milliseconds.
 const PRECISION: f64 = 1e6;
 
-/// Returns an entry for each gauge, each counter that has increased, and each selected value of a
-/// sample. An entry is one line, except that a negative gauge needs two lines for statsd.
+/// Formats the metrics of one interval as statsd lines: one for each gauge, one for each counter
+/// that has increased, and up to `LINES_PER_SAMPLE_MAX` for each timing metric (sample). Each
+/// string is one line, except that a negative gauge needs two lines for statsd.
 pub(super) fn lines(snapshot: &Snapshot, names: &Names, dialect: &Dialect) -> Vec<String> {
     let mut lines = Vec::new();
     for gauge in snapshot

@@ -50,9 +50,9 @@ enum Socket {
 
 /// The size limit of a datagram, small enough to avoid fragmentation in common networks.
 const PACKET_BYTES_MAX: usize = 1400;
-/// The delay between the end of an interval and sending it. Many collectors end their own intervals
-/// at the same moment, so without it two of ours could fall into one of theirs, and none into the
-/// next.
+/// How long to wait after a ten-second interval ends before sending its metrics. Many collectors
+/// flush at the same moments at which our intervals end. Without the delay, one flush could contain
+/// two batches of our metrics, and the next flush none.
 const SEND_DELAY: Duration = Duration::from_secs(1);
 /// The time limit for resolving the address, connecting, and sending the metrics of one interval.
 const SEND_TIME_MAX: Duration = Duration::from_secs(3);
@@ -181,8 +181,8 @@ impl Collector {
     }
 }
 
-/// Sends datagrams to one of the addresses of a name. If all fail, the error is that of the
-/// resolver's first choice.
+/// Sends the packets to one of the addresses that the collector's host name resolved to. If every
+/// attempt fails, returns the error for the first address.
 async fn send_to_one_of(found: &[SocketAddr], packets: &[String]) -> io::Result<()> {
     let mut first_failure = None;
     for target in targets(found) {

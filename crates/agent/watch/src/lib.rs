@@ -203,7 +203,8 @@ impl WatchParams {
         if self.boolean("stale")? {
             call = call.with_bare("stale");
         }
-        // The token is accepted but not part of the plan: the code that fetches sends it.
+        // Accept the key `token`, but leave it out of the `WatchPlan`. The caller adds the token to
+        // the HTTP requests itself.
         self.text("token")?;
         Ok(WatchPlan {
             kind,

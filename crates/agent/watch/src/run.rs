@@ -78,7 +78,8 @@ impl Runner {
     }
 
     /// Makes [`Runner::next_answer`] read the current value next, and return it even if it has not
-    /// changed. Unlike [`Runner::restart`], this keeps the pause after a failure.
+    /// changed. Unlike [`Runner::restart`], this does not reset the backoff that follows a failed
+    /// request.
     pub fn forget_answer(&mut self) {
         self.index = 0;
     }
@@ -221,7 +222,8 @@ pub fn pause(failures: u32) -> Duration {
         .min(RETRY_MAX)
 }
 
-/// Limits the requests to an agent that answers at once without a change.
+/// The pause before the next request if a blocking query returns at once without a change. It keeps
+/// the watch from flooding the agent with requests.
 const PAUSE_UNCHANGED: Duration = Duration::from_millis(100);
 const RETRY: Duration = Duration::from_secs(5);
 const RETRY_MAX: Duration = Duration::from_secs(180);

@@ -130,7 +130,8 @@ fn apply_flags(requests: &Requests<'_>, mut rule: Value) -> Result<Value, Failur
         rule["BindType"] = "service".into();
     }
     let variables = super::grants::variables(requests.flags.list("bind-vars"), '=')?;
-    // Without `-bind-vars`, a rule keeps its variables only while it binds a templated policy.
+    // When a rule is updated without `-bind-vars`, it keeps its existing `BindVars` if its type is
+    // `templated-policy`. For any other type, they are cleared.
     if !variables.is_null() || rule["BindType"] != "templated-policy" {
         rule["BindVars"] = variables;
     }

@@ -50,11 +50,13 @@ pub(super) const REPLACE_TEMPLATE_FILE: Flag = Flag::text(
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ExistingGrants {
     Keep,
-    /// The flag replaces them, unless a flag such as `-merge-policies` is given too.
+    /// A flag such as `-policy-name` replaces the policies, roles or identities that the token or
+    /// role already has, unless a flag such as `-merge-policies` is given too.
     Replace,
 }
 
-/// The grants that the flags specify for one list of a token or role.
+/// The items that the command line specifies for one list field of a token or role, such as its
+/// policies or its service identities.
 struct GrantList {
     /// The JSON field that holds the list.
     field: &'static str,
@@ -210,7 +212,8 @@ pub(super) fn templates(
             }
         };
         for (name, value) in named {
-            // A template that is used several times has a list with the variables of each use.
+            // If the file uses a templated policy several times, `value` is an array with one set
+            // of variables for each use.
             let uses = match value {
                 Value::Array(uses) => uses,
                 single => vec![single],

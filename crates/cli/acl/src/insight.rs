@@ -194,7 +194,8 @@ fn report(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     show::print(console, flags, &answer, &shown)
 }
 
-/// Says whether every agent has contributed to the usage counts.
+/// Returns a note that says whether the statistics on the use of permissions cover all agents, and
+/// names the agents that send none.
 fn completeness_note(usage: &Usage) -> String {
     match visible::line(&usage.silent_agents.join(", ")).as_ref() {
         "" => format!("The counts are complete since {}.\n", usage.complete_since),
@@ -214,8 +215,8 @@ fn table_with_header<const N: usize>(
     table(&lines)
 }
 
-/// Decodes the agent's response. An empty value in place of an error would tell the user that
-/// nobody has or uses a permission.
+/// Decodes the agent's response, and fails if it is malformed. Falling back to an empty value would
+/// wrongly tell the user that nobody has or uses a permission.
 fn decode_response<T: DeserializeOwned>(response: &Value) -> Result<T, Failure> {
     decode::answer(response).map_err(failed("Error decoding the agent's response"))
 }

@@ -104,7 +104,8 @@ fn required_without_usage<'a>(flags: &'a Parsed, name: &str) -> Result<&'a str, 
     })
 }
 
-/// Removes the prefix that the client's error has for the file of an ACL token, because this file
+/// Converts an error from reading the bearer token file. The client's message starts with "Error
+/// loading token file: ", which is removed because it suggests an ACL token, whereas this file
 /// holds a JWT.
 fn bearer_file_failure(error: tribune_client::Error) -> Failure {
     let message = error.to_string();

@@ -34,7 +34,8 @@ pub enum Api {
     None,
     /// The command sends requests that the agent answers itself.
     Agent,
-    /// The command sends requests for the servers, so it also accepts `-datacenter` and `-stale`.
+    /// The command sends requests that the agent forwards to the servers, so it also accepts
+    /// `-datacenter` and `-stale`.
     Servers,
 }
 
@@ -134,13 +135,15 @@ impl Command {
         ..Command::PARENT
     };
 
-    /// Default field values for a command that calls the agent itself.
+    /// Default field values for a command whose requests the agent answers without forwarding them
+    /// to the servers.
     pub const FOR_AGENT: Command = Command {
         api: Api::Agent,
         ..Command::FOR_SERVERS
     };
 
-    /// Default field values for a command without the flags of the API.
+    /// Default field values for a command that does not accept the flags for connecting to an
+    /// agent, such as `-http-addr` and `-token`.
     pub const LOCAL: Command = Command {
         api: Api::None,
         ..Command::FOR_SERVERS

@@ -13,12 +13,14 @@ pub fn answer<T: DeserializeOwned>(answer: &Value) -> Result<T, Error> {
     serde_json::from_slice(&serde_json::to_vec(answer)?).map_err(without_position)
 }
 
-/// Decodes a JSON value like [`answer`], but with a `decoder` that another crate has compiled.
+/// Decodes a JSON value like [`answer`], but with the given `decoder` function. Reusing a decoder
+/// from another crate avoids compiling a second copy of it, which keeps the binary smaller.
 pub fn answer_with<T>(answer: &Value, decoder: fn(&[u8]) -> Result<T, Error>) -> Result<T, Error> {
     decoder(&serde_json::to_vec(answer)?).map_err(without_position)
 }
 
-/// Decodes the servers' mode. The commands `operator mode` and `migrate` share this decoder.
+/// Decodes the report on the cluster's mode, which says whether the servers accept writes. The
+/// commands `operator mode` and `migrate` share this decoder.
 pub fn mode_report(report: &Value) -> Result<ModeReport, Error> {
     answer(report)
 }
@@ -34,8 +36,8 @@ pub fn datacenters(answer: Value) -> Result<Vec<DatacenterStatus>, Error> {
     serde_json::from_value(answer)
 }
 
-/// Removes the line and column from an error. They would refer to the intermediate bytes, which
-/// the user never sees.
+/// Removes the line and column from a decoding error. They refer to JSON text that this module
+/// serialised only to parse it again, and that the user never sees.
 fn without_position(error: Error) -> Error {
     let position = format!(" at line {} column {}", error.line(), error.column());
     let text = error.to_string();

@@ -6,8 +6,9 @@ use tribune_log::Log;
 
 use super::Failure;
 
-/// Installs the log, in which a proxy reports failing instances, and returns it with the telemetry
-/// settings. Both are derived from the configuration of an agent without configuration files.
+/// Sets up logging for a command that runs a proxy or load balancer, and returns the log with the
+/// telemetry settings. The command has no agent configuration, so both are built from an agent's
+/// defaults and the given arguments.
 pub fn install_log(level: &str, is_json: bool) -> Result<(Log, TelemetryConfig), Failure> {
     let args = parse_agent_args(
         &[

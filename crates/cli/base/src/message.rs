@@ -22,7 +22,8 @@ const LIST_INTRODUCTIONS: [&str; 4] = [
     "error configuring provider: error decoding config: ",
     TAKEOVER_FAILED,
 ];
-/// The first words of the line that an agent may put after a list of errors about gossip keys.
+/// When a change of the gossip keys fails, the agent's error message lists the errors, and may end
+/// with a line that says what was changed. That line starts with one of these texts.
 const LIST_CONCLUSIONS: [&str; 2] = [KEYRING_UNCHANGED, KEYRING_CHANGED_IN];
 
 /// Puts an error or a warning on one line, so that quoted text cannot fake a second message.
@@ -52,7 +53,9 @@ pub fn error_lines(error: &str) -> String {
         .unwrap_or_else(|| escape_message(error))
 }
 
-/// Escapes a list that begins with a count, such as `2 errors occurred:`.
+/// Handles an error message that lists several errors under a heading such as `2 errors occurred:`.
+/// Escapes the control characters in each item for printing, but keeps one line per item. Returns
+/// `None` if the message has another form.
 fn as_counted_list(error: &str) -> Option<String> {
     let (head, list) = error.split_once(LIST_START)?;
     let (list, end) = split_off_last_line(list);
@@ -63,8 +66,9 @@ fn as_counted_list(error: &str) -> Option<String> {
     Some(format!("{head}{LIST_START}{}{end}", items.join(ITEM_START)))
 }
 
-/// Separates the items of a counted list from the line after them, if there is one. That line is
-/// returned escaped, and with its line break.
+/// Splits off the last line of a list of error messages, if that line is not part of an error: a
+/// closing parenthesis, or a summary such as "Nothing was changed." Returns the list, and the last
+/// line escaped and preceded by its line break.
 fn split_off_last_line(list: &str) -> (&str, String) {
     if let Some((items, line)) = list.rsplit_once('\n') {
         // The client puts a response body in parentheses. If the body ends with a line break, the
@@ -77,7 +81,9 @@ fn split_off_last_line(list: &str) -> (&str, String) {
     (list, String::new())
 }
 
-/// Escapes a list of the fields that could not be decoded.
+/// Handles an error message that lists the fields of a request that could not be decoded. Escapes
+/// the control characters in each item for printing, but keeps one line per field. Returns `None`
+/// if the message has another form.
 fn as_field_list(error: &str) -> Option<String> {
     let (head, list) = error.split_once(FIELD_LIST_HEADING)?;
     if !without_introduction(head)?.is_empty() {
@@ -100,7 +106,8 @@ fn announced_count(head: &str) -> Option<usize> {
     count.parse().ok()
 }
 
-/// Removes the known prefixes that the client and the agent put before a list of errors.
+/// Strips the text that may precede a list of errors: the HTTP client's `Unexpected response code:
+/// 500 (`, with any status code, and the agent's prefixes in `LIST_INTRODUCTIONS`.
 fn without_introduction(head: &str) -> Option<&str> {
     let mut rest = head;
     if let Some(status) = head.strip_prefix(STATUS_START) {

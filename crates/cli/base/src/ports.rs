@@ -17,14 +17,16 @@ const BLOCK_SIZE: u16 = 40;
 
 /// Consecutive ports on 127.0.0.1 that no other command chooses while this value exists.
 pub struct PortBlock {
-    /// Listens on the block's first port, which tells other commands that the block is in use.
+    /// Listens on the first port of this range of ports, which tells other `tribune` commands that
+    /// the whole range is taken.
     _claim: TcpListener,
     first: u16,
     remaining: Range<u16>,
 }
 
 impl PortBlock {
-    /// Claims the first block that is not in use.
+    /// Reserves a block of `BLOCK_SIZE` consecutive local ports, choosing the first block that no
+    /// other command has reserved.
     ///
     /// # Errors
     /// If all blocks are in use, or this process cannot listen.
@@ -46,10 +48,10 @@ impl PortBlock {
         Err(too_few_ports(PORTS))
     }
 
-    /// Returns the next port of the block that is free for both TCP and UDP.
+    /// Returns the next port of this reserved range that is free for both TCP and UDP.
     ///
     /// # Errors
-    /// If the block has no free port left.
+    /// If the range has no free port left.
     pub fn take(&mut self) -> io::Result<u16> {
         let port = self.remaining.find(|port| is_free(*port));
         port.ok_or_else(|| too_few_ports(self.first..self.remaining.end))

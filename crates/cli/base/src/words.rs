@@ -13,36 +13,42 @@ use crate::flags::{Flag, Kind, Parsed, parse};
 /// How a command treats the positional arguments (words) after its flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WordRule {
-    /// The command refuses more arguments than its usage line shows, and any flag among them.
+    /// The command accepts at most as many positional arguments as its usage line shows. It also
+    /// refuses a flag that comes after a positional argument.
     AsInUsage,
-    /// Like `AsInUsage`, but flags are also read between and after the words.
+    /// Like `AsInUsage`, but flags may also come between and after the positional arguments.
     FlagsAnywhere,
-    /// The command refuses surplus words itself, because scripts expect Consul's message. A flag
-    /// among the words only gets a warning: it may be data, such as the value in `kv put`.
+    /// The command checks the number of its positional arguments itself, because scripts expect
+    /// Consul's error message. A positional argument that looks like a flag only causes a warning:
+    /// it may be data, such as the value in `kv put`.
     CountedByCommand,
-    /// The words are the command line of another program.
+    /// The positional arguments are the command line of another program, so they are not checked.
     Program,
-    /// The command takes no words, but existing scripts may pass some. A word gets a warning if it
-    /// is harmless and was not meant as a flag, and is refused otherwise.
-    /// New commands must not use this rule.
+    /// The command takes no positional arguments, but existing scripts may pass some. An argument
+    /// is ignored with a warning if `HarmlessWords` allows that and it does not look like a
+    /// mistyped flag. Any other argument is refused. New commands must not use this rule.
     Tolerated(HarmlessWords),
 }
 
 impl WordRule {
-    /// The usual rule for an old command that takes no positional arguments, but ignores them.
+    /// The rule for most commands that take no positional arguments, but must keep working in
+    /// existing scripts that pass some. The arguments are ignored with a warning, unless they look
+    /// like a flag or an action such as `delete`.
     pub const TOLERATED: WordRule = WordRule::Tolerated(HarmlessWords::AllButActions);
 }
 
-/// The words that a command can ignore, and still do what the user meant.
+/// Says which unexpected positional arguments a command may ignore, because it still does what the
+/// user meant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HarmlessWords {
-    /// Every word is harmless unless it asks for an action, as `renew` does in
+    /// Any positional argument may be ignored, unless it asks for an action, as `renew` does in
     /// `operator certificates renew`.
     AllButActions,
-    /// Like `AllButActions`, but no word is harmless if one of the listed flags is given, as in
-    /// `maint -enable web`.
+    /// Like `AllButActions`, but no positional argument may be ignored if one of the listed flags
+    /// is given. For example, ignoring `web` in `maint -enable web` would put the whole node into
+    /// maintenance.
     NoneWithFlags(&'static [&'static str]),
-    /// Only the listed words are harmless.
+    /// Only the listed positional arguments may be ignored.
     Only(&'static [&'static str]),
 }
 
@@ -59,7 +65,8 @@ impl HarmlessWords {
     }
 }
 
-/// If a command ignored one of these words, its user would think that the action had happened.
+/// Verbs that a command refuses, instead of ignoring them, when they appear as unexpected
+/// positional arguments. Otherwise the user would think that the action had been carried out.
 const ACTION_WORDS: [&str; 11] = [
     "delete", "disable", "enable", "remove", "renew", "reset", "restart", "revoke", "rotate",
     "stop", "upgrade",
@@ -73,10 +80,10 @@ pub struct CommandLine {
     pub warnings: Vec<String>,
 }
 
-/// Reads the arguments after the name of a command.
+/// Parses the arguments that follow the name of a command.
 ///
 /// # Errors
-/// A flag is unknown or has a bad value, or a word is refused.
+/// A flag is unknown or has a bad value, or the command does not accept a positional argument.
 pub fn read(command: &Command, arguments: &[String]) -> Result<CommandLine, Failure> {
     let line = read_by_rule(command, arguments);
     line.map_err(|failure| Failure {
@@ -95,7 +102,7 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
         .rev()
         .nth(flags.words.len())
         .map_or("", String::as_str);
-    // After `--`, a word that looks like a flag is meant as a word.
+    // After `--`, everything is a positional argument, even if it looks like a flag.
     let misplaced = if last_flag == "--" {
         None
     } else {
@@ -118,7 +125,8 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
         }
         WordRule::Tolerated(harmless) => {
             if !can_ignore_words(&known, &flags, last_flag, harmless) {
-                // The usage line of such a command shows no arguments, so this refuses any word.
+                // A command with the rule `Tolerated` shows no positional arguments in its usage
+                // line, so this call refuses any that were given.
                 require_usage(command, &flags.words, flag_note)?;
             }
             let ignored = std::mem::take(&mut flags.words);
@@ -128,8 +136,8 @@ fn read_by_rule(command: &Command, arguments: &[String]) -> Result<CommandLine, 
     Ok(CommandLine { flags, warnings })
 }
 
-/// Returns true if the command can ignore all its positional arguments and still do what the user
-/// meant.
+/// For a command that takes no positional arguments but was given some, returns true if it can
+/// ignore them all and still do what the user meant.
 fn can_ignore_words(
     known: &[&Flag],
     flags: &Parsed,
@@ -137,7 +145,9 @@ fn can_ignore_words(
     harmless: HarmlessWords,
 ) -> bool {
     if let Some(is_on) = intended_bool(known, last_flag, &flags.words) {
-        // In `-wan true`, the ignored word agrees with the flag. In `-wan false`, it does not.
+        // A boolean flag takes no separate value, so `-wan true` and `-wan false` both turn the
+        // flag on. Ignoring `true` does no harm, but ignoring `false` would do the opposite of what
+        // the user meant.
         return is_on && flags.words.len() == 1;
     }
     // Empty arguments are harmless, because they come from empty variables in scripts.
@@ -217,8 +227,8 @@ fn intended_bool(known: &[&Flag], last_flag: &str, words: &[String]) -> Option<b
     parse_bool(words.first()?)
 }
 
-/// Returns true if `word` starts with a dash, or is the name of a flag without its dash, as in
-/// `operator certificates rotate`.
+/// Returns true if the positional argument `word` was probably meant as a flag. Either it starts
+/// with a dash, or it is the name of a known flag without the dash, such as `rotate` for `-rotate`.
 fn is_meant_as_flag(known: &[&Flag], word: &str) -> bool {
     let name = word.split_once('=').map_or(word, |(name, _)| name);
     word.starts_with('-') || known.iter().any(|flag| flag.name == name)

@@ -173,7 +173,10 @@ without checks; to add checks, define them in a file.
     ..Command::FOR_AGENT
 };
 
-/// Source: transcripts/cli/services.txt.
+/// Runs `services register`, which registers the services from definition files or flags with the
+/// agent.
+///
+/// Source: Consul's output, as recorded in transcripts/cli/services.txt.
 fn register(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let has_service_flags = REGISTER
         .flags

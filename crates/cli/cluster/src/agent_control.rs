@@ -48,7 +48,9 @@ Shows statistics of the agent and its subsystems.
     ..Command::FOR_AGENT
 };
 
-/// Source: transcripts/cli/general.txt.
+/// Runs `info`, which prints the agent's statistics, grouped by subsystem.
+///
+/// Source: Consul's output, as recorded in transcripts/cli/general.txt.
 fn info(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let agent = console.wait(client.agent().itself(), "Error querying agent")?;
@@ -124,7 +126,9 @@ the others forget its services immediately.
     ..Command::FOR_AGENT
 };
 
-/// Source: transcripts/cli/leave.txt.
+/// Runs `leave`, which makes the agent leave the cluster gracefully and shut down.
+///
+/// Source: Consul's output, as recorded in transcripts/cli/leave.txt.
 fn leave(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if !flags.words.is_empty() {
         console.print(&help::command(console.program(), &LEAVE, &[]));

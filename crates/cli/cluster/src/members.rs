@@ -68,7 +68,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if let Some(segment) = flags.text("segment") {
         read = read.option("segment", segment);
     } else if !flags.bool("wan") {
-        // The default applies only to the LAN pool, because servers refuse a segment for the WAN.
+        // Without `-segment`, ask for all segments. Do so only for the LAN pool, because servers
+        // refuse the `segment` parameter for the WAN pool.
         read = read.option("segment", SEGMENT_ALL);
     }
     if let Some(expression) = flags.given("filter") {
@@ -136,8 +137,9 @@ fn agent_type(member: &Member) -> &'static str {
     }
 }
 
-/// Returns the Consul version whose API a member offers. For a Tribune agent, the result also
-/// includes what the agent has appended: its commit, if known, and its own version.
+/// Returns the version to show for a member, from its `build` gossip tag. For a Consul agent, this
+/// is the Consul version. For a Tribune agent, it is the Consul version whose API it offers,
+/// followed by its commit, if known, and its Tribune version.
 pub(super) fn build(member: &Member) -> &str {
     let build = tag(member, "build");
     build

@@ -26,7 +26,9 @@ be lower than the agent's own log_level.
     ..Command::FOR_AGENT
 };
 
-/// Source: transcripts/cli/event.txt.
+/// Runs `monitor`, which prints the agent's log lines as they arrive.
+///
+/// Source: Consul's output, as recorded in transcripts/cli/event.txt.
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let level = flags.text_or("log-level", LEVEL_DEFAULT).to_owned();

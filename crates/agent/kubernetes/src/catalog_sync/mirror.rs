@@ -40,14 +40,15 @@ impl<'a, T: Object> Mirror<'a, T> {
         self.objects.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps the mirror current. Returns only if the first attempt fails because of the options or
-    /// the credentials. Later refusals are retried, because they may be temporary: an API server
-    /// that is starting has not loaded its roles yet.
+    /// Keeps this in-memory copy of Kubernetes objects up to date. Returns only if the first
+    /// request fails because of wrong options, credentials or permissions. If a later request is
+    /// refused, it is retried: an API server that is starting may not have loaded its roles yet.
     pub async fn follow(&self, kubernetes: &Kubernetes) -> KubernetesError {
         self.follow_from(kubernetes, Progress::Starting).await
     }
 
-    /// Keeps the mirror current and never returns. Even a refusal of the first attempt is retried.
+    /// Keeps this in-memory copy of Kubernetes objects up to date, and never returns. Unlike
+    /// `follow`, it retries even if the API server refuses the very first request.
     pub async fn follow_despite_refusals(&self, kubernetes: &Kubernetes) -> KubernetesError {
         self.follow_from(kubernetes, Progress::Failing(String::new()))
             .await
@@ -139,7 +140,8 @@ impl<'a, T: Object> Mirror<'a, T> {
     }
 }
 
-/// The state of a mirror that was last logged, so that the same message is not logged repeatedly.
+/// Whether listing and watching the Kubernetes objects works, as last reported in the log. It is
+/// remembered so that the same message is not logged repeatedly.
 #[derive(PartialEq)]
 enum Progress {
     Starting,

@@ -45,8 +45,8 @@ pub struct Options {
     pub syncs_by_default: bool,
     /// The catalog node on which the instances are registered.
     pub node: String,
-    /// The cluster name that marks this sync's instances. The default is a hash of the cluster's
-    /// CA.
+    /// The name of the Kubernetes cluster. It is stored in the metadata of each registered
+    /// instance, so that the sync removes only its own. The default is a hash of the cluster's CA.
     pub cluster: Option<String>,
     pub name_prefix: String,
     pub adds_namespace: bool,

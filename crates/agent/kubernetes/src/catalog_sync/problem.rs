@@ -83,7 +83,8 @@ pub(super) enum Remark {
     NoNodeAddress { node: String },
 }
 
-/// Logs a problem or a remark when it appears, and not again while it lasts.
+/// Logs each `Problem` (a failure that the sync will retry) and each `Remark` (a warning about how
+/// a service is registered) when it first appears, and not again while it lasts.
 #[derive(Default)]
 pub(super) struct ProblemLog {
     reported: BTreeSet<String>,

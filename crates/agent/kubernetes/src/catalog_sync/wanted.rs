@@ -77,7 +77,8 @@ impl<'a> DesiredCatalog<'a> {
         }
     }
 
-    /// Leaves the instances of a namespace as they are, because it cannot be read.
+    /// Protects the catalog's instances from this Kubernetes namespace against removal. Call this
+    /// while the namespace cannot be read, because it is then unknown which of them still exist.
     pub fn keep_namespace(&mut self, namespace: &str) {
         self.kept_namespaces.insert(namespace.to_owned());
     }

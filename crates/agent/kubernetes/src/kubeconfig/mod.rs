@@ -31,8 +31,9 @@ const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 pub(crate) struct Context {
     pub cluster: Cluster,
     pub user: User,
-    /// The namespace of the context. It is used only for a warning, because running
-    /// `kubectl config set-context` must not change what a long-running service reads.
+    /// The namespace that the kubeconfig's context selects. Tribune only warns that it ignores this
+    /// setting. If the setting applied, `kubectl config set-context` could change which namespace a
+    /// long-running service reads.
     pub namespace: String,
     pub warnings: Vec<Warning>,
 }

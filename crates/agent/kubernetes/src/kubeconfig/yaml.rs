@@ -37,7 +37,8 @@ fn drop_empty_fields(node: &mut Value) {
     match node {
         Value::Array(items) => items.iter_mut().for_each(drop_empty_fields),
         Value::Object(fields) => fields.retain(|key, value| {
-            // An extension is passed to its plugin unchanged, including its empty fields.
+            // A kubeconfig's `extension` field holds settings for a credential plugin. The plugin
+            // must receive them unchanged, including empty fields.
             if key == "extension" {
                 return true;
             }
@@ -187,8 +188,9 @@ fn parse(text: &str) -> Result<Value, ConfigError> {
     Ok(Value::Null)
 }
 
-/// Converts an unquoted scalar. Booleans and numbers are recognised only if `is_typed`, which is
-/// the case inside an extension, because a plugin expects those JSON types there.
+/// Converts an unquoted YAML scalar to JSON. Booleans and numbers stay strings unless `is_typed` is
+/// true. It is true inside a kubeconfig's `extension` field, whose content goes to a credential
+/// plugin that expects real JSON types.
 fn plain_scalar(text: &str, is_typed: bool) -> Value {
     if ["", "~", "null", "Null", "NULL"].contains(&text) {
         return Value::Null;

@@ -42,9 +42,11 @@ use crate::{consul_agents, own_cluster, refused_agents, self_registration};
 /// The protocol versions that an agent without gossip reports for itself, which are the same as
 /// those of a normal member.
 const VERSIONS: [u8; 6] = [1, 5, 2, 2, 5, 4];
-/// The Lamport time of the first user event on an agent without gossip, the same as with gossip.
+/// The Lamport time of the first user event if gossip is disabled. It matches the time that the
+/// gossip protocol gives to its first event.
 const EVENT_TIME_FIRST: u64 = 2;
-/// The pause after an exchange with a server whose tags are outdated.
+/// The minimum pause between two attempts of `LanPool::refresh` to make a server correct its
+/// outdated gossip tags.
 const REFRESH_PAUSE: Duration = Duration::from_secs(1);
 
 /// The gossip pool of the datacenter.
@@ -61,12 +63,14 @@ pub struct LanPool {
     rejoins_after_leave: bool,
     /// The Lamport time of the next user event. It is used only if gossip is disabled.
     event_time: AtomicU64,
-    /// True once an agent in `retry_join`, or one that an operator joined, has answered.
+    /// True once a join has been answered, whether it came from `retry_join` or from an operator's
+    /// `join` command.
     pub(crate) has_answer: watch::Sender<bool>,
     /// Broadcasts the name of each agent that answers a join.
     found: broadcast::Sender<NodeName>,
     pub(crate) answers_consul_agents: watch::Sender<bool>,
-    /// True while this server has replaced Consul's, and sees all other servers of its cluster.
+    /// True if this server's cluster has taken over from Consul's servers, and all other servers of
+    /// the cluster are alive in the gossip pool. While it is true, `retry_join` is paused.
     pub(crate) is_settled: watch::Sender<bool>,
     pub refused: refused_agents::RefusedAgents,
     pub served: ServedAgents,
@@ -185,8 +189,10 @@ impl LanPool {
     }
 
     /// Joins the agents in `retry_join`, and those that were in the pool before a restart. The
-    /// configured ones are joined again whenever no other server answers. Returns only if none of
-    /// them, not even this agent itself, answers within `retry_max` intervals.
+    /// `retry_join` addresses are joined again whenever no other server answers.
+    ///
+    /// Returns only on failure, when no agent has answered within `retry_max` intervals. An address
+    /// that leads to this agent itself counts as an answer.
     pub fn keep_joining<'a>(
         &'a self,
         config: &'a JoinConfig,
@@ -293,7 +299,8 @@ impl LanPool {
         }
     }
 
-    /// True if there were other agents before a restart.
+    /// True if the data directory lists other members of the gossip pool, which this agent knew
+    /// before it restarted.
     fn knew_other_agents(&self) -> bool {
         let known = self
             .data_dir
@@ -404,8 +411,11 @@ impl LanPool {
         })
     }
 
-    /// Exchanges states with servers whose tags are outdated. A server that restarts quickly and
-    /// without its data replaces its old tags only once it hears of them.
+    /// Does a gossip push/pull with each server that `servers` reports as having outdated tags.
+    ///
+    /// If a server restarts quickly and without its data, the pool may keep the tags from its
+    /// previous run. The push/pull shows the server those old tags, which makes it announce its
+    /// current ones.
     pub async fn refresh(self: Arc<Self>, mut servers: watch::Receiver<Option<SocketAddr>>) {
         let Some(gossip) = &self.gossip else { return };
         while servers.changed().await.is_ok() {
@@ -415,7 +425,8 @@ impl LanPool {
                 .iter()
                 .find(|member| server_address(member) == server)
             {
-                // A failed exchange is retried after the next connection to that server.
+                // If this join fails, it is tried again after the agent's next connection to that
+                // server.
                 let _ = join_one(gossip, member.address).await;
             }
             sleep(REFRESH_PAUSE).await;

@@ -48,7 +48,8 @@ impl StoredRoots {
             ..options.read.clone()
         };
         let trust = match api.cluster.read(query::trust(), without_wait).await {
-            // An older server does not know this query, so only this datacenter's roots count.
+            // Servers of older Tribune versions do not know this query. Treat this datacenter's own
+            // CA roots as the only ones that the mesh trusts.
             Err(ClusterError::UnknownRequest) => Trust {
                 roots: own.to_vec(),
                 chain: Vec::new(),
@@ -84,8 +85,9 @@ impl StoredRoots {
             .map(|row| convert::ca_root(row))
             .collect();
 
-        // In a secondary datacenter, the certificates of `auto_encrypt` are signed by local roots
-        // that the mesh does not trust. HTTPS clients need those roots too.
+        // A secondary datacenter signs `auto_encrypt` certificates with CA roots of its own, which
+        // are not among the mesh's trusted roots. Add them to the response, because HTTPS clients
+        // need them to verify the agents.
         let uses_auto_encrypt =
             api.config.security.signs_certificates || api.config.security.gets_certificate;
         if uses_auto_encrypt {

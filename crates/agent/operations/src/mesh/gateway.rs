@@ -14,15 +14,18 @@ fn gateway_entry<'a>(rows: &'a [Arc<EntryRow>], name: &str) -> Option<&'a Arc<En
         .find(|row| kind::GATEWAYS.contains(&&*row.kind) && row.name.eq_ignore_ascii_case(name))
 }
 
-/// Returns true if a gateway links to the wildcard, so that its services depend on the catalog.
+/// Returns true if the gateway's configuration entry lists the service `*`. The services behind the
+/// gateway then depend on the catalog.
 pub fn has_wildcard(rows: &[Arc<EntryRow>], gateway: &str) -> bool {
     gateway_entry(rows, gateway).is_some_and(|row| row.links_to(WILDCARD))
 }
 
-/// Returns the services that a gateway links to and that the caller may read.
+/// Returns the services behind an ingress or terminating gateway, without those that the caller may
+/// not read.
 ///
-/// `rows` must contain all configuration entries. `catalog` is used only if the gateway has a
-/// wildcard. `reserve` is called with the bytes that each service needs, and may refuse them.
+/// `rows` must contain all configuration entries. `catalog` is used only if the gateway's entry
+/// lists the service `*`. `reserve` is called with the memory that each service needs, in bytes. If
+/// it returns an error, this function fails with that error.
 pub fn linked_services(
     permissions: &Permissions,
     rows: &[Arc<EntryRow>],

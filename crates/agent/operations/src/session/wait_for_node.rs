@@ -14,8 +14,9 @@ use tribune_state::{Command, Index, NodeName, Outcome, Query, Refusal};
 /// How long a new session waits for its node's registration, which usually takes under a second.
 const REGISTRATION_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// Proposes a session command. If it is refused only because a registration has not arrived yet,
-/// this tries again whenever the node's checks change.
+/// Proposes a session command. A new session may be refused only because its node or one of its
+/// checks has not reached the catalog yet. In that case, this tries again whenever the node's
+/// checks change.
 ///
 /// # Errors
 /// If the write fails, or the node cannot be read.
@@ -38,8 +39,8 @@ pub async fn propose(
             return Ok(outcome);
         }
 
-        // The first read does not block, because the registration may have arrived in the
-        // meantime. Later reads wait for a change.
+        // The first read does not block, because the missing node or check may have reached the
+        // catalog since the session was refused. Later reads wait for a change.
         let read = Read {
             wait: wait_index.map(|index| Wait {
                 index,
@@ -53,8 +54,9 @@ pub async fn propose(
     }
 }
 
-/// Returns true if what a session lacks is about to be registered: the node or the `serfHealth`
-/// check of an agent that is alive in the gossip pool, or one of this agent's own checks.
+/// Returns true if a session was refused because of a node or check that will soon be in the
+/// catalog. This holds for the node and the `serfHealth` check of any agent that is alive in the
+/// gossip pool, and for this agent's own checks.
 fn is_registering(api: &Api, node: &NodeName, refusal: &Refusal) -> bool {
     if api.membership.is_remote {
         return false;
@@ -82,8 +84,8 @@ fn is_alive_in_pool(api: &Api, node: &NodeName) -> bool {
     let pool = &api.membership.lan;
     let members = pool.watch();
     let members = members.borrow();
-    // Without gossip there is nothing to wait for: a server registers itself before it accepts
-    // writes.
+    // If gossip is disabled, no node is about to be added to the catalog. The only agent is then a
+    // server, which has registered its own node before it accepts any write.
     pool.has_gossip()
         && members.values().any(|member| {
             member.status == MemberStatus::Alive && member.name.eq_ignore_ascii_case(node.as_str())

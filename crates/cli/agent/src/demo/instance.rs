@@ -22,8 +22,8 @@ pub(super) struct Fleet {
 }
 
 impl Fleet {
-    /// Opens a listener for each sample, and reserves free ports for the sidecars and the load
-    /// balancer, which the agent opens later.
+    /// Opens a listener for each instance of the demo's example services. Also reserves free ports
+    /// for the sidecars and the load balancer, which the agent opens later.
     pub(super) fn open() -> io::Result<Fleet> {
         let mut ports = PortBlock::claim()?;
         let instances = SAMPLES

@@ -51,7 +51,8 @@ only errors unless you set -log-level.
 fn run(console: &mut Console, words: &[String]) -> Result<(), Failure> {
     let cannot_start = |error| Failure::text(format!("The demo cannot start: {error}"));
     let fleet = Fleet::open().map_err(cannot_start)?;
-    // A container may have no writable directory. The demo then runs without a copy of its keys.
+    // The demo syncs its KV keys to files in a temporary directory. A container may have no
+    // writable directory, and the demo then runs without those files.
     let files = tempfile::Builder::new()
         .prefix("tribune-demo-")
         .tempdir()
@@ -127,7 +128,8 @@ impl Agent {
     }
 }
 
-/// Serves the samples, fills the agent with data, and sends traffic until the agent stops.
+/// Runs the web servers of the demo's example services, fills the agent with data, and sends
+/// traffic until the agent stops.
 async fn serve(
     console: &mut Console,
     Agent { ready, mut ended }: Agent,

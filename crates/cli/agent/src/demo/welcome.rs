@@ -17,7 +17,8 @@ use super::sample::{FAILS_FOR_S, PERIOD_S};
 pub(super) struct Shell {
     /// The command that starts this program, quoted for a shell.
     program: String,
-    /// The agent address that commands in that shell use by default.
+    /// The agent address that commands in the user's shell use by default: `CONSUL_HTTP_ADDR`, or
+    /// else the built-in default.
     usual_address: String,
 }
 

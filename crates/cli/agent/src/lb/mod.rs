@@ -52,7 +52,8 @@ SIGHUP reloads the certificates and the files of -config-file.
     ..Command::FOR_SERVERS
 };
 
-/// How long a front door waits for the agent to report its datacenter before it starts without it.
+/// How long to wait for the agent to report the name of its datacenter, which routes in service
+/// tags can refer to. After this time, the load balancer starts without the name.
 const DATACENTER_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// The running balancers of the command, with their configurations.
@@ -65,7 +66,8 @@ struct Balancing {
     /// The task that logs a warning before a certificate expires. The files are reloaded only on
     /// SIGHUP, so the operator has to act.
     expiry_warnings: JoinSet<()>,
-    /// Report the expiry of the same certificates to the cluster, for `tribune status`.
+    /// These report the expiry dates of the load balancers' TLS certificates to the cluster, so
+    /// that `tribune status` can show them.
     reporters: Vec<FileReporter>,
 }
 
@@ -238,7 +240,8 @@ impl Balancing {
     /// unknown. A value stays empty if the agent does not answer, and `new_location` then asks again.
     async fn read_location(&self) -> Location {
         let mut place = self.place.clone();
-        // The node is requested only if needed, because that takes seconds while no server answers.
+        // Look up the agent's node in the catalog only if a balancer needs it to prefer nearby
+        // instances. The lookup takes seconds while no server answers.
         if self.lacks_node() {
             place.instance = own_node(&self.client).await.unwrap_or_default();
         }
@@ -249,8 +252,8 @@ impl Balancing {
         place
     }
 
-    /// Waits until the agent reports a missing node or datacenter. Never returns if neither is
-    /// missing.
+    /// If a balancer needs the agent's node or datacenter and that is still unknown, asks the agent
+    /// every second until it learns more. Never returns if everything that is needed is known.
     async fn new_location(&self) -> Location {
         while self.lacks_node() || self.lacks_datacenter() {
             sleep(Duration::from_secs(1)).await;
@@ -267,8 +270,9 @@ impl Balancing {
         self.place.instance.node.is_empty() && self.configs.iter().any(uses_node)
     }
 
-    /// Returns true if a front door needs the datacenter's name, which routing tags can refer to,
-    /// and that name is still unknown.
+    /// Returns true if the name of the agent's datacenter is still unknown, and a load balancer
+    /// needs it. Balancers that take routes from service tags need it, because those tags can refer
+    /// to the name.
     fn lacks_datacenter(&self) -> bool {
         let uses_datacenter = |config: &BalancerConfig| {
             matches!(config, BalancerConfig::FrontDoor(door) if door.settings.routes_from_tags)

@@ -281,9 +281,11 @@ pub fn read(flags: &Parsed) -> Result<Vec<BalancerConfig>, Failure> {
     Ok(configs)
 }
 
-/// Returns true if `-datacenter` sets the key `datacenter` of the balancers. Otherwise the flag
-/// applies to every request of the HTTP client, which would be wrong for a front door's requests
-/// for certificates.
+/// Returns true if `-datacenter` should set the key `datacenter` in the load balancers'
+/// configuration, and false if it should apply to every request of the HTTP client.
+///
+/// A balancer that routes to many services (`FrontDoor`) needs the first meaning, because the flag
+/// must not affect its requests for certificates.
 pub fn has_own_datacenter(flags: &Parsed, balancers: &[BalancerConfig]) -> bool {
     flags.text("config-file").is_some() || matches!(balancers, [BalancerConfig::FrontDoor(_)])
 }

@@ -54,7 +54,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             call = call.with(name, value);
         }
     }
-    // A report is pending while the balancer is still reading the instances of the service.
+    // The load balancer may still be loading the instances of the service behind the URL. It then
+    // marks its explanation with `is_pending`, and this loop asks again.
     let deadline = Instant::now() + PENDING_TIME_MAX;
     let reports = loop {
         let reports: Vec<UrlReport> =
@@ -152,8 +153,8 @@ fn text(report: &UrlReport) -> String {
     block(&rows)
 }
 
-/// How long to repeat the question while a report is pending. A real request waits equally long for
-/// the first list of its service's instances.
+/// How long `why url` keeps asking while the load balancer is still loading the instances of the
+/// service behind the URL. A real request would wait equally long for those instances.
 const PENDING_TIME_MAX: Duration = Duration::from_secs(5);
 const PENDING_PAUSE: Duration = Duration::from_millis(50);
 

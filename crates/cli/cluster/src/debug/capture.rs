@@ -22,7 +22,8 @@ pub(super) struct Capture<'a> {
     folder: &'a Path,
     targets: &'a [&'a str],
     timing: Timing,
-    /// The bytes written so far for each target.
+    /// The bytes written so far for each kind of data that `debug` captures, such as `logs` or
+    /// `metrics`.
     written_bytes: RefCell<HashMap<&'static str, usize>>,
     /// One message for each target that could not be captured completely.
     pub problems: RefCell<Vec<String>>,

@@ -31,13 +31,16 @@ pub(super) fn agent(answer: &[u8]) -> serde_json::Result<String> {
     Ok(with_hosts_only(&serde_json::to_string_pretty(&agent)?))
 }
 
-/// Redacts the response of `/v1/agent/load-balancers/routes`. That response contains no passwords,
-/// but a route's condition shows the value of a header or parameter whose name does not look
-/// secret. Such values are hidden here. The end of a pattern cannot be recognized, so the rest of
-/// its condition is removed with it.
+/// Redacts the response of `/v1/agent/load-balancers/routes`. A route may match on the value of a
+/// header or query parameter, and that value may be a secret. The agent hides it only if the name
+/// looks secret, so this function hides all such values.
+///
+/// If a route matches the value against a pattern, the text does not show where the pattern ends.
+/// The rest of that route's matching rule is then removed too.
 pub fn routes(answer: &[u8]) -> String {
     static VALUE: LazyLock<Result<Regex, regex_lite::Error>> = LazyLock::new(|| {
-        // The value is escaped twice: in the condition, and in JSON.
+        // Matches `is "VALUE"` in the text of a route's matching rule. The value is escaped twice:
+        // once as a quoted string in that text, and again as part of a JSON string.
         let exact = r#"is \\"(?:\\\\(?:\\.|[^"\\])|\\[^"\\]|[^"\\])*\\""#;
         let pattern = r#"matches (?:\\.|[^"\\])*"#;
         Regex::new(&format!(

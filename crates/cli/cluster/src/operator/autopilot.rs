@@ -132,7 +132,10 @@ fn get_config(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Source: transcripts/cli/operator.txt.
+/// Runs `operator autopilot set-config`, which reads the current settings, applies the flags, and
+/// writes the result back.
+///
+/// Source: Consul's output, as recorded in transcripts/cli/operator.txt.
 fn set_config(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let read = client.operator().autopilot();
@@ -197,13 +200,16 @@ fn count_flag(flags: &Parsed, name: &str) -> Option<u64> {
     flags.text(name)?.parse().ok()
 }
 
-/// Source: transcripts/cli/operator.txt.
+/// Runs `operator autopilot state`, which prints autopilot's view of the servers and their health.
+///
+/// Source: Consul's output, as recorded in transcripts/cli/operator.txt.
 fn state(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let client = console.client(flags)?;
     let found = client.operator().autopilot_state();
     let found = console.wait(found, "Error checking autopilot state")?;
-    // The members only add the build of each server, so an error in listing them is ignored.
+    // The gossip member list is needed only to show which build each server runs. If the request
+    // for it fails, the state is printed without the builds.
     let members = if console.is_consul() || as_json {
         Vec::new()
     } else {
