@@ -27,8 +27,9 @@ pub struct Snapshot {
     pub is_loading: bool,
     /// True if the client must keep the resources that are missing from this snapshot.
     pub(crate) is_partial: bool,
-    /// Even a partial snapshot contains all listeners whose names start with one of these prefixes,
-    /// so a missing one may be removed from the client.
+    /// The snapshot contains every listener whose name starts with one of these prefixes, even if
+    /// `is_partial` is set. If the client has a listener with such a name that the snapshot lacks,
+    /// that listener may be removed.
     pub(crate) listener_prefixes: Vec<String>,
 }
 
@@ -106,7 +107,9 @@ pub(crate) struct Resource {
     pub is_placeholder: bool,
     /// True for a cluster whose endpoints are a resource of their own.
     pub needs_endpoints: bool,
-    /// A simpler version for a client that rejects this one, so that a deny still arrives.
+    /// A simpler version of this resource, which is sent if the client rejects the full one.
+    /// Without it, the client would keep its old version, and would miss new intentions that deny
+    /// traffic.
     pub fallback: Option<Arc<Resource>>,
     /// An equivalent resource with different bytes, which is sent on every second retry. If Envoy
     /// gets the same bytes for a secret that it has just rejected, it accepts them without reading

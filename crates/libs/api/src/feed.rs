@@ -57,7 +57,8 @@ pub struct Bookmark {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct StreamError {
-    /// The HTTP status that a new request would get.
+    /// The HTTP status code that corresponds to the error, such as 403. It is sent in this event
+    /// because the response's own status was already sent when the stream began.
     pub status: u16,
     pub message: String,
 }

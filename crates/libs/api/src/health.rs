@@ -39,8 +39,9 @@ pub struct HealthCheck {
     pub modify_index: u64,
 }
 
-/// Describes how to run a check in the catalog. It is empty for checks that an agent runs. The
-/// decoder recognises this type by its name, and ignores unknown fields in it.
+/// The definition of a health check that is registered in the catalog, such as its URL and its
+/// interval. It is empty for checks that an agent runs. The JSON decoder recognises this type by
+/// its name, and ignores unknown fields in it.
 ///
 /// Source: transcripts/txn/more.txt, Consul 2.1 documentation, "Catalog HTTP API".
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

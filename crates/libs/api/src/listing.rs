@@ -66,14 +66,15 @@ pub struct ListedService {
     pub problem: Option<ListedCheck>,
 }
 
-/// A service that a client agent has a copy of.
+/// A summary of a service whose instances a client agent has in its local cache.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct KnownService {
     pub name: String,
     pub status: Health,
     pub instances: HealthCounts,
-    /// The time since a server last confirmed the copy.
+    /// The time in milliseconds since a server last confirmed that the agent's cached instances are
+    /// current.
     pub age_ms: u64,
 }
 

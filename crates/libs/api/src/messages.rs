@@ -2,7 +2,7 @@
 //! that contain a value are functions. HTTP statuses are decided in http-api/src/error.rs.
 //! Invariant: a message differs from its transcript only if docs/compat.md lists the difference.
 
-// transcripts/status/paths.txt, kv/errors.txt
+// Consul's general HTTP responses. Source: transcripts/status/paths.txt, kv/errors.txt.
 pub const NOT_V1: &str =
     "Invalid URL path: if attempting to use the HTTP API, ensure the path starts with '/v1/'";
 pub const NO_SUCH_ENDPOINT: &str = "Invalid URL path: not a recognized HTTP API endpoint";
@@ -10,13 +10,15 @@ pub const ACL_DISABLED: &str = "ACL support disabled";
 pub const UTILIZATION_ENTERPRISE: &str = "operator utilization requires Consul Enterprise";
 pub const ROBOTS: &str = "# http://www.robotstxt.org\nUser-agent: *\nDisallow: /";
 
-// transcripts/status/http.txt
+// Consul's responses to requests that the agent's configuration forbids. Source:
+// transcripts/status/http.txt.
 pub const ENDPOINT_BLOCKED: &str = "Endpoint is blocked by agent configuration";
 pub const ACCESS_RESTRICTED: &str = "Access is restricted";
 pub const UI_DISABLED: &str = "Consul Agent: UI disabled. To enable, set \
                                ui_config.enabled=true in the agent configuration and restart.";
 
-// transcripts/kv/errors.txt
+// Consul's errors for a missing key and for invalid query parameters. Source:
+// transcripts/kv/errors.txt.
 pub const MISSING_KEY: &str = "Missing key name";
 pub const INVALID_INDEX: &str = "Invalid index";
 pub const INVALID_WAIT: &str = "Invalid wait time";
@@ -111,7 +113,7 @@ pub const SESSION_MUST_PROVIDE_NODE: &str = "Must provide Node";
 // transcripts/txn/basic.txt
 pub const TXN_MUST_PROVIDE_KEY: &str = "Must provide key";
 
-// transcripts/catalog/basic.txt
+// Consul's errors for invalid catalog requests. Source: transcripts/catalog/basic.txt.
 pub const MISSING_SERVICE_NAME: &str = "Missing service name";
 pub const MISSING_NODE_NAME: &str = "Missing node name";
 pub const MUST_PROVIDE_ADDRESS: &str = "Must provide address if SkipNodeUpdate is not set";
@@ -122,7 +124,7 @@ pub const MUST_PROVIDE_SERVICE: &str = "Must provide service name (Service.Servi
 pub const BAD_NODE_ID_LENGTH: &str = "Bad node ID: uuid string is wrong length";
 pub const BAD_NODE_ID_FORMAT: &str = "Bad node ID: uuid is improperly formatted";
 
-// transcripts/health/basic.txt
+// Consul's errors for invalid health queries. Source: transcripts/health/basic.txt.
 pub const MISSING_CHECK_STATE: &str = "Missing check state";
 pub const INVALID_PASSING: &str = "Invalid value for ?passing";
 
@@ -135,7 +137,7 @@ pub const INVALID_COORDINATE: &str = "coordinate holds a number that is not fini
 pub const MISSING_COORDINATE: &str = "Missing Coord: an update needs the coordinate of its node";
 pub const COORDINATES_DISABLED: &str = "Coordinate support disabled";
 
-// transcripts/internal/ui.txt
+// Consul's errors for the endpoints that its web UI uses. Source: transcripts/internal/ui.txt.
 pub const METRICS_PROXY_DISABLED: &str = "Metrics proxy is not enabled";
 pub const MISSING_GATEWAY_NAME: &str = "Missing gateway name";
 pub const MISSING_SERVICE_KIND: &str = "Missing service kind";
@@ -145,10 +147,12 @@ pub const MUST_PROVIDE_PEER: &str = "must provide PeerName";
 pub const MISSING_EVENT_NAME: &str = "Missing name";
 pub const TAG_WITHOUT_SERVICE: &str = "Cannot provide tag filter without service filter";
 
-// transcripts/agent/service.txt, agent/check.txt
+// Consul's errors for a check with an invalid name or status. Source:
+// transcripts/agent/service.txt, agent/check.txt.
 pub const MISSING_CHECK_NAME: &str = "Missing check name";
 pub const BAD_CHECK_STATUS: &str = "Bad check status";
-// transcripts/random/agent10.txt
+// Consul's error for a service definition whose check has an invalid status. Source:
+// transcripts/random/agent10.txt.
 pub const BAD_STATUS_IN_SERVICE: &str = "Status for checks must 'passing', 'warning', 'critical'";
 pub const MISSING_ENABLE: &str = "Missing value for enable";
 pub const INVALID_SERVICE_ADDRESS: &str = "Invalid service address";
@@ -169,7 +173,7 @@ pub const OS_SERVICE_UNSUPPORTED: &str = "not implemented";
 // No transcript shows this error, so it is worded like the other errors for check definitions.
 pub const DOCKER_NEEDS_ARGS: &str = "Args must name the command of a Docker check";
 
-// transcripts/agent/registration.txt
+// Consul's errors for invalid service definitions. Source: transcripts/agent/registration.txt.
 pub const WEIGHTS_PASSING: &str = "Invalid Weights: Passing must be greater than 0";
 pub const WEIGHTS_WARNING: &str = "Invalid Weights: Warning must be greater or equal than 0";
 pub const WEIGHTS_RANGE: &str = "Invalid Weights: DNS Weight must be between 0 and 65535";
@@ -177,7 +181,7 @@ pub const PROXY_NEEDS_DESTINATION: &str =
     "Proxy.DestinationServiceName must be non-empty for Connect proxy services";
 pub const PROXY_WILDCARD: &str =
     "Proxy.DestinationServiceName must not be a wildcard for Connect proxy services";
-// transcripts/random/dns6.txt
+// Consul's error for a Connect native service without a port. Source: transcripts/random/dns6.txt.
 pub const NATIVE_NEEDS_PORT: &str = "Port or SocketPath must be set for a Connect native service.";
 pub const PROXY_NEEDS_PORT: &str = "Port or SocketPath must be set for a connect-proxy";
 pub const UPSTREAM_NEEDS_NAME: &str = "upstream destination name cannot be empty";
@@ -195,7 +199,8 @@ pub const SIDECAR_ID: &str =
 // The error when every port in the range for sidecars is already taken.
 pub const SIDECAR_PORTS_USED: &str = "no free port for the sidecar: all of its range are in use";
 
-// transcripts/agent/runs.txt
+// The texts that Consul uses as the outputs and names of checks. Source:
+// transcripts/agent/runs.txt.
 pub const TTL_EXPIRED: &str = "TTL expired";
 pub const SIDECAR_CHECK_LISTENING: &str = "Connect Sidecar Listening";
 pub const ALIAS_NO_CHECKS: &str = "No checks found.";
@@ -259,6 +264,8 @@ pub fn port_name_not_unique(name: &str) -> String {
     format!("Ports.Name \"{name}\" has to be unique")
 }
 
+/// The error for a proxy that lists the same upstream twice.
+///
 /// Source: transcripts/agent/registration.txt.
 pub fn upstream_twice(kind: &str, name: &str, peer: &str, datacenter: &str) -> String {
     format!(
@@ -303,13 +310,15 @@ pub fn alias_service_unknown(id: &str, node: &str) -> String {
     format!("Service {id} could not be found on node {node}")
 }
 
+/// The output of an alias check when one of the checks that it mirrors is failing.
+///
 /// Source: transcripts/agent/alias.txt.
 pub fn alias_failing(name: &str, output: &str) -> String {
     format!("Aliased check \"{name}\" failing: {output}")
 }
 
-/// The output of an alias check when the node that it follows cannot be read from the catalog. No
-/// transcript shows Consul's message for this case.
+/// The output of an alias check when the node whose health it mirrors cannot be read from the
+/// catalog. Consul's wording for this case is not known.
 pub fn alias_not_read(node: &str, why: &str) -> String {
     format!("Node {node} could not be read from the catalog: {why}")
 }
@@ -331,6 +340,8 @@ pub fn unknown_check_id(id: &str) -> String {
     format!("Unknown check ID \"{id}\". Ensure that the check ID is passed, not the check name.")
 }
 
+/// The error for a request that sets the status of a check which is not a TTL check.
+///
 /// Source: transcripts/agent/types.txt.
 pub fn check_has_no_ttl(id: &str) -> String {
     format!("CheckID \"{id}\" does not have associated TTL")
@@ -341,6 +352,8 @@ pub fn check_service_unknown(id: &str) -> String {
     format!("ServiceID \"{id}\" does not exist")
 }
 
+/// The error for a request to renew a session that does not exist.
+///
 /// Source: transcripts/session/basic.txt.
 pub fn session_not_found(id: &str) -> String {
     format!("Session id '{id}' not found")
@@ -354,12 +367,15 @@ pub fn kv_value_too_large(bytes: usize, bytes_max: usize) -> String {
     )
 }
 
+/// The error for a KV value in a transaction that exceeds the size limit.
+///
 /// Source: transcripts/kv/limits.txt.
 pub fn txn_value_too_large(key: &str, bytes: usize, bytes_max: usize) -> String {
     format!("Value for key \"{key}\" is too large ({bytes} > {bytes_max} bytes)")
 }
 
-/// No transcript shows this error, so it is worded like `kv_value_too_large`.
+/// The error for a transaction that exceeds the size limit. Consul's wording for this case is not
+/// known, so the text is modelled on `kv_value_too_large`.
 pub fn txn_too_large(bytes: usize, bytes_max: usize) -> String {
     format!(
         "Request body({bytes} bytes) too large, max size: {bytes_max} bytes. See \
@@ -404,6 +420,8 @@ pub fn not_a_u64(text: &str) -> String {
     format!("strconv.ParseUint: parsing \"{text}\": {reason}")
 }
 
+/// The error for an invalid expression in the `filter` parameter.
+///
 /// Source: transcripts/catalog/basic.txt, health/more.txt.
 pub fn filter_refused(error: &impl std::fmt::Display) -> String {
     format!("Failed to create boolean expression evaluator: {error}")
@@ -419,7 +437,8 @@ pub fn unsupported_service_kind(kind: &str) -> String {
     format!("Unsupported service kind {kind:?}")
 }
 
-// The remaining messages are Tribune's own. Its commands recognise them.
+// The remaining messages do not exist in Consul. Tribune's command-line tools look for these exact
+// texts.
 
 /// The reason that an agent records in the history for an undo, if the user gives none.
 pub const UNDO_REASON: &str = "undo";

@@ -93,7 +93,9 @@ pub struct TxnAnswer {
     pub meta: Option<QueryMeta>,
 }
 
-/// Information about the read itself, which Consul adds to a few bodies.
+/// The metadata of a query, such as its index and whether a leader was known. Consul normally sends
+/// this in HTTP headers, but some responses, such as that of a read-only transaction, have it in
+/// the JSON body.
 ///
 /// Source: transcripts/txn/basic.txt, transcripts/status/paths.txt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -40,8 +40,9 @@ pub fn bytes(bytes: &[u8]) -> String {
     shown
 }
 
-/// Escapes a JSON document with `\u` sequences. The result is still valid JSON, because the
-/// characters that need escaping occur only within strings.
+/// Makes a JSON document safe to print on a terminal. Control characters (except newlines and tabs)
+/// and characters that change the text direction become `\u` escapes. The result is still valid
+/// JSON, because these characters occur only within strings.
 pub fn json(text: &str) -> Cow<'_, str> {
     if !text.contains(needs_escape_in_text) {
         return Cow::Borrowed(text);

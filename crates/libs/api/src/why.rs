@@ -65,13 +65,15 @@ pub struct WhyInstance {
     pub checks: Vec<WhyCheck>,
 }
 
-/// Whether one kind of read returns the instance.
+/// Says whether clients get an instance from DNS or from a health query with `passing`, and if not,
+/// why.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct WhyEligibility {
     pub r#in: bool,
     pub reasons: Vec<Reason>,
-    /// Problems that some clients will have with the instance, although the read returns it.
+    /// Problems that some clients will have with the instance, even though it is included in query
+    /// results.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
@@ -150,7 +152,8 @@ pub struct WhyRuns {
     pub failures_in_a_row: u32,
     /// The number of times that the check's status has changed.
     pub transitions: u64,
-    /// How long the check is held in its worse status, because it is flapping.
+    /// The remaining time for which the check's reported status cannot improve, because the check
+    /// has been flapping.
     #[serde(serialize_with = "as_text", skip_serializing_if = "is_default")]
     pub damped_for: GoDuration,
     /// The time until the check's service is deregistered, if the check stays critical.

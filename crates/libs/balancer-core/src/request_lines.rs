@@ -28,14 +28,16 @@ enum ParserState {
 /// The kind of server that receives the requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reader {
-    /// A proxy, which forwards request targets and lets the instance respond to `Expect`.
+    /// The requests go to a proxy, which forwards their URLs to a service instance. The instance,
+    /// not the proxy, responds to an `Expect` header.
     #[default]
     Proxy,
     /// The HTTP API, which decodes request targets as Go does and never switches protocols.
     Api,
 }
 
-/// Tracks the requests on one connection, and encodes their request lines.
+/// Finds the request lines in the bytes of one HTTP/1.1 connection. In their URLs, it
+/// percent-encodes the characters that hyper would reject but other servers accept.
 #[derive(Debug, Default)]
 pub struct RequestLines {
     reader: Reader,
@@ -158,10 +160,11 @@ impl RequestLines {
         }
     }
 
-    /// Inspects one header line, and updates the state that will follow the headers.
+    /// Inspects one header line. If the header determines what comes after the request's headers,
+    /// such as a body of a given length or another protocol, records that in `self.next`.
     fn after_header(&mut self, line: &[u8], is_cut: bool) {
-        // Only `Content-Length`, `Expect`, `Transfer-Encoding` and `Upgrade` matter, so the first
-        // letter rules out most headers.
+        // This function only handles `Content-Length`, `Expect`, `Transfer-Encoding` and `Upgrade`,
+        // so most other headers can be skipped by their first letter.
         if !matches!(
             line.first().map(u8::to_ascii_lowercase),
             Some(b'c' | b'e' | b't' | b'u')
@@ -203,8 +206,9 @@ impl RequestLines {
 }
 
 impl Reader {
-    /// Returns true for a byte that is invalid in a URI but that other servers accept. Go treats
-    /// `#` as an ordinary character, because clients do not send fragments.
+    /// Returns true if `byte` must be percent-encoded in a request target, because it is invalid in
+    /// a URI but other servers accept it. For the HTTP API this includes `#`, which Consul's Go
+    /// server treats as an ordinary character rather than as the start of a fragment.
     fn encodes(self, byte: u8) -> bool {
         let table = match self {
             Reader::Proxy => &ENCODED_FOR_PROXY,

@@ -19,7 +19,8 @@ impl Default for RetryBudget {
 }
 
 impl RetryBudget {
-    /// Adds the share of a retry that a new request earns.
+    /// Adds a fifth of a retry to the budget, unless the budget is full. Call this for each new
+    /// request.
     pub fn earn(&self) {
         let saved = self.saved.load(Relaxed);
         if saved < SAVED_MAX {
@@ -38,8 +39,8 @@ impl RetryBudget {
 
 /// Each request earns this many hundredths of a retry, so one request in five may be retried.
 const EARNED: u64 = 20;
-/// A full budget allows a burst of 1,000 retries, for the requests that were in progress at an
-/// instance when it died.
+/// The maximum budget, in hundredths of a retry. It allows a burst of 1,000 retries, so that the
+/// requests in progress at an instance can be retried if that instance dies.
 const SAVED_MAX: u64 = 100 * 1000;
 
 #[cfg(test)]

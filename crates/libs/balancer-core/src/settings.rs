@@ -268,8 +268,9 @@ impl LoadBalancer {
         }
     }
 
-    /// Returns the tags and the filter that select the instances of a service. Both are empty for
-    /// a service that only a route refers to.
+    /// Returns the tags and the filter that select the instances of a service. The configured ones
+    /// apply only to the service in the `service` setting, or to all services if that is `*`. For
+    /// any other service, such as the destination of a route, both are empty.
     pub fn selected(&self, service: &str) -> (&[String], &str) {
         let is_of_route = service != self.service && self.service != BY_HOST;
         if is_of_route {

@@ -179,7 +179,8 @@ pub(crate) enum AgentState {
 
 #[derive(Debug, Default)]
 struct Outcomes {
-    /// When the instance began to receive requests, at first or after its checks had recovered.
+    /// When the instance was added to the balancer, or when it last came back into use after
+    /// failing its health checks. Its slow start begins at this time.
     since_ms: AtomicU64,
     /// The number of requests or connections in progress.
     open: AtomicU32,
@@ -353,8 +354,9 @@ impl Target {
             .unwrap_or_else(PoisonError::into_inner) = reason;
     }
 
-    /// Reports the state and the statistics of the instance. `out` is the caller's reason why the
-    /// instance receives no requests, if any. An ejection or reaching `open_max` overrides it.
+    /// Reports the state and the statistics of the instance. `out` explains why the instance
+    /// receives no requests, and is empty if it does receive them. If the instance is ejected, or
+    /// has `open_max` requests in progress, the report gives that reason instead of `out`.
     pub fn status(&self, open_max: u32, now: Duration, out: &str) -> BalancedInstance {
         let outcomes = &self.outcomes;
         let left_ms = outcomes

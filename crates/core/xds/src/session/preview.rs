@@ -7,11 +7,14 @@ use prost::Message as _;
 use crate::messages::{RouteTable, WeightedClusters, message};
 use crate::snapshot::Resource;
 
-/// The path of the unreachable routes. No real method has it, but it must look like a method's
+/// The path of the dummy routes that make a gRPC client load new clusters before it needs them. No
+/// gRPC method has this path, so no call matches those routes. It must still look like a method's
 /// path, because clients ignore routes with any other form.
 const UNREACHABLE: &str = "/tribune.Unreachable/Preload";
 
-/// Returns the current route table, extended by an unreachable route to each of the named clusters.
+/// Returns the route table `current` with a dummy route added for each cluster in `names`. No call
+/// matches these routes, but they make the gRPC client load the clusters before real routes use
+/// them.
 pub(super) fn with_clusters(current: &Resource, names: &[String]) -> Option<Resource> {
     let mut table = RouteTable::decode(&*current.body.value).ok()?;
     let routes = &mut table.virtual_hosts.first_mut()?.routes;

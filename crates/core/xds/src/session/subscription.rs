@@ -14,7 +14,8 @@ use crate::wire::{Protocol, Request, Response};
 
 pub(super) const WILDCARD: &str = "*";
 
-/// What a client wants and holds of one resource type.
+/// The state of an xDS client's subscription to one resource type: the names that the client has
+/// asked for, and the resources that it already has.
 #[derive(Default)]
 pub(super) struct Subscription {
     pub names: BTreeSet<String>,
@@ -25,7 +26,8 @@ pub(super) struct Subscription {
     pub has_responded: bool,
     /// The names of the resources that the last response removes.
     removing: Vec<String>,
-    /// The name and the fallback of a resource that the client has just rejected, to be sent next.
+    /// A simpler replacement for a resource that the client has just rejected, with the resource's
+    /// name. The replacement is sent next.
     pub fallback: Option<(String, Arc<Resource>)>,
 }
 
@@ -72,8 +74,8 @@ impl Subscription {
                 self.names.retain(|name| name == WILDCARD)
             }
             Protocol::StateOfTheWorld => self.names.clear(),
-            // A client that subscribes to a name again may have forgotten the resource, so it no
-            // longer counts as held.
+            // A client that subscribes to a name again may have forgotten the resource. Remove the
+            // resource from `held`, so that it is sent again.
             Protocol::Delta => {
                 for name in subscribe.iter().chain(unsubscribe) {
                     self.names.remove(name);
@@ -98,7 +100,8 @@ impl Subscription {
             .collect();
         let count = sent.len();
         let removing = std::mem::take(&mut self.removing);
-        // Unless each response must list everything, a rejected resource can be retried on its own.
+        // After a rejection, the resources can be sent again one at a time, to find the faulty one.
+        // That is impossible if the protocol requires every response to contain all resources.
         let isolates = rejection.is_some() && !is_whole && count > 0;
         for (name, held) in sent {
             held.status = if rejection.is_some() {
@@ -106,8 +109,9 @@ impl Subscription {
             } else {
                 Delivery::Accepted
             };
-            // Envoy accepts a secret's bytes unchecked if it rejected them before, perhaps on an
-            // earlier stream. So the secret is sent again in its other spelling, which Envoy does
+            // If Envoy has rejected a secret before, perhaps on an earlier stream, it accepts the
+            // same bytes the next time without checking them. So an accepted secret is sent once
+            // more in an equivalent form with different bytes (`respelled`), which Envoy does
             // check.
             let is_unproven = held
                 .resource
@@ -128,7 +132,8 @@ impl Subscription {
         }
 
         if isolates {
-            // The client has rejected the removals too, so it still holds those resources.
+            // The client has rejected the whole response, so it still has the resources that the
+            // response told it to remove.
             for name in removing {
                 self.held.insert(name, Held::earlier(String::new()));
             }
@@ -141,7 +146,8 @@ impl Subscription {
         self.forget_old_rejection();
     }
 
-    /// A rejection no longer matters once its resource is gone.
+    /// Forgets the resources that the client has rejected and that are absent from `current`. A
+    /// rejection does not matter once its resource has been deleted.
     pub fn forget_rejections_except(&mut self, current: &Resources) {
         self.held
             .retain(|name, held| held.status != Delivery::Rejected || current.contains_key(name));
@@ -177,8 +183,9 @@ impl Subscription {
             })
     }
 
-    /// Returns the resource to send. If the client was last sent these exact bytes and the resource
-    /// has a second spelling, returns that spelling.
+    /// Returns the form of `resource` to send next. If the client was last sent these exact bytes,
+    /// this is the equivalent form with different bytes (`respelled`), if one exists. Envoy would
+    /// accept a repeated secret without reading the secret's files again.
     pub fn next_spelling(&self, name: &str, resource: &Arc<Resource>) -> Arc<Resource> {
         let last = self.held.get(name).and_then(|held| held.resource.as_ref());
         let is_repeated = last.is_some_and(|last| last.body == resource.body);
@@ -188,8 +195,9 @@ impl Subscription {
         }
     }
 
-    /// Returns a route table that makes the client load the clusters of the `new` routes, or `None`
-    /// if the client already has that preview.
+    /// Returns the client's current route table, with dummy routes added that make the client load
+    /// the clusters of the route table `new`. grpc-go fails calls if it gets routes before it has
+    /// loaded their clusters. Returns `None` if the client already has these dummy routes.
     pub fn preview(&self, name: &str, new: &Resource) -> Option<Arc<Resource>> {
         let current = self.held.get(name)?.resource.as_ref()?;
         preview::with_clusters(current, &new.clusters)

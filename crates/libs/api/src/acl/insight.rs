@@ -37,8 +37,8 @@ pub struct Use {
     pub count: u64,
 }
 
-/// Lists what lacks a valid token on one agent. The entries of `kinds` are the agent's own kinds
-/// of tokens, its services and its checks.
+/// Lists the parts of one agent that have no valid ACL token. Each entry of `kinds` names a
+/// service, a check, or one of the agent's token settings, such as `agent` or `dns`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct MissingTokens {

@@ -75,7 +75,8 @@ impl ValuePath<'_> {
         DecodeError::WrongType { found, at }
     }
 
-    /// The steps from the body to the value, without the body.
+    /// Returns the fields, list items and map entries that lead from the top of the JSON body to
+    /// this value, outermost first.
     fn steps(&self) -> Vec<&Self> {
         let mut steps = Vec::new();
         let mut here = self;

@@ -46,7 +46,8 @@ pub fn health_rows_from_json(json: &[u8]) -> serde_json::Result<Vec<CheckService
     serde_json::from_slice(json).map(Option::unwrap_or_default)
 }
 
-/// Writes rows for [`health_rows_from_json`], without Go's escapes.
+/// Encodes rows as JSON that [`health_rows_from_json`] can read. Unlike Go's encoder, this does not
+/// escape characters such as `<`, `>` and `&`.
 ///
 /// # Errors
 /// Fails in the same cases as [`serde_json::to_string`].

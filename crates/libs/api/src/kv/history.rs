@@ -13,7 +13,8 @@ pub const REASON_BYTES_MAX: usize = 512;
 pub const CHANGES_DEFAULT: u32 = 20;
 /// How long the history keeps a change by default: 90 days.
 pub const AGE_MS_DEFAULT: u64 = 90 * 24 * 60 * 60 * 1000;
-/// The default size of the history. It suffices to undo three of the largest pushes.
+/// The default size limit of the KV history, in bytes. It is large enough to undo three bulk writes
+/// of the maximum size (`PUSH_BYTES_MAX`).
 pub const BYTES_DEFAULT: u64 = 64 << 20;
 
 /// One version of a key.
@@ -43,7 +44,8 @@ pub struct KeyDiff {
     pub after: Option<KvPair>,
 }
 
-/// The limits of the history below a prefix. The empty prefix's limits apply to all keys.
+/// Limits how many old versions of the KV keys below `prefix` are kept. The limits for the empty
+/// prefix apply to all keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct HistoryLimits {
@@ -62,8 +64,10 @@ pub struct DryRun {
     /// The reason why the write would be refused. Empty if it would succeed.
     pub refused: String,
     pub changes: Vec<KeyDiff>,
-    /// The nodes that would apply the write to their files or programs.
+    /// The nodes that sync the affected keys to files or pass them to a program, and would
+    /// therefore pick up the write.
     pub nodes: Vec<String>,
-    /// The blocking queries and feeds that the write would wake.
+    /// The clients that would be notified of the write, because they watch the affected keys with a
+    /// blocking query or a `/v1/feed` stream.
     pub listeners: Vec<Listener>,
 }

@@ -8,12 +8,12 @@ use crate::json::Base64;
 use crate::kv::KvPair;
 use crate::time::GoTime;
 
-/// The maximum number of keys in one push.
+/// The maximum number of keys in one push, which is an atomic write of many KV keys.
 pub const PUSH_KEYS_MAX: usize = 10_000;
-/// The maximum total size of the values in one push.
+/// The maximum total size of the values in one push (an atomic write of many KV keys).
 pub const PUSH_BYTES_MAX: usize = 16 << 20;
 
-/// The change that a push makes to one key.
+/// The change to one key within a push, which is an atomic write of many KV keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct KeyEdit {
@@ -25,17 +25,19 @@ pub struct KeyEdit {
     pub index: Option<u64>,
 }
 
-/// The result of a push or an undo.
+/// The result of a request that writes many KV keys at once (a push), or that undoes earlier
+/// writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Written {
     /// The index of the write. For a staged rollout, this is the id of the rollout.
     pub index: u64,
-    /// The number of keys that the push or undo changes.
+    /// The number of KV keys that the request changes.
     pub keys: u64,
 }
 
-/// A staged rollout: a push that reaches the nodes in steps.
+/// A staged rollout: a change to many KV keys that is given to one group of nodes after another,
+/// before it is written to the KV store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Rollout {
@@ -46,11 +48,14 @@ pub struct Rollout {
     pub author: String,
     pub reason: String,
     pub keys: u64,
-    /// The nodes that each step adds to the rollout. A final step then writes the keys for all.
+    /// For each step of the rollout, the names of the nodes that get the new values in that step.
+    /// After these steps, the values are written to the KV store, where all nodes see them.
     pub steps: Vec<Vec<String>>,
-    /// The number of the step that is running or ran last, counting from 1.
+    /// The number of the rollout's current step, counting from 1. If the rollout has ended, this is
+    /// the last step that ran.
     pub step: usize,
-    /// The index at which the keys were written, or 0 if they have not been written yet.
+    /// The index at which the rollout's new values were written to the KV store, or 0 if that has
+    /// not happened yet.
     pub written: u64,
     pub state: RolloutState,
     /// The reason why the rollout was stopped.
@@ -64,27 +69,32 @@ pub enum RolloutState {
     Running,
     Done,
     Undone,
-    /// The rollout failed after it wrote the keys. It was not undone, because somebody has changed
-    /// the keys since.
+    /// The staged rollout failed after its new values were written to the KV store. The write was
+    /// not undone, because somebody has changed the keys since.
     Failed,
 }
 
-/// The keys below a prefix as one node should see them, including the values of the staged
-/// rollouts that have reached this node.
+/// The KV keys below a prefix, as one node should see them. During a staged rollout, some nodes get
+/// new values before those are written to the KV store. If this node is one of them, the new values
+/// are included.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeKeys {
     pub version: KeysVersion,
-    /// An index that increases when a staged rollout reaches this node, or ends.
+    /// An index that increases when this node gets the new values of a staged rollout, or when the
+    /// rollout ends. A staged rollout gives a KV change to one group of nodes after another.
     pub steps_index: u64,
     pub keys: Vec<KvPair>,
 }
 
-/// The cluster that keys come from. A node uses it to tell deleted keys from lost ones.
+/// Identifies the cluster that KV keys were read from, and its last restore. When a key disappears,
+/// a node compares this with the previous read. If it differs, the key may have been lost in a
+/// rebuild or a restore of the cluster, rather than deleted on purpose.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct KeysOrigin {
-    /// The id of the cluster. Empty while no server can confirm it.
+    /// The id of the cluster that the keys were read from. It is empty while that is not known for
+    /// certain.
     pub cluster: String,
     /// The index of the cluster's last full restore or recovery, or 1 if there was none.
     pub start_index: u64,
@@ -96,16 +106,19 @@ pub struct KeysOrigin {
 pub struct NodeKeysWithOrigin {
     #[serde(flatten)]
     pub keys: NodeKeys,
-    /// The cluster that the keys come from. `None` if the agent or its server is too old to say.
+    /// The cluster that the keys come from. `None` if the agent or its server runs an older version
+    /// of Tribune, which does not report this.
     pub origin: Option<KeysOrigin>,
 }
 
-/// Identifies one version of the keys below a prefix, as a node sees them.
+/// Identifies one version of the KV keys below a prefix. The index alone is not enough, because a
+/// staged rollout gives new values to some nodes before it writes them to the KV store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct KeysVersion {
     pub index: u64,
-    /// The ids of the staged rollouts whose values this version includes.
+    /// The ids of the staged rollouts whose new values the node sees on top of the stored keys. A
+    /// staged rollout gives a KV change to one group of nodes after another.
     pub pushes: Vec<u64>,
 }
 
@@ -117,15 +130,18 @@ pub struct SyncStatus {
     pub name: String,
     pub prefix: String,
     pub applied: Option<KeysVersion>,
-    /// The SHA-256 of the content that was last applied.
+    /// The SHA-256 hash of the content that was last written to the files, or passed to the
+    /// program.
     pub hash: String,
-    /// The version of the keys that `error` refers to, where index 0 stands for every version.
-    /// `None` if the error may be temporary.
+    /// The version of the KV keys that could not be applied, for the reason given in `error`. Index
+    /// 0 means that no version can be applied, for example because reading the keys is denied. A
+    /// temporary error is not blamed on any version, and leaves this field `None`.
     pub failed: Option<KeysVersion>,
     pub error: String,
 }
 
-/// A client that watches keys, with a blocking query or through the feed.
+/// A client that watches KV keys, with a blocking query or with a stream of changes from
+/// `/v1/feed`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Listener {
@@ -134,7 +150,7 @@ pub struct Listener {
     pub address: String,
     pub key: String,
     pub recurse: bool,
-    /// True for the feed, false for a blocking query.
+    /// True if the client streams changes from `/v1/feed`, and false if it uses a blocking query.
     pub feed: bool,
 }
 
@@ -153,7 +169,8 @@ impl Listener {
     }
 }
 
-/// Lists the nodes that apply the keys below a prefix, and the clients that watch those keys.
+/// Lists the users of the KV keys below a prefix: the nodes that sync them to files or pass them to
+/// programs, and the clients that watch them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Applied {
@@ -163,25 +180,28 @@ pub struct Applied {
     pub incomplete: bool,
 }
 
-/// Describes whether one node has applied the current keys.
+/// Describes whether one node has written the current values of the KV keys to its files, or passed
+/// them to its programs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeProgress {
     pub node: String,
     pub state: NodeState,
     pub error: String,
-    /// The time since the node's report last changed, in milliseconds.
+    /// The time in milliseconds since the node last reported a change in its sync status to the
+    /// leader.
     pub age_ms: u64,
     pub syncs: Vec<SyncStatus>,
 }
 
-/// How far a node is with applying keys. The states are ordered from best to worst.
+/// Whether the files and programs on a node have received the current values of their KV keys. The
+/// states are ordered from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeState {
     Current,
     Behind,
-    /// The leader has no report from the node.
+    /// The node has not told the leader which version of the keys it uses.
     #[default]
     Silent,
     Down,

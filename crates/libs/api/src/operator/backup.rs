@@ -11,7 +11,7 @@ use crate::time::GoTime;
 #[serde(default, rename_all = "PascalCase")]
 #[non_exhaustive]
 pub struct RestoreReport {
-    /// The index of the archive.
+    /// The Raft index at which the backup was taken.
     pub index: u64,
     pub is_from_consul: bool,
     /// The number of restored rows of each kind.
@@ -29,7 +29,9 @@ pub struct RestoreReport {
     /// The keys that the restore of a prefix leaves alone, because sessions hold locks on them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub held: Vec<String>,
-    /// True if the cluster is still in standby, and the request did not expect that.
+    /// True if the cluster still refuses ordinary writes after the restore, because it is in
+    /// standby mode. It is false if the restore request had the `standby` parameter, because that
+    /// caller needs no warning.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_in_standby: bool,
 }
@@ -49,17 +51,21 @@ pub struct TokenChanges {
     pub removed: Vec<String>,
     /// The tokens that exist only in the archive, including those deleted since the backup.
     pub added: Vec<String>,
-    /// The tokens that still work after the restore, although it removes their auth method.
+    /// The tokens whose auth method the restore removes, but which still work afterwards.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub without_method: Vec<String>,
-    /// The agents that may use a token which the restore removes or narrows.
+    /// The agents that did not say in time which tokens they use. They may depend on a token that
+    /// the restore removes or leaves with fewer permissions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unreported_agents: Vec<UnreportedAgent>,
-    /// True if there may be unreported agents that a server of an older version cannot list.
+    /// True if a server runs an older version of Tribune, which does not track which agents have
+    /// said what tokens they use. `unreported_agents` is then empty, even if some agents did not
+    /// answer.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_older_servers: bool,
-    /// The primary datacenter, if this one is a secondary. Tokens that will be copied from the
-    /// primary again are not listed in `removed`.
+    /// The name of the primary datacenter, if the backup is restored into a secondary one.
+    /// `removed` omits the tokens that replication from the primary will bring back after the
+    /// restore.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copied_from: Option<String>,
 }
@@ -69,8 +75,8 @@ pub struct TokenChanges {
 #[serde(default, rename_all = "PascalCase")]
 pub struct UnreportedAgent {
     pub node: String,
-    /// True if the leader has an earlier report from the agent. The restore keeps the tokens that
-    /// are listed there.
+    /// True if the agent has told the leader which tokens it uses at some time before this restore.
+    /// The restore keeps those tokens.
     pub has_earlier_report: bool,
 }
 
@@ -83,10 +89,10 @@ pub struct SavedBackup {
 }
 
 impl RestoreReport {
-    /// Reduces the report to the rows that concern ACLs.
+    /// Removes everything except the ACL data from this report, for a restore of only the ACLs.
     ///
     /// # Errors
-    /// Fails if the archive contains no tokens.
+    /// Fails if the backup contains no tokens.
     pub fn keep_acl(&mut self) -> Result<(), String> {
         self.taken.retain(|what, _| what.contains("ACL"));
         self.left_out.retain(|what, _| what.contains("ACL"));
@@ -97,7 +103,8 @@ impl RestoreReport {
         }
     }
 
-    /// Reduces the report to that of a restore of only the `count` keys below `prefix`.
+    /// Rewrites this report for a restore of only the KV keys below `prefix`. `count` is the number
+    /// of those keys in the backup.
     ///
     /// # Errors
     /// Fails if `count` is zero. The prefix is then more likely a typo than a request to delete all

@@ -25,20 +25,23 @@ pub struct Difference {
     pub name: String,
     /// The datacenter that the row is compared with.
     pub source: String,
-    /// A description of how the row came to differ, for people to read.
+    /// A human-readable explanation of why the row differs between the two datacenters.
     pub state: String,
     /// The content of the row in this datacenter. `None` if the row does not exist here.
     pub copy_content: Option<String>,
-    /// The content of the row in the other datacenter. `None` if the row does not exist there.
+    /// The content of the differing row in the datacenter named by `source`. `None` if the row does
+    /// not exist there.
     pub source_content: Option<String>,
 }
 
-/// The body of a request to `operator/copies`, which resolves differences in favour of one side.
+/// The body of `PUT operator/copies`. Where replicated data differs between this datacenter and the
+/// one that it replicates from, the request makes both equal. `keep` says whose version wins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "PascalCase")]
 pub struct Settlement {
     pub keep: Side,
-    /// The differences to resolve, each as `NAME` or `KIND/NAME`. An empty list resolves them all.
+    /// The differing rows (such as keys or policies) to make equal in both datacenters, each as
+    /// `NAME` or `KIND/NAME`. An empty list selects all rows that differ.
     #[serde(default)]
     pub names: Vec<String>,
 }
@@ -46,9 +49,11 @@ pub struct Settlement {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Side {
-    /// The source's rows overwrite those of the copy.
+    /// The datacenter that the data is replicated from wins. Its rows overwrite those of the
+    /// replicating datacenter.
     Source,
-    /// The copy's rows overwrite those of the source.
+    /// The replicating datacenter wins. Its rows overwrite those of the datacenter that it
+    /// replicates from.
     Copy,
 }
 
@@ -59,24 +64,29 @@ pub struct Promotion {
     pub datacenter: String,
     /// The datacenter that was the primary until now.
     pub previous: String,
-    /// The reasons why the promotion is refused, unless it is forced.
+    /// The reasons why `datacenter` may not become the primary datacenter, unless the request
+    /// forces it.
     pub obstacles: Vec<String>,
-    /// The datacenters that have not answered, so that they could not be compared.
+    /// The datacenters that did not answer. Their data could not be compared with that of
+    /// `datacenter`.
     pub unanswered: Vec<String>,
-    /// The rows that other datacenters have, but the new primary lacks.
+    /// The replicated data, such as tokens and policies, that other datacenters have but that the
+    /// datacenter being promoted to primary lacks.
     pub missing: Differences,
     pub is_done: bool,
     /// The datacenters that follow the new primary.
     pub following: Vec<String>,
-    /// The datacenters that do not follow the new primary yet.
+    /// The datacenters that have not yet confirmed that they use `datacenter` as their primary.
     pub pending: Vec<String>,
 }
 
-/// A row of `kv-copies/`: a datacenter that may still have old values which the source has erased.
+/// An entry in the response of `/v1/kv-copies/`. After old values of KV keys have been erased from
+/// the history in one datacenter, it names a replicating datacenter that may still have them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Unreached {
     pub datacenter: String,
-    /// Explains why the erasure has not reached the datacenter, and what happens next.
+    /// Explains why the datacenter may not have erased the old KV values yet, and what happens
+    /// next.
     pub why: String,
 }

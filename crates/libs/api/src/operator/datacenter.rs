@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 /// The value of `dc` that stands for all datacenters.
 pub const ALL_DATACENTERS: &str = "*";
-/// The response header that lists the datacenters which did not answer a request to all
-/// datacenters. The names are separated by commas.
+/// A request with `dc=*` is sent to every datacenter. This response header lists the datacenters
+/// that did not answer, separated by commas.
 pub const UNANSWERED_HEADER: &str = "x-tribune-unanswered-datacenters";
 /// The `prefix` of the `Replication` that copies configuration entries and the mesh's CA roots.
 pub const MESH_ENTRIES: &str = "mesh entries";
@@ -34,11 +34,13 @@ pub struct DatacenterStatus {
 #[serde(default, rename_all = "PascalCase")]
 pub struct DatacenterReport {
     pub has_leader: bool,
-    /// The primary datacenter, which owns the tokens, policies and mesh entries. If ACLs are
-    /// disabled, this is empty unless the primary has moved or is disputed.
+    /// The name of the primary datacenter, which owns the tokens, policies and mesh entries. With
+    /// ACLs disabled, this is normally empty. It is then set only if the mesh is enabled, and
+    /// either a new primary has been promoted or the datacenters disagree about which one is the
+    /// primary.
     pub primary: String,
     pub replication: Vec<Replication>,
-    /// True if access control hides some prefixes.
+    /// True if `replication` omits some KV prefixes, because the caller's token may not see them.
     pub incomplete: bool,
 }
 
@@ -55,11 +57,13 @@ impl DatacenterReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Replication {
-    /// The prefix of the copied keys, which ends with a slash. It is empty for the copy of tokens
-    /// and policies, and [`MESH_ENTRIES`] for the copy of configuration entries.
+    /// The prefix of the replicated KV keys, which ends with a slash. Two special values stand for
+    /// other data: the empty string for tokens and policies, and [`MESH_ENTRIES`] for configuration
+    /// entries.
     pub prefix: String,
     pub source: String,
-    /// The time since the copy was last known to be up to date. Zero while it is up to date.
+    /// The time in milliseconds since the replicated data was last known to match the `source`
+    /// datacenter. It is zero while the data is up to date.
     pub lag_ms: u64,
     /// The reason why the last attempt to copy failed.
     pub error: String,
@@ -80,7 +84,7 @@ impl Replication {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct LinkTest {
-    /// The datacenter that needs the link.
+    /// The datacenter whose access to the datacenter `to` was tested.
     pub from: String,
     pub to: String,
     pub link: Link,
@@ -90,14 +94,15 @@ pub struct LinkTest {
 }
 
 impl LinkTest {
-    /// Returns the `detail` of a successful test of the server port. Agents of all versions read
-    /// the address from its end, so the address must stay there.
+    /// Returns the `detail` text for a successful test connection from `server` to `peer`. The
+    /// address must remain the last part of the text, because agents of all Tribune versions parse
+    /// it from there.
     pub fn describe_endpoints(server: &str, peer: &str, peer_address: SocketAddr) -> String {
         format!("{server} to {peer}{ADDRESS_SEPARATOR}{peer_address}")
     }
 
-    /// Returns the address of the tested server, if `detail` is the result of
-    /// [`LinkTest::describe_endpoints`].
+    /// Returns the address of the remote server that this test connected to. Returns `None` unless
+    /// `detail` has the format of [`LinkTest::describe_endpoints`].
     pub fn peer_address(&self) -> Option<SocketAddr> {
         let (_, address) = self.detail.rsplit_once(ADDRESS_SEPARATOR)?;
         address.parse().ok()
@@ -106,16 +111,18 @@ impl LinkTest {
 
 const ADDRESS_SEPARATOR: &str = " at ";
 
-/// The things that must work for one datacenter to use another, in the order they are needed.
+/// A requirement for one datacenter to communicate with another. Each is tested separately, and
+/// they are listed in the order in which they are needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Link {
     Gossip,
     /// The server port is reachable.
     Port,
-    /// The certificate has a trusted CA and the right name.
+    /// The remote server's TLS certificate comes from a trusted CA and has the right name.
     Tls,
-    /// The gossip key, which the server port checks too.
+    /// Both datacenters have the same gossip encryption key. The key is needed not only for gossip,
+    /// but also to open a connection to a server's port.
     Key,
     /// Both datacenters have the same primary datacenter.
     Primary,
@@ -138,14 +145,16 @@ impl Link {
     }
 }
 
-/// The outcome of testing a link. The states are ordered from best to worst.
+/// The outcome of one connectivity test between two datacenters. The states are ordered from best
+/// to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LinkState {
-    /// The configuration does not use the link.
+    /// The test does not apply, because the configuration does not use the tested feature, such as
+    /// TLS.
     Unused,
     Ok,
-    /// The link was not tested, because a link that it depends on is broken.
+    /// The test was skipped, because it depends on an earlier test that failed.
     Untested,
     Broken,
 }

@@ -45,15 +45,17 @@ pub struct FeatureGate {
     pub description: String,
     /// The part of the program that uses the gate.
     pub owner: String,
-    /// The state that somebody has asked for, or the default.
+    /// Whether the feature is configured to be on. This is the default unless somebody has changed
+    /// the setting.
     pub desired_enabled: bool,
     pub effective_enabled: bool,
-    /// True if all servers are new enough.
+    /// True if all servers run at least `min_version`.
     pub eligible: bool,
-    /// The origin of the desired state: `registry-default`, `bootstrap` or `operator`.
+    /// Where the value of `desired_enabled` comes from: `registry-default`, `bootstrap` or
+    /// `operator`.
     pub source: String,
     pub reason: String,
-    /// The index of the last change of any gate.
+    /// The index at which the on/off setting of any feature was last changed.
     pub policy_index: u64,
     pub status_index: u64,
 }
@@ -69,7 +71,8 @@ pub struct FeatureGateChange {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct FeatureGateChanged {
-    /// False if the change was not applied, because somebody else changed a gate first.
+    /// False if the change was not applied, because somebody else changed the on/off setting of a
+    /// feature first.
     pub applied: bool,
     pub feature: FeatureGate,
 }

@@ -48,8 +48,9 @@ pub struct Certificates {
 pub struct CertificateListing {
     #[serde(flatten)]
     pub list: Certificates,
-    /// The serial number of the built-in CA's signing root. None if that CA's roots are not listed.
-    /// Earlier releases do not send it.
+    /// The serial number of the root certificate with which the built-in CA currently signs. It is
+    /// `None` unless the answering agent is a server that uses the built-in CA. Older versions of
+    /// Tribune do not send this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub signing_root: Option<String>,
 }

@@ -6,20 +6,23 @@ use serde::{Deserialize, Serialize};
 /// The path of the route.
 pub const PATH: &str = "/v1/operator/mode";
 
-/// The response to `GET` and `PUT` of `operator/mode`.
+/// The response to `GET` and `PUT` of `operator/mode`. It says whether the cluster accepts writes,
+/// and which of Consul's and Tribune's agents are in its gossip pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ModeReport {
     pub mode: Mode,
-    /// The index of the last change of the mode; 0 if it has never changed.
+    /// The index at which the `mode` field last changed, or 0 if it has never changed.
     pub index: u64,
-    /// Whether the cluster accepts writes. It does not in standby, nor while Consul's servers in
-    /// the gossip pool could elect a leader.
+    /// Whether the cluster accepts writes. This is false unless `mode` is `Serving`. It is also
+    /// false while Consul's servers in the same gossip pool could elect a leader of their own.
     pub accepts_writes: bool,
-    /// False if the server that answers knows no leader. Its mode may then be out of date.
+    /// False if the answering server knows no leader. The `mode` that it reports may then be out of
+    /// date.
     pub has_leader: bool,
-    /// The index of the last backup that was restored in full since the cluster first entered
-    /// standby.
+    /// The index at which the most recently restored backup was taken. Partial restores, such as of
+    /// a KV prefix, do not count. Neither do restores from before the cluster first left the mode
+    /// `Serving`.
     pub restored_backup_index: Option<u64>,
     /// Tribune's servers in the gossip pool, sorted by name. Failed servers that this cluster has
     /// removed are omitted.
@@ -32,18 +35,19 @@ pub struct ModeReport {
     pub tribune_agents: Vec<String>,
 }
 
-/// The mode of a cluster. It is replicated through Raft, survives restarts and restores, and is
-/// not included in backups.
+/// Decides whether a cluster accepts writes, and whether Consul's agents can see its servers. The
+/// mode is replicated through Raft, survives restarts and restores, and is not included in backups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
     #[default]
     Serving,
-    /// The cluster refuses every write except a restore, and no session expires. Consul's agents
-    /// keep Tribune's servers in their server lists.
+    /// The cluster refuses every write except a restore, and no session expires. Consul's agents in
+    /// the same gossip pool can still read from Tribune's servers.
     Standby,
-    /// Like `Standby`, but Tribune's servers are also hidden from Consul's agents. A new cluster
-    /// starts in this mode if it finds Consul's servers in its gossip pool.
+    /// The cluster refuses writes as in `Standby`. In addition, Consul's agents do not recognise
+    /// Tribune's servers as servers, and so send them no requests. A new cluster starts in this
+    /// mode if it finds Consul's servers in its gossip pool.
     Withdrawn,
 }
 
@@ -78,10 +82,12 @@ pub struct ConsulServer {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ModeChange {
-    /// The new mode. Asking for `Standby` leaves a withdrawn cluster as it is.
+    /// The new mode. A request for `Standby` does not change the mode if it is currently
+    /// `Withdrawn`.
     pub mode: Mode,
-    /// The names of Consul's servers that the caller has stopped. All agents are told at once. A
-    /// change to `Serving` must list each of Consul's servers that gossip still considers alive.
+    /// The names of Consul's servers that the caller has stopped. All agents are immediately told
+    /// that these servers are down. A change to `Serving` must list each of Consul's servers that
+    /// gossip still considers alive.
     #[serde(default)]
     pub stopped: Vec<String>,
 }

@@ -76,12 +76,14 @@ impl Schema {
 /// A deserializer that returns default values and records the requested types.
 #[derive(Clone, Copy)]
 struct Walk<'w> {
-    /// Receives the type that the visitor asks for.
+    /// The output of this deserializer. It stores here which type the `Deserialize` implementation
+    /// has asked for, such as a string or a struct.
     found: &'w Cell<Type>,
     objects: &'w RefCell<BTreeMap<&'static str, Vec<Field>>>,
 }
 
-/// The names of a field, and its type once the walk has found it.
+/// A struct field that is being recorded: its name and aliases, and a cell in which the `Walk`
+/// deserializer stores the field's type.
 type OpenField = (Vec<&'static str>, Cell<Type>);
 
 // These methods are not generic over the visitor, so they are compiled once instead of once for

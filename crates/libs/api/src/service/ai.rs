@@ -94,7 +94,8 @@ pub struct AiAgentMcp {
     pub hitl: Option<AiAgentHitl>,
 }
 
-/// Where people approve the use of a tool ("human in the loop").
+/// The port and the timeout for asking a person to approve an AI agent's tool call ("human in the
+/// loop").
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AiAgentHitl {

@@ -118,7 +118,7 @@ pub struct AgentService {
 
 /// A service of a node, in `catalog/node`, `health/service` and transactions.
 ///
-/// Source: catalog/basic, txn/basic.
+/// Source: Consul's recorded responses in transcripts/catalog/basic.txt and txn/basic.txt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeService {

@@ -7,7 +7,9 @@ use std::fmt;
 
 use crate::messages::{NODE_MAINTENANCE_CHECK, SERVICE_MAINTENANCE_CHECK};
 
-/// The key in a service's metadata. Its value is the percentage of instances that must be healthy.
+/// The key in a service's metadata that sets its panic threshold, a percentage. If a smaller share
+/// of the instances is healthy, DNS and load balancers ignore the health checks and use the failing
+/// instances too.
 pub const PANIC_THRESHOLD: &str = "panic-threshold";
 
 /// The state in which so few instances of a service are healthy that their checks are ignored.
@@ -19,8 +21,9 @@ pub struct MassFailure {
 }
 
 impl MassFailure {
-    /// Returns a mass failure if the share of healthy instances is below the panic threshold. Each
-    /// item gives the health and the threshold of one instance. The highest threshold applies.
+    /// Returns `Some` if the share of healthy instances is below the service's panic threshold, so
+    /// that their health checks should be ignored. Each item says whether one instance is healthy,
+    /// and gives the threshold from its metadata. The highest threshold applies.
     pub fn of<'a>(instances: impl Iterator<Item = (bool, Option<&'a str>)>) -> Option<MassFailure> {
         let mut healthy = 0;
         let mut total = 0;

@@ -86,7 +86,8 @@ pub struct AgentProxy {
     pub access_logs: AccessLogs,
 }
 
-/// An extension of Envoy; it is only stored and shown.
+/// The configuration of an Envoy extension. Tribune stores it and returns it in the API, but never
+/// applies it to a proxy.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct EnvoyExtension {

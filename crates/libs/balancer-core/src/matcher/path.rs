@@ -15,7 +15,8 @@ pub fn normalized(path: &str) -> Cow<'_, str> {
     }
 }
 
-/// Returns true if [`normalized`] changes more than the escapes of a path, for example its `..`.
+/// Returns true if [`normalized`] changes the structure of a path, for example by resolving `..`.
+/// Changes to the percent-encoding alone do not count.
 pub fn has_dots(path: &str) -> bool {
     !is_plain(path) && normalized(path) != unescaped(path, is_unreserved)
 }
@@ -106,7 +107,7 @@ fn readings(path: &str) -> BTreeSet<String> {
 fn is_plain(path: &str) -> bool {
     let is_usual = |byte: &u8| byte.is_ascii_graphic() && !matches!(byte, b'%' | b'\\' | b';');
     let bytes = path.as_bytes();
-    // The target of `OPTIONS *` has no other spelling.
+    // `*`, as in `OPTIONS *`, is not a real path, so there is nothing to normalize.
     if path == "*" {
         return true;
     }

@@ -41,8 +41,8 @@ impl<'a> Url<'a> {
     /// or the port is invalid.
     pub fn of_server(text: &'a str) -> Option<Url<'a>> {
         let url = Url::split(text);
-        // An unescaped `#` or `?` in a password cuts the login short. The start of the password
-        // must not be mistaken for a port then.
+        // An unescaped `#` or `?` in a password ends the authority early. In
+        // `http://user:12#34@host`, for example, `user:12` would be mistaken for a host and a port.
         let is_cut = url.path.is_empty() && query_and_fragment(text).contains('@');
         if url.port().is_none() || !url.has_valid_host() || is_cut {
             return None;

@@ -54,8 +54,9 @@ impl Group {
         })
     }
 
-    /// Selects a target by round robin. If the weights differ, each turn lands as far as possible
-    /// from the previous ones, so that the shares match the weights after only a few requests.
+    /// Selects a target by round robin, where `turn` counts the selections. If the weights differ,
+    /// the targets are interleaved, instead of each getting many requests in a row. Their shares of
+    /// the traffic thus match their weights after only a few requests.
     pub fn in_turn(&self, turn: u64) -> Option<&Target> {
         if self.has_equal_weights {
             let index = usize::try_from(turn).unwrap_or_default();

@@ -38,7 +38,9 @@ pub struct Selection {
     /// The instances that are excluded from requests, each with the reason.
     out: Vec<(Target, String)>,
     turn: AtomicU64,
-    /// If the instances are only kept because their agents are away, the time when they expire.
+    /// If a service has no healthy instance, the last known ones stay in use for a while, in case
+    /// their agents are only restarting. This is the end of that grace period, or `None` outside of
+    /// one.
     away_until: Option<Duration>,
     /// True once the instances have been read from the catalog for the first time.
     pub is_known: bool,
@@ -66,9 +68,11 @@ impl Selection {
         }
     }
 
-    /// Returns the nodes to look up in the catalog before calling [`Selection::follow`] with these
-    /// rows. If no healthy instance remains, these are the nodes that had a running agent and are
-    /// absent from the rows. A node that the catalog does not list either has left the cluster.
+    /// Returns the nodes that have disappeared from `rows`, a `health/service` response, although
+    /// their agents were running. The result is empty if `rows` has a healthy instance.
+    ///
+    /// Look these nodes up in the catalog before calling [`Selection::follow`]. If a node is
+    /// missing from the catalog too, it has left the cluster.
     pub fn missing_nodes(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
         if rows.iter().any(|row| Instance::of(row).is_some()) {
             return BTreeSet::new();
@@ -85,8 +89,10 @@ impl Selection {
             .collect()
     }
 
-    /// Returns the selection that results from a `health/service` response. `left` contains the
-    /// nodes that have left the cluster because their agents stopped, perhaps for a restart.
+    /// Returns a new `Selection` with the instances in `rows`, a `health/service` response. `left`
+    /// contains the nodes that have left the cluster because their agents stopped, perhaps only to
+    /// restart. If no healthy instance remains, the instances on those nodes stay in use for a
+    /// while.
     #[must_use]
     pub fn follow(
         &self,
@@ -116,22 +122,24 @@ impl Selection {
             target.agent = match agents.get(&key) {
                 Some(true) => AgentState::Running,
                 Some(false) => AgentState::NoneOrFailed,
-                // `select_rows` keeps an instance without a row only if its agent has left.
+                // The instance is absent from the catalog's response. `select_rows` keeps such an
+                // instance only if its agent has left the cluster.
                 None => AgentState::LeftGracefully,
             };
         }
         next
     }
 
-    /// Builds a selection from the healthy instances in `rows`. If there are none, it keeps the
-    /// known instances whose agents are away.
+    /// Builds a `Selection` from the healthy instances in `rows`. If there are none, it temporarily
+    /// keeps the previous instances whose agents may only be restarting or unreachable.
     fn select_rows(
         &self,
         rows: &[&CheckServiceNode],
         left: &BTreeSet<String>,
         now: Duration,
     ) -> Selection {
-        // When too many instances fail at once, the checks are ignored, except for maintenance.
+        // If the share of healthy instances is below the service's panic threshold, the checks
+        // themselves are probably broken. All instances are then used, except those in maintenance.
         let ignores_checks = mass_failure(rows).is_some();
         let (kept, checked): (Vec<_>, Vec<_>) = rows
             .iter()
@@ -155,8 +163,9 @@ impl Selection {
             (Some(row), _) => Instance::is_unchecked(row),
             (None, AgentState::NoneOrFailed) => false,
             (None, AgentState::Running) => left.contains(&target.instance.node),
-            // Keep the instance, because a restarted agent registers its services shortly after
-            // its node.
+            // The agent left the cluster earlier, and may be restarting. Keep using the instance
+            // even if its node is back in the catalog, because a restarted agent registers its node
+            // first and its services a little later.
             (None, AgentState::LeftGracefully) => true,
         };
         let away: Vec<Instance> = self
@@ -195,7 +204,8 @@ impl Selection {
         out: Vec<(Instance, String)>,
         now: Duration,
     ) -> Selection {
-        // Maps each id to its current target, and to whether that target is excluded.
+        // Maps the id of each known instance to its `Target`, which holds its statistics. The flag
+        // is true if the instance has been getting no requests because of its health checks.
         let mut known: BTreeMap<&str, (&Target, bool)> = BTreeMap::new();
         for target in self.targets() {
             known.insert(&target.instance.id, (target, false));
@@ -270,8 +280,9 @@ impl Selection {
         }
     }
 
-    /// Makes several selections of one service count requests and failures together. `known`
-    /// contains the targets of the other selections by id, and this selection's are added to it.
+    /// Makes this `Selection` share each instance's request and failure counters with other
+    /// `Selection`s of the same service. `known` holds the instances of the others by id, and this
+    /// one's instances are added to it.
     pub fn share(&mut self, known: &mut BTreeMap<String, Target>) {
         let used = self.groups.iter_mut().flat_map(|group| &mut group.targets);
         for target in used.chain(self.out.iter_mut().map(|(target, _)| target)) {
@@ -294,13 +305,15 @@ impl Selection {
         self.away_until.is_some()
     }
 
-    /// If the instances are only kept because their agents are away, returns when they expire.
+    /// If a service has no healthy instance, the last known ones stay in use for a while, in case
+    /// their agents are only restarting. Returns the end of that grace period, or `None` outside of
+    /// one.
     pub fn away_until(&self) -> Option<Duration> {
         self.away_until
     }
 
-    /// Returns true if the agents of the instances have been away for so long that the instances
-    /// receive no more requests.
+    /// Returns true if the instances were only kept in use in case their agents were restarting,
+    /// and the time allowed for that restart is over. They then receive no more requests.
     pub fn has_expired(&self, now: Duration) -> bool {
         self.away_until.is_some_and(|until| now >= until)
     }
@@ -337,7 +350,8 @@ impl Selection {
             instances.push(BalancedInstance {
                 out: reason.clone(),
                 out_for: target.out_for(now).into(),
-                // An instance that its checks exclude stays excluded when its ejection expires.
+                // This instance fails its health checks. It gets no requests until they pass, so
+                // there is no retry time to report.
                 retry_in: Duration::ZERO.into(),
                 ..target.status(open_max, now, "")
             });
@@ -350,8 +364,8 @@ impl Selection {
         self.select_by(self.settings.policy, request)
     }
 
-    /// Returns the instance with this [pin](Instance::pin), regardless of its distance, if it can
-    /// take the request.
+    /// Returns the instance whose id hashes to `pin` (see [`Instance::pin`]), if it can take the
+    /// request. It is chosen even if other instances are closer to the balancer.
     pub fn select_pinned(&self, pin: u64, request: &Request<'_>) -> Option<&Target> {
         if self.has_expired(request.now) {
             return None;
@@ -399,7 +413,8 @@ impl Selection {
                 let Some(target) = target.filter(can_take) else {
                     continue;
                 };
-                // During its slow start, an instance accepts only a share of its turns.
+                // During its slow start, an instance is randomly skipped some of the times that it
+                // is picked, so that its traffic grows gradually.
                 let warmth = target.warmth(self.settings.slow_start, request.now);
                 if warmth == 100 || next(&mut random) % 100 < warmth {
                     return Some(target);
@@ -451,11 +466,14 @@ fn is_in_maintenance(row: &CheckServiceNode) -> bool {
         .any(|check| is_maintenance(&check.check_id))
 }
 
-/// How long an instance stays in use while its agent is away. This allows for a machine's reboot.
+/// How long the last known instances of a service stay in use while their agents are unreachable or
+/// restarting. This is long enough for a machine to reboot.
 const AWAY_TIME_MAX: Duration = Duration::from_secs(120);
-/// Limits how many missing nodes are looked up in the catalog. Finding one node that has left the
-/// cluster is enough to keep a service available.
+/// When all healthy instances of a service disappear, the balancer looks up at most this many of
+/// their nodes in the catalog. If a node has left the cluster, its agent may only be restarting, so
+/// its instances stay in use. Finding one such node is enough to keep the service available.
 const LOOKUPS_MAX: usize = 16;
-/// The policy proposes up to this many candidates in a group. If none of them can take the
-/// request, any usable instance of the group gets it.
+/// How many times the balancing policy (round robin or least requests) may pick among equally close
+/// instances for one request. If none of its picks can take the request, any usable one of those
+/// instances gets it.
 const ATTEMPTS: usize = 4;

@@ -47,10 +47,11 @@ pub enum ResponseBody {
 pub struct Lease {
     pub owner: Owner,
     pub is_grpc: bool,
-    /// The request's body, if the response's status is not 2xx. An unfinished upload is then
-    /// aborted, whereas after a success the instance may still read the rest.
+    /// The request's body, which is kept here only if the instance responded with a status other
+    /// than 2xx. If this body is still being uploaded when the response ends, the upload is
+    /// aborted. After a 2xx response the upload continues, because the instance may still read it.
     pub refused: Option<RequestBody>,
-    /// Counts the request as in progress at its instance until the lease is dropped.
+    /// Counts the request as in progress at its instance until this struct is dropped.
     pub open: OpenRequest,
 }
 
@@ -58,9 +59,10 @@ pub struct Lease {
 pub enum Owner {
     /// The connection returns to the pool that all clients of the thread share.
     Everybody(Rc<Upstreams>),
-    /// Only the client that has authenticated the connection may reuse it.
+    /// The connection has carried one client's NTLM or Negotiate credentials, which authenticate
+    /// the whole connection. Only that client may reuse it.
     Client(Rc<Logins>, Arc<Service>),
-    /// The connection is closed.
+    /// Nobody may reuse the connection, so it is closed after the response.
     Nobody,
 }
 
@@ -249,8 +251,9 @@ fn is_reset(error: &BoxError) -> bool {
         .is_some_and(|cause| cause.is_reset() && cause.is_remote())
 }
 
-/// Supplies the status `UNAVAILABLE` for a gRPC call that ends without a status, so that the client
-/// may retry the call elsewhere.
+/// Passes on a frame of a response body. If a gRPC response ends or breaks off before its status
+/// trailers, returns trailers with the status `UNAVAILABLE` instead. That status tells the client
+/// that it may retry the call.
 fn with_status(
     frame: Option<Result<Frame<Bytes>, BoxError>>,
     needs_status: &mut bool,

@@ -244,7 +244,8 @@ impl Worker {
         if parts.version != Version::HTTP_2 && body.size_hint().exact().is_none() {
             let gathered = Box::pin(body.gather()).await;
             gathered.map_err(|error| Refusal::new(StatusCode::BAD_REQUEST, error.to_string()))?;
-            // Even an empty body gets a `Content-Length`, because the client has sent a body.
+            // Set `Content-Length` even if the body turns out to be empty, because the client's
+            // request announced a body.
             if let Some(length) = body.size_hint().exact() {
                 parts.headers.append(CONTENT_LENGTH, length.into());
             }
@@ -314,8 +315,9 @@ impl Worker {
     }
 }
 
-/// Waits until the handler revokes a request that it had allowed. No waker is needed while the cell
-/// is empty, because the task that polls this future also fills the cell.
+/// Waits until access is withdrawn for a request that is already in progress. `exchange` is the
+/// request's observer, which reports the withdrawal. No waker is needed while that cell is empty,
+/// because the task that polls this future also fills the cell.
 async fn revoked(exchange: &OnceCell<Rc<dyn Exchange>>) {
     poll_fn(|context| match exchange.get() {
         Some(exchange) => exchange.poll_revoked(context),
@@ -324,8 +326,8 @@ async fn revoked(exchange: &OnceCell<Rc<dyn Exchange>>) {
     .await;
 }
 
-/// A guard that tells the exchange if the client disconnects before its response. The disconnect
-/// drops the request's future, and this guard with it.
+/// A guard that notifies a request's observer (`exchange`) if the client disconnects before it has
+/// received a response. The disconnect drops the request's future, and this guard with it.
 struct WaitingClient<'a> {
     exchange: &'a OnceCell<Rc<dyn Exchange>>,
     body: &'a RequestBody,

@@ -14,25 +14,29 @@ use rustls::pki_types::CertificateDer;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// The two moments that limit the use of one connection.
+/// Limits how long a connection is used. One future signals that the connection should get no new
+/// requests, and the other that it must be closed.
 pub struct Lifetime {
-    /// Completes when new requests should take another connection. A connection that carries no
-    /// HTTP ignores its retirement.
+    /// Completes when new HTTP requests should use another connection. This has no effect on a
+    /// connection that does not carry HTTP.
     pub retirement: Pin<Box<dyn Future<Output = ()> + Send>>,
     /// Completes when the connection must be reset, with everything that it carries.
     pub end: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
-/// Returns the lifetime of a new connection, given the certificate chain that the instance showed.
+/// A function that decides how long a new TLS connection to an instance may be used. It is given
+/// the instance's certificate chain, so that the connection can end when a certificate expires.
 pub type LifetimeSource = Arc<dyn Fn(&[CertificateDer<'static>]) -> Lifetime + Send + Sync>;
 
-/// Follows the lifetime of one socket in a task, which stops when the watch is dropped.
+/// A background task that waits for a socket's `Lifetime` to run out, and records that in `stage`.
+/// Dropping this value stops the task.
 pub(super) struct LifetimeWatch {
     stage: Arc<Stage>,
     _task: AbortOnDropHandle<()>,
 }
 
-/// Records whether a connection is retired, and whether it has ended.
+/// Records how far a connection is through its `Lifetime`: whether it should get no new requests
+/// (`retired`), and whether it must be closed (`has_ended`).
 #[derive(Default)]
 pub(super) struct Stage {
     pub retired: CancellationToken,
@@ -40,7 +44,8 @@ pub(super) struct Stage {
     waiting: Mutex<WaitingTasks>,
 }
 
-/// The tasks to wake at the end. One task may read a socket while another one writes to it.
+/// The tasks to wake when a connection's lifetime ends. There are two, because one task may read
+/// the socket while another one writes to it.
 #[derive(Default)]
 struct WaitingTasks {
     reader: Option<Waker>,
@@ -48,9 +53,11 @@ struct WaitingTasks {
 }
 
 impl LifetimeWatch {
-    /// Starts a task that polls the lifetime, so that a read or a write only has to check a flag.
-    /// Each worker has a runtime with a single thread, so the task cannot set that flag between a
-    /// socket's check and the registration of its waker.
+    /// Starts a task that waits for the futures in `lifetime`, and sets `has_ended` when the
+    /// connection must close. Reads and writes then only have to check `has_ended`.
+    ///
+    /// No wakeup can be lost between that check and the registration of the socket's waker, because
+    /// the task runs on the same single-threaded runtime as the socket.
     pub fn start(lifetime: Lifetime) -> LifetimeWatch {
         let stage = Arc::<Stage>::default();
         let follower: Pin<Box<dyn Future<Output = ()> + Send>> =

@@ -30,7 +30,8 @@ pub struct Permit(Arc<ConnectionLimiter>);
 #[derive(Clone, Debug)]
 pub struct PauseLimit {
     pub limiter: Arc<ConnectionLimiter>,
-    /// With a zero timeout, a client may pause indefinitely unless the proxy is full.
+    /// How long a client may read nothing before it is disconnected. With zero, it is disconnected
+    /// only while the proxy is at its connection limit.
     pub send_timeout: Duration,
 }
 
@@ -115,7 +116,7 @@ impl PauseLimit {
         !self.send_timeout.is_zero() && pause >= self.send_timeout
     }
 
-    /// Returns how often a pause should be checked against the limit.
+    /// Returns how often to call `is_over` while a client is not reading its response.
     pub fn interval(&self) -> Duration {
         if self.send_timeout.is_zero() {
             return PAUSE_WHEN_FULL_MAX / 4;
@@ -123,7 +124,8 @@ impl PauseLimit {
         self.send_timeout.min(PAUSE_WHEN_FULL_MAX) / 4
     }
 
-    /// Completes when a client that stops reading now has exceeded the limit.
+    /// Waits until a client that has stopped reading should be disconnected. The time without
+    /// reading is counted from the first poll of this future.
     pub async fn end(&self) {
         let began = Instant::now();
         while !self.is_over(began.elapsed()) {
@@ -135,8 +137,8 @@ impl PauseLimit {
 /// How often a client that waits for a permit asks the threads to close idle connections.
 const INTERVAL: Duration = Duration::from_millis(100);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// While the proxy is full, a client may stop reading for this long. Without this limit, stalled
-/// clients could lock out all others at no cost.
+/// While the proxy is at its connection limit, it disconnects any client that has read nothing for
+/// this long. Otherwise, stalled clients could occupy all connections and lock out everyone else.
 const PAUSE_WHEN_FULL_MAX: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

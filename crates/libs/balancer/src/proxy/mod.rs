@@ -112,7 +112,8 @@ impl Proxy {
         })
     }
 
-    /// Replaces the rules, starting with the next request. All connections stay open.
+    /// Replaces the proxy's settings and services with `rules`, starting with the next request. All
+    /// connections stay open.
     pub fn change(&self, rules: Rules) {
         rules.inherit(&self.shared.rules());
         self.shared
@@ -281,8 +282,9 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
     let addresses = Addresses { client, local };
     let handshake_time_max = limits.handshake_timeout;
     worker.connections.clone().spawn_local(async move {
-        // Each branch releases the rules. Holding them for the life of the connection would keep
-        // outdated routes and backends in memory.
+        // Both branches give up `listener`, which refers to the proxy's current configuration.
+        // Holding it for the life of the connection would keep outdated routes and backends in
+        // memory after a reload.
         let (stream, addresses, handler) = if let Some(admission) = listener.rules.admission.clone()
         {
             drop(listener);
@@ -319,8 +321,9 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
     });
 }
 
-/// Returns the handler of a connection to a listener without an `Admission`. An HTTP connection
-/// keeps none, so that each of its requests is handled by the newest rules.
+/// Returns the handler for a new connection, if the listener has no `Admission` that creates its
+/// handlers. Returns `None` for HTTP, so that each request is routed by the listener's latest
+/// settings, even after a reload.
 fn handler_by_settings(listener: Rc<RulesAndPools>) -> Option<ConnectionHandler> {
     match listener.rules.settings.protocol {
         Protocol::Http => None,

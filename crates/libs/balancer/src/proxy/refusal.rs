@@ -7,7 +7,7 @@ use hyper::{Response, StatusCode};
 use crate::selection::Selection;
 use crate::settings::LoadBalancer;
 
-/// The message that a client receives if its handler denies a request that is already in progress.
+/// The message that a client receives if its access is withdrawn while its request is in progress.
 pub(in crate::proxy) const REVOKED_TEXT: &str = "access denied: the permissions have changed";
 
 /// The reason why a request is denied or has failed, which the client gets as an error response.
@@ -23,7 +23,8 @@ pub struct Refusal {
     pub(in crate::proxy) response: Option<Box<Response<Bytes>>>,
 }
 
-/// Why the instances of a service have failed to serve a request or a connection completely.
+/// Why a request or a connection got no response, or only an incomplete one, from the instances of
+/// a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
     /// The service has no healthy instance.

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{Response, StatusCode};
 
-/// A complete response for a client. It is boxed to keep the decisions that can contain it small.
+/// A complete response for a client. It is boxed so that enums with a `Reply` variant, such as
+/// `Decision`, stay small.
 #[derive(Debug)]
 pub struct Reply(pub(in crate::proxy) Box<Response<Bytes>>);
 

@@ -26,8 +26,9 @@ pub struct Client {
     pub address: SocketAddr,
     pub has_tls: bool,
     pub probe: Probe,
-    /// Decides about the connection's requests. If this is `None`, the listener's rules are the
-    /// handler. They are looked up for each request, because a reload replaces them.
+    /// Decides whether to allow each request on this connection, and where to send it. If this is
+    /// `None`, the listener's settings decide. Those settings are looked up for each request,
+    /// because a configuration reload replaces them.
     pub handler: Option<Rc<dyn Handler>>,
     pub forwarded: LastForwarded,
     pub logins: Rc<Logins>,
@@ -71,7 +72,8 @@ impl Clients {
         self.all.borrow_mut().remove(&number);
     }
 
-    /// Closes the idle connections to instances that are reserved for individual clients.
+    /// Closes the idle upstream connections whose instances are gone, in each client's private
+    /// connection pools.
     pub fn close_unused(&self) {
         for client in self.all.borrow().values() {
             client.private_upstreams.close_unused();
@@ -138,7 +140,8 @@ impl Client {
         }
     }
 
-    /// Completes when the handler denies this connection.
+    /// Completes when the connection's handler withdraws the client's access, for example because
+    /// permissions have changed since the client connected. Never completes without a handler.
     pub async fn revoked(&self) {
         match &self.handler {
             Some(handler) => handler.clone().revoked().await,

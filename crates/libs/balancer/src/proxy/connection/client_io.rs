@@ -24,17 +24,21 @@ use crate::short_write::poll_write_parts;
 pub struct ClientIo {
     stream: ClientStream,
     requests: RequestLines,
-    /// Bytes that have already been read and encoded, which hyper receives before any new ones.
+    /// Bytes from the client that hyper has not read yet, with invalid characters in their URLs
+    /// already percent-encoded. hyper receives these before anything more is read from the socket.
     encoded: Bytes,
     link: Arc<Http1Link>,
     /// The unsent part of the interim responses that are currently being written.
     sending: Bytes,
-    /// When response data was last written, if the client was still sending its request then.
+    /// The time of the last write to the client, if that write happened before the client had
+    /// finished sending its request. The time limit for discarding the rest of the request counts
+    /// from here.
     answered_at: Option<Instant>,
     /// The limits for draining a rejected request: the overall deadline, and a timer that expires
     /// if the client pauses.
     rest: Option<(Instant, Pin<Box<Sleep>>)>,
-    /// A timer that starts when the client half-closes, and restarts at each write of its response.
+    /// Limits how long a client may wait for response data after it has half-closed its connection.
+    /// The timer restarts at each write to the client.
     half_close: Option<Pin<Box<Sleep>>>,
     has_shut_down: bool,
     half_close_timeout: Duration,
@@ -100,8 +104,9 @@ impl ClientIo {
         }
     }
 
-    /// Delays the end of the stream after a client has half-closed. Once this is ready, hyper sees
-    /// the end of the stream and drops the request.
+    /// Hides a client's half-close from hyper, which would drop the request as soon as it saw the
+    /// end of the stream. Returns `Pending` until the response has been sent, or until the instance
+    /// has been silent for `half_close_timeout`.
     ///
     /// Source: RFC 9112, section 9.6.
     fn poll_half_close(&mut self, context: &mut Context<'_>) -> Poll<()> {
@@ -112,8 +117,10 @@ impl ClientIo {
             let time = self.half_close_wait();
             let timer = self.half_close.get_or_insert_with(|| Box::pin(sleep(time)));
             ready!(timer.as_mut().poll(context));
-            // While the client is slow to read, the delay is not the instance's fault. Otherwise,
-            // the first expiry passes the half-close to the instance, and the second one gives up.
+            // The half-close timer has expired. The first time, tell the instance that the client
+            // has half-closed. The second time, stop waiting for the response. An expiry does not
+            // count while a write to the client is blocked, because then the client is slow, not
+            // the instance.
             if !self.link.is_writing.load(Relaxed) {
                 let had_half_closed = self.link.has_half_closed.swap(true, Relaxed);
                 if had_half_closed {
@@ -251,8 +258,10 @@ impl AsyncWrite for ClientIo {
         }
         if this.has_shut_down {
             this.link.is_writing.store(false, Relaxed);
-            // hyper only shuts down if there was no error, so normally no reset is needed. But it
-            // also shuts down when the client closes its side, which can truncate a response.
+            // `needs_reset` makes the socket close with a TCP reset, so that the client notices a
+            // truncated response. hyper calls `poll_shutdown` only if there was no error, so the
+            // flag can normally be cleared. Keep it if a response is still in progress, which
+            // happens when the client has closed its side early.
             this.link
                 .needs_reset
                 .fetch_and(this.link.is_busy(), Relaxed);

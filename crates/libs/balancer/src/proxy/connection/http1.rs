@@ -75,8 +75,9 @@ pub async fn serve(
     }
     let connection = server.serve_connection(stream, service).with_upgrades();
     let end = UpgradeableConnection::graceful_shutdown;
-    // Closing an idle connection could race with a request that the client cannot retry. A retired
-    // connection therefore stays open here, and `answer` closes it with its next response.
+    // A connection near the end of its allowed lifetime ("retired") is not closed while it is idle,
+    // because the client might just be sending a request that it cannot retry. Instead, `answer`
+    // adds `Connection: close` to the next response.
     let never_retired = pending();
     Ok(until_end(
         connection,
@@ -121,8 +122,9 @@ async fn answer(
     if is_http10 && response.body().size_hint().exact().is_none() {
         link.reset_unless_complete();
     }
-    // Yield to batch writes only if the request is complete. hyper would drop a waiting response if
-    // the client abandoned the rest of its request in the meantime.
+    // Let this thread's other tasks run first, so that their writes and ours happen together. Skip
+    // this if the request's body is incomplete: if the client abandoned the body in the meantime,
+    // hyper would drop the response.
     if is_complete {
         rounds::before_write().await;
     }
@@ -152,7 +154,8 @@ fn spawn_deadline_timer(
     let exchange = exchange.map(Rc::downgrade);
     AbortOnDropHandle::new(spawn_local(async move {
         deadline.reached().await;
-        // The instance is not to blame for a client that reads slowly.
+        // Report the timeout as a failure of the instance, unless the response is late because the
+        // client reads slowly.
         if let Some(exchange) = exchange.and_then(|exchange| exchange.upgrade())
             && !client.probe.is_backed_up()
         {

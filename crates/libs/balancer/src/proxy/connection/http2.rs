@@ -55,8 +55,9 @@ pub async fn serve(
     let mut builder = Builder::new();
     let frames = PacedFrames::of_client(stream, prefix);
     let peer = frames.peer();
-    // h2 counts reset streams over the whole life of a connection. A connection between mesh
-    // proxies carries the requests of many clients, so it gets no such limit.
+    // h2 closes a connection once it has reset too many streams because of errors, counted over the
+    // connection's whole life. Disable that limit between mesh proxies, where one connection
+    // carries the requests of many clients.
     let is_mesh_peer = client.proxy_mode() == ProxyMode::Mesh;
     let error_resets_max = if is_mesh_peer { None } else { Some(RESETS_MAX) };
     with_limits!(builder, &client.limits)
@@ -79,11 +80,13 @@ pub async fn serve(
                 delivered_at.set(time);
                 pause
             }
-            // The client's kernel has all the data. Many clients do not read from an idle
-            // connection, so a full proxy does not wait for them.
+            // All data has reached the client's kernel, but many clients do not read from an idle
+            // connection. If the proxy has reached `max_connections`, close the connection without
+            // waiting for the client to read.
             None if client.pause_limit.limiter.is_full() => return false,
-            // A client that does read acknowledges the final ping after all earlier data, which
-            // closes the connection. Until then, the time since delivery counts as a pause.
+            // A graceful HTTP/2 shutdown ends with a ping. The client acknowledges it after reading
+            // all earlier data, and the connection then closes. Until then, assume that the client
+            // has read nothing since the data reached its kernel.
             None => time - delivered_at.get(),
         };
         has_had_request.get() && !client.pause_limit.is_over(pause)
@@ -117,8 +120,8 @@ impl Future for Streams<'_> {
         while let Some(accepted) = ready!(self.connection.poll_accept(context)) {
             let (request, mut stream) = accepted?;
             let Some(permit) = self.worker.shared.limiter.try_acquire() else {
-                // The proxy is full. The stream is reset, because even an error response would take
-                // memory.
+                // The proxy has reached `max_connections`, which also counts HTTP/2 requests. The
+                // stream is reset, because even an error response would take memory.
                 stream.send_reset(Reason::REFUSED_STREAM);
                 continue;
             };
@@ -175,8 +178,8 @@ async fn serve_stream(
         answer = answering => answer,
     };
 
-    // gRPC servers cancel the stream when a call's deadline expires. The cancellation is passed on,
-    // because an error status would blame the instance.
+    // gRPC servers cancel the stream when a call's deadline expires. Pass the cancellation on to
+    // the client. An error status would wrongly tell the client that the instance has failed.
     if is_cancelled {
         return stream.borrow_mut().send_reset(Reason::CANCEL);
     }
@@ -210,8 +213,9 @@ async fn serve_stream(
     tokio::select! {
         () = send_body(&mut stream, peer, &mut watched, on_pause) => {}
         () = overdue => end_overdue(&mut stream, &mut body, exchange.as_deref()),
-        // A revocation only aborts an instance's response, because the proxy's own response may be
-        // the 403 that reports the revocation.
+        // If access is withdrawn during the request, abort the response, provided that it comes
+        // from an instance. A response from the proxy itself must finish, because it may be the 403
+        // that tells the client about the denial.
         () = revoked, if is_from_instance => end_early(&mut stream, body.status_of_denial()),
     }
 }

@@ -55,8 +55,9 @@ impl<'a> Interim<'a> {
         }
     }
 
-    /// Returns a sender that discards all interim responses, for an extra request that the proxy
-    /// makes on behalf of this client.
+    /// Returns an `Interim` that discards all interim responses instead of sending them to the
+    /// client. It is for the proxy's own side requests, such as a call to an authentication
+    /// service.
     pub fn silent(&self) -> Interim<'a> {
         let awaits_continue = Cell::new(false);
         let sent_count = Cell::new(0);

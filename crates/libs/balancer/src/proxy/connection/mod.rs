@@ -102,7 +102,8 @@ async fn until_end<C: Future<Output = Result<(), E>>, E>(
 ) -> Result<(), E> {
     let mut connection = std::pin::pin!(connection);
     let other_ending = ending(worker.clone(), client.clone());
-    // A separate task waits for the reasons to close, so that requests do not poll those timers.
+    // A separate task waits for the events that close the connection, such as the idle timeout. If
+    // this task waited for them, it would poll their timers again for every request.
     let watch = AbortOnDropHandle::new(spawn_boxed(async move {
         tokio::select! {
             ending = other_ending => ending,
@@ -123,7 +124,8 @@ async fn until_end<C: Future<Output = Result<(), E>>, E>(
         Ok(Ending::Stopped) => true,
     };
     let began = Instant::now();
-    // Always wait a little, because the client may have sent a request before it saw the shutdown.
+    // After announcing the shutdown, keep the connection open for at least `END_TIME_MAX`. The
+    // client may have sent another request before it saw the announcement.
     let is_done = async {
         sleep(END_TIME_MAX).await;
         while is_stopped || client.has_requests() || is_delivering(began.elapsed()) {
@@ -139,7 +141,8 @@ async fn until_end<C: Future<Output = Result<(), E>>, E>(
 
 /// Why the proxy closes a client's connection.
 enum Ending {
-    /// The connection must close immediately, because it was revoked or a response is overdue.
+    /// The connection must close immediately, because the client's access has been withdrawn or a
+    /// response has missed its deadline.
     Cut,
     /// The connection has been idle for too long.
     Idle,

@@ -136,13 +136,15 @@ fn add_to_earlier(headers: &mut HeaderMap, this_hop: Hop) {
             .collect()
     };
     clients.push(this_hop);
-    // `X-Forwarded-Proto` and `X-Forwarded-Host` describe the request of the first client.
+    // `X-Forwarded-Proto` and `X-Forwarded-Host` describe the request as the original client sent
+    // it, so they belong to the first hop in the list.
     if let Some(first) = clients.first_mut() {
         first.scheme = first_of(&schemes).or(first.scheme.take());
         first.host = first_of(&hosts).or(first.host.take());
     }
 
-    // Extend the received `Forwarded` header if it agrees with the chain, and rebuild it otherwise.
+    // If the received `Forwarded` header lists the same earlier hops as `clients`, append this hop
+    // to it. Otherwise, rebuild the header from `clients`.
     let is_consistent = listed.len() + 1 == clients.len()
         && listed
             .iter()

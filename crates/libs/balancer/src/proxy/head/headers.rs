@@ -28,8 +28,9 @@ static HOP_BY_HOP: [HeaderName; 6] = [
     PROXY_CONNECTION,
 ];
 
-/// The fields that are removed from a request's trailers, because an instance might act on them
-/// although no rule has seen them. Source: RFC 9110, 6.5.1.
+/// The fields that are removed from a request's trailers. The proxy's routing and access rules see
+/// only the headers, so a client could otherwise use trailers to slip these fields past the rules.
+/// Source: RFC 9110, 6.5.1.
 static NOT_IN_TRAILERS: [HeaderName; 13] = [
     header::AUTHORIZATION,
     header::CACHE_CONTROL,

@@ -17,10 +17,12 @@ const MAX_FORWARDS: HeaderName = HeaderName::from_static("max-forwards");
 /// The entry that a balancer adds to the `Via` header of the requests for one service.
 #[derive(Debug)]
 pub struct ViaEntry {
-    /// A name that is unique to this balancer and this service. It includes the service because a
-    /// proxy behind this balancer may send a request through it again, to a different service.
+    /// The name by which this balancer recognises its own entry in `Via`, to detect forwarding
+    /// loops. The name differs for each service, because a request may legitimately pass through
+    /// the same balancer twice on its way to two different services.
     name: String,
-    /// The complete header value for HTTP/1.1, prepared in advance because most requests use it.
+    /// The complete `Via` value for an HTTP/1.1 request that has no `Via` header yet. It is
+    /// prepared in advance, because most requests need it.
     usual: HeaderValue,
 }
 
@@ -35,7 +37,8 @@ impl ViaEntry {
         }
     }
 
-    /// Appends this balancer to `Via`. Returns false if the request has been here before.
+    /// Appends this balancer's entry to `Via`. Returns false if `Via` already contains the entry,
+    /// which means that the request is in a forwarding loop.
     pub fn add(&self, headers: &mut HeaderMap, version: Version) -> bool {
         if version == Version::HTTP_11 && !headers.contains_key(VIA) {
             headers.insert(VIA, self.usual.clone());

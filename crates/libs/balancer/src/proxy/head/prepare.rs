@@ -21,11 +21,13 @@ pub struct Route {
     pub key: u64,
     /// Set if the client asks to switch to another protocol, such as WebSocket.
     pub upgrade: Option<OnUpgrade>,
-    /// The handler's observer of this request, if it has one.
+    /// An optional observer that is told about the progress and the outcome of this request. It is
+    /// supplied by the `Handler` that routed the request.
     pub exchange: Option<Rc<dyn Exchange>>,
     pub retries: Option<Arc<RetryPolicy>>,
     pub host: InstanceHost,
-    /// Identifies an instance that gets the request whenever it can take it.
+    /// The hashed id of a preferred instance, as for sticky sessions. The request goes to that
+    /// instance if the instance is available.
     pub pin: Option<u64>,
     /// True if failures are reported with the same status codes that Envoy uses.
     pub is_mesh: bool,

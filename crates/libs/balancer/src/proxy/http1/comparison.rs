@@ -71,8 +71,9 @@ pub fn compare_response(bytes: &[u8]) {
     }
 }
 
-/// Checks that encoding the request lines in a client's bytes does not change the request bodies
-/// that hyper reads from them.
+/// Checks that `RequestLines`, which percent-encodes invalid characters in URLs, leaves request
+/// bodies intact. hyper parses `bytes` once as they are and once after that encoding, and the
+/// bodies from both runs are compared.
 ///
 /// # Panics
 /// Panics if a body changes or is lost.
@@ -85,7 +86,8 @@ pub fn compare_requests(bytes: &[u8]) {
             encoded_bytes.extend(lines.encode(part).unwrap_or_else(|| part.to_vec()));
         }
         let encoded = run(bodies_of_requests(&encoded_bytes));
-        // Encoding may make more requests valid.
+        // Once the URLs are percent-encoded, hyper may accept requests that it rejected in the
+        // original bytes. So `encoded` may have additional bodies at its end.
         assert!(
             encoded.starts_with(&plain),
             "{reader:?}: {encoded:?} instead of {plain:?}"

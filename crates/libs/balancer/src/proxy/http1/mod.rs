@@ -95,8 +95,8 @@ impl Http1 {
         self.reader.is_open()
     }
 
-    /// Sends a request, and waits for the head of the response, which reuses the memory of the
-    /// request's headers.
+    /// Sends a request, and waits for the head of the response. To save an allocation, the
+    /// response's headers reuse the memory of the request's headers.
     ///
     /// # Errors
     /// Fails if no valid response head arrives. The request is unchanged in that case.
@@ -194,7 +194,8 @@ impl Http1 {
     /// After `101 Switching Protocols`, copies bytes both ways until both sides have closed.
     pub async fn tunnel(&mut self, client: (impl AsyncRead + AsyncWrite, Probe)) {
         if let Some(upload) = self.upload.take() {
-            // A failed upload does not return the writer, so the check below covers its error.
+            // The upload's result can be ignored. If the upload has failed, `self.writer` stays
+            // empty, and the function returns just below.
             let _ = upload.await;
         }
         let Some(mut writer) = self.writer.take() else {

@@ -58,7 +58,7 @@ impl<S: AsyncRead + Unpin> Reader<S> {
     fn is_silent(&mut self) -> bool {
         let stream = &mut self.stream;
         // Without `unconstrained`, tokio returns `Pending` once the task has used up its scheduling
-        // budget, which would look like silence.
+        // budget. This function would then return true even if data were waiting.
         let read = unconstrained(poll_fn(|context| {
             Pin::new(&mut *stream).poll_read(context, &mut ReadBuf::new(&mut [0]))
         }));

@@ -82,7 +82,8 @@ impl Writer {
         BodyFormat::Length(length)
     }
 
-    /// Sends the buffer, and then the body as it arrives.
+    /// Sends the buffered request head to the instance, and then the body as it arrives from the
+    /// client.
     ///
     /// # Errors
     /// Fails if the client's body is broken, or the instance stops reading.

@@ -25,7 +25,8 @@ pub struct PacedFrames<S> {
     unread: BytesMut,
     /// How many bytes at the start of `unread` have been inspected and may be passed to h2.
     checked_bytes: usize,
-    /// How many bytes remain between the inspected ones and the header of the next frame.
+    /// How many bytes of the current frame come after `checked_bytes`. The header of the next frame
+    /// follows them.
     payload_bytes: usize,
     frames_in_turn: usize,
     peer: Arc<Peer>,
@@ -113,7 +114,8 @@ impl<S> PacedFrames<S> {
         self.peer.clone()
     }
 
-    /// Inspects the frames in `unread`, up to the limit of this turn, and advances `checked_bytes`.
+    /// Inspects the frames in `unread`, and advances `checked_bytes` past them. It stops once
+    /// `FRAMES_PER_TURN` frames have been inspected since this task last yielded to other tasks.
     fn check(&mut self) {
         while self.frames_in_turn < FRAMES_PER_TURN {
             let payload_bytes = self

@@ -56,7 +56,8 @@ pub(super) fn list_bytes(fields: &HeaderMap) -> usize {
 const FIELDS_MAX: usize = 10_000;
 /// Limits the data that one stream may buffer while it waits for the socket.
 pub(super) const SEND_BYTES_MAX: usize = 64 << 10;
-/// h2 closes the whole connection if a head is far beyond its limit. Its limit is therefore set
-/// much higher than that of the proxy, which rejects only the one stream.
+/// The minimum for h2's limit on the size of a header list. h2 closes the whole connection if
+/// headers far exceed that limit. It is therefore set well above `max_header_bytes`, so that the
+/// proxy can check the size itself and reject only the one stream.
 pub(super) const HEADER_BLOCK_BYTES_MIN: u32 = 1 << 20;
 pub(super) const RESETS_MAX: usize = 4096;

@@ -165,8 +165,9 @@ impl Connection {
             with_limits!(builder, &limits)
                 .enable_push(false)
                 .initial_max_send_streams(0);
-            // h2 counts reset streams over the whole life of a connection, whichever client caused
-            // the error, so a shared connection must not have this limit.
+            // By default, h2 closes a connection once it has reset too many streams because of
+            // errors, counted over the connection's whole life. Disable that limit, because many
+            // clients share this connection, and one client's errors would close it for all.
             builder.max_local_error_reset_streams(None);
             let (sender, mut connection) = builder.handshake(frames).await?;
             let settings = poll_fn(|context| match Pin::new(&mut connection).poll(context) {

@@ -98,7 +98,8 @@ impl Attempt<'_> {
                 }
             };
 
-            // If the client has half-closed, the instance has merely followed suit.
+            // If the client has half-closed its connection, the proxy has passed that on, and the
+            // instance has probably closed in response. Blame the client, and do not retry.
             if self
                 .interim
                 .link()
@@ -123,7 +124,9 @@ impl AttemptError {
     /// Describes a timeout, and blames it on the client if the instance was waiting for the body.
     pub fn timeout(body: &RequestBody, wants_http2: bool, time: Duration) -> AttemptError {
         let is_client_slow = body.waits_for_client() && !body.is_complete();
-        // gRPC clients often keep their side of a stream open, and only recognize 504 as a timeout.
+        // A client that is slow to send its body gets 408, unless the instance is reached over
+        // HTTP/2. gRPC clients often leave their request stream open on purpose, so they only seem
+        // slow. They also recognize only 504 as a timeout.
         let status = if is_client_slow && !wants_http2 {
             StatusCode::REQUEST_TIMEOUT
         } else {
@@ -187,8 +190,9 @@ impl From<SendError> for AttemptError {
 }
 
 impl Cause {
-    /// Returns the status for the client. The mesh uses the same statuses as Envoy, because its
-    /// routes refer to those statuses.
+    /// Returns the HTTP status that the client gets for this failure. A mesh proxy uses the same
+    /// statuses as Envoy, because the mesh's routing configuration refers to them, for example to
+    /// decide which requests to retry.
     pub fn status(self, is_mesh: bool) -> StatusCode {
         match self {
             Cause::Unreachable | Cause::Refused => StatusCode::SERVICE_UNAVAILABLE,
@@ -202,8 +206,9 @@ impl Cause {
         }
     }
 
-    /// Returns the failure to report to the exchange, or `None` if the client is at fault or the
-    /// instance has cancelled the request on purpose.
+    /// Returns the kind of instance failure to report to the request's observer (its `Exchange`).
+    /// Returns `None` if the client is at fault, or if the instance has cancelled the request on
+    /// purpose.
     pub fn failure(self) -> Option<Failure> {
         match self {
             Cause::Unreachable | Cause::Unusable | Cause::Refused => Some(Failure::Unreachable),

@@ -15,7 +15,8 @@ use crate::proxy::services::{Service, now};
 use crate::selection::Selection;
 use crate::target::Target;
 
-/// The authenticated connections to instances that belong to one client connection, oldest first.
+/// The upstream connections that one client has authenticated with NTLM or Negotiate, oldest first.
+/// Only requests from the same client connection may reuse them.
 #[derive(Default)]
 pub struct Logins(RefCell<Vec<(Arc<Service>, Box<Http1>)>>);
 
@@ -28,7 +29,9 @@ impl Logins {
         all.push((service, connection));
     }
 
-    /// Takes the client's connection to a service, if its instance still receives requests.
+    /// Removes and returns the connection to `service` that this client authenticated earlier,
+    /// along with the instance that it leads to. Returns `None` if there is no such connection, or
+    /// if that instance has been taken out of use.
     pub fn take<'a>(
         &self,
         service: &Service,
@@ -75,6 +78,7 @@ fn has_connection_scheme(credentials: &[u8]) -> bool {
 }
 
 const SCHEMES: [&[u8]; 4] = [b"ntlm", b"negotiate", b"kerberos", b"nego2"];
-/// Limits the reserved connections per client, which may be logged in to several services behind
-/// one balancer.
+/// The maximum number of upstream connections that are kept for one client because it has
+/// authenticated them with NTLM or Negotiate. A client needs more than one if it uses several
+/// services behind the same balancer.
 const LOGINS_MAX: usize = 8;

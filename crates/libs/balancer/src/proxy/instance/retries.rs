@@ -68,7 +68,8 @@ impl Delivery<'_> {
                     (Some(target), Some(Connection::Http1(connection)))
                 }
                 unusable => {
-                    // A reserved connection that this attempt cannot use is closed.
+                    // `logins.take` may have returned a connection that this client authenticated
+                    // earlier. This attempt cannot use that connection, so close it.
                     drop(unusable);
                     (
                         self.select(&selection, &attempts.tried, last.as_deref()),
@@ -187,8 +188,9 @@ impl Delivery<'_> {
         let owner = if !is_authenticated {
             Owner::Everybody(upstreams.clone())
         } else if self.interim.link().is_none() {
-            // The streams of an HTTP/2 client may belong to different users, so none of them may
-            // reuse the authenticated connection.
+            // NTLM and Negotiate credentials authenticate the whole connection to the instance. The
+            // streams of an HTTP/2 client may belong to different users, so none of them may reuse
+            // that connection.
             Owner::Nobody
         } else {
             Owner::Client(self.logins.clone(), self.route.service.clone())

@@ -11,13 +11,15 @@ use crate::proxy::router::{Addresses, Backend, Family};
 use crate::proxy::rules::Rules;
 use crate::proxy::services::now;
 
-/// A set of rules, together with this thread's connections to the instances under those rules.
+/// A balancer's settings and services (`rules`), together with this thread's pools of connections
+/// to the instances of those services.
 pub struct RulesAndPools {
     pub rules: Arc<Rules>,
     pub upstreams: Rc<Upstreams>,
 }
 
-/// The connection pools for each family of backends, keyed by the family's memory address.
+/// The connection pools for each `Family`, which is a group of backends that share their settings
+/// and connections. The key is the memory address of the `Family`.
 #[derive(Default)]
 pub struct RoutedUpstreams(RefCell<BTreeMap<usize, Routed>>);
 
@@ -47,8 +49,9 @@ impl RulesAndPools {
 }
 
 impl RoutedUpstreams {
-    /// Returns the connection pools for a backend. A preamble identifies one client, so a backend
-    /// with a preamble uses that client's private pools instead of the shared ones.
+    /// Returns the connection pools for a backend. Some backends start each connection with bytes
+    /// that identify the client (`preamble`), such as a PROXY protocol header. Those connections
+    /// cannot be shared, so they come from the client's `private` pools.
     pub fn of_backend(&self, backend: &Backend, private: &PrivateUpstreams) -> Rc<RulesAndPools> {
         let family = backend.family();
         let routed = if backend.preamble.is_some() {

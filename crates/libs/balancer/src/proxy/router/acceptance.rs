@@ -12,7 +12,8 @@ use crate::proxy::tls::InstanceStream;
 
 pub struct WatchedInstance<'a> {
     pub stream: InstanceStream,
-    /// The exchange that is told the result of the first read. It is `None` after that read.
+    /// The connection's observer. The first read from `stream` shows whether the instance has
+    /// accepted the connection. The observer is then told, and this field becomes `None`.
     pub exchange: Option<&'a dyn Exchange>,
 }
 

@@ -14,8 +14,9 @@ use super::{Addresses, ConnectionHandler, Lifetime};
 use crate::proxy::socket::Socket;
 use crate::proxy::tls::ClientStream;
 
-/// Sets up the connections of a listener, for an owner that needs to see their first bytes. An
-/// [`Acceptor`] is enough if either all clients or none start with TLS.
+/// Sets up each new connection of a listener, starting from the raw socket. Implement this trait if
+/// you need to inspect a client's first bytes, for example to detect TLS. If the listener uses TLS
+/// either always or never, the simpler [`Acceptor`] is enough.
 pub trait Admission: Send + Sync {
     /// Performs any handshake and creates the handler. Yielding `None` closes the connection.
     fn admit(self: Arc<Self>, arrival: Arrival) -> Pin<Box<dyn Future<Output = Option<Admitted>>>>;
@@ -53,7 +54,8 @@ pub trait Acceptor: Send + Sync {
 pub struct Arrival {
     pub socket: Socket,
     pub addresses: Addresses,
-    /// The time limit for the whole admission, which the `Admission` has to enforce itself.
+    /// The time limit for setting up the connection, including any handshakes. The implementation
+    /// of `Admission::admit` must enforce it, because the proxy does not.
     pub handshake_time_max: Duration,
 }
 

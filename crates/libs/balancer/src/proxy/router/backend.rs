@@ -40,22 +40,26 @@ pub struct Backend {
     pub lifetimes: Option<LifetimeSource>,
 }
 
-/// Backends that reach their instances in the same way. They share settings and connections, so
-/// each of them costs little. All must have the same `preamble`, `server_name` and `lifetimes`.
+/// A group of `Backend`s that share their settings and their connections to instances, so that an
+/// additional backend costs little. All backends in the group must have the same `preamble`,
+/// `server_name` and `lifetimes`.
 pub struct Family {
     rules: Arc<Rules>,
-    /// Maps each address to the number of instances with that address in the family's backends.
+    /// Counts the instances at each address, across all backends that share this `Family`. Idle
+    /// connections to an address are kept only while some instance has that address.
     addresses: Mutex<HashMap<String, u32>>,
 }
 
-/// Keeps a backend's addresses counted in its family, until the backend is dropped.
+/// Ties a backend to its `Family`, the group of backends with which it shares connections. Dropping
+/// this removes the backend's instances from the group's list of addresses, so that idle
+/// connections to them can be closed.
 struct Membership {
     family: Arc<Family>,
     service: Arc<Service>,
 }
 
 impl Backend {
-    /// Creates a backend that is the only member of a new family.
+    /// Creates a backend that shares its settings and connections with no other backend.
     ///
     /// # Errors
     /// Fails if the settings specify no service, or an invalid `instance_server_name`.
@@ -73,7 +77,8 @@ impl Backend {
         Ok(Backend::of(family, service, instances))
     }
 
-    /// Creates a backend in an existing family. Supply its instances with [`Backend::replace`].
+    /// Creates a backend that shares its settings and connections with the other backends in
+    /// `family`. Supply its instances with [`Backend::replace`].
     pub fn member(family: &Arc<Family>, service: &str) -> Backend {
         let service = family.rules.services.create(service);
         let instances = Instances::of(&service, false);
@@ -124,8 +129,11 @@ impl Backend {
         dialer
     }
 
-    /// Ranks the backend for failover: 0 if it has a working instance or its instances are not
-    /// known yet, 1 if all instances are ejected or their agents are away, and 2 if it has none.
+    /// Ranks the backend for failover. A lower rank is better:
+    ///
+    /// - 0: it has a working instance, or its instances are not known yet.
+    /// - 1: all of its instances are ejected, or are only kept in case their agents are restarting.
+    /// - 2: it has no healthy instances.
     pub fn rank(&self) -> u8 {
         let selection = self.service.selection.borrow();
         let now = now();
@@ -146,9 +154,12 @@ impl Backend {
 }
 
 impl Family {
-    /// Creates a family without members. With `service = "*"`, a member named `*` selects the
-    /// service by the host of each request, and the returned channel yields each such service, as
-    /// in [`Rules::new`].
+    /// Creates an empty group of backends that share `settings` and their connections. Add backends
+    /// with `Backend::member`.
+    ///
+    /// If `settings.service` is `*`, a backend named `*` chooses the service by the host name of
+    /// each request. The returned channel yields each service that is chosen this way, as in
+    /// [`Rules::new`].
     ///
     /// # Errors
     /// Fails if `instance_server_name` is not a valid server name.
@@ -171,7 +182,9 @@ impl Family {
         ))
     }
 
-    /// Copies the instances that an earlier family knows for the services selected by host name.
+    /// Copies the known instances from `earlier`, the `Family` that this one replaces. They are
+    /// used until the catalog has been read again. This covers only the services that requests
+    /// select by host name.
     pub fn inherit(&self, earlier: &Family) {
         self.rules.inherit(&earlier.rules);
     }
@@ -181,8 +194,9 @@ impl Family {
         self.rules.services.status(listen)
     }
 
-    /// Returns the instances that a request for this service would find, or `None` until the
-    /// catalog has been read. Like a request, this makes the family follow the service for a while.
+    /// Returns the instances that a request for `service` would find, or `None` until the catalog
+    /// has been read. Like a real request, this call makes the balancer watch the service in the
+    /// catalog for a while.
     pub fn named_instances(&self, service: &str) -> Option<Vec<BalancedInstance>> {
         let selection = self.rules.services.get(service)?.selection.borrow().clone();
         if !selection.is_known {

@@ -74,14 +74,15 @@ pub trait Session {
     /// Returns a future that completes when the connection must be closed.
     fn revoked(&self) -> Pin<Box<dyn Future<Output = ()> + '_>>;
 
-    /// Returns a director that routes the HTTP requests in place of `route`. The proxy calls this
-    /// once for each HTTP connection.
+    /// Optionally returns a `Director`, which the proxy then asks to route each HTTP request
+    /// instead of calling this trait's `route` method. The proxy calls this once for each HTTP
+    /// connection.
     fn director(self: Rc<Self>) -> Option<Rc<dyn Director>> {
         None
     }
 }
 
-/// A session's decision about where a request or a connection goes.
+/// The result of `Session::route`, which says where to forward a request or a TCP connection.
 #[deprecated(note = "use `Forward`")]
 pub struct Choice {
     pub backend: Arc<Backend>,
@@ -117,16 +118,19 @@ pub trait Director {
         dispatch: Dispatch<'a>,
     ) -> Direction<'a>;
 
-    /// Called instead of `direct` for a request that the balancer responds to by itself, such as
-    /// one with an invalid host. The returned exchange is told about that response.
+    /// Called for a request that the balancer answers itself without routing it, such as one with
+    /// an invalid host. It may return an observer, which is then told about the balancer's
+    /// response.
     fn observe(self: Rc<Self>, head: &mut Parts) -> Option<Rc<dyn Exchange>>;
 }
 
-/// A director's decision: either where to forward a request, or the response for its client.
+/// The result of `Director::direct`: either where to forward a request, or a response to send to
+/// the client instead.
 #[deprecated(note = "use `MaybePending`")]
 pub enum Direction<'a> {
     Now(Result<Forwarding, Refusal>),
-    /// The decision needs to wait. The future is dropped if the client disconnects.
+    /// The result is not known yet, and this future will produce it. The future is dropped if the
+    /// client disconnects.
     Later(Pin<Box<dyn Future<Output = Result<Forwarding, Refusal>> + 'a>>),
 }
 
@@ -136,7 +140,8 @@ pub struct Forwarding {
     pub backend: Arc<Backend>,
     /// With the hash policy, requests with the same key go to the same instance.
     pub key: u64,
-    /// The [pin](crate::Instance::pin) of the instance that gets the request if it can take one.
+    /// The hashed id of a preferred instance (see [`Instance::pin`](crate::Instance::pin)). The
+    /// request goes to that instance if the instance is available.
     pub pin: Option<u64>,
     /// The client gets status 413 as soon as its request body exceeds this length.
     pub body_bytes_max: Option<u64>,
@@ -163,7 +168,8 @@ impl Forwarding {
 }
 
 impl Rules {
-    /// Builds the rules of a balancer that leaves admission and routing to a `Router`.
+    /// Builds the configuration of a balancer in which `router` decides which clients may connect,
+    /// and where their requests go.
     #[deprecated(note = "use `Rules::of_acceptor`")]
     pub fn of_router(
         router: Arc<dyn Router>,
@@ -175,7 +181,8 @@ impl Rules {
 }
 
 impl Admitted {
-    /// Admits a connection whose bytes reach the session as the client sends them, undecrypted.
+    /// Accepts a client's connection without terminating TLS. `session` decides where the
+    /// connection is routed, and the client's bytes are not decrypted.
     #[deprecated(note = "use `Admitted::of_socket`")]
     pub fn plain(socket: Socket, addresses: Addresses, session: Rc<dyn Session>) -> Admitted {
         Admitted::of_socket(socket, addresses, handler_of(session))
