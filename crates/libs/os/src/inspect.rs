@@ -87,7 +87,8 @@ pub fn cpu_time(pid: u32) -> io::Result<Duration> {
     Ok(Duration::from_millis(ticks * TICK_MS))
 }
 
-/// Counts how often the running threads of a process have gone to sleep.
+/// Estimates how often the threads of a process have woken up, by adding up their voluntary context
+/// switches. Threads that have exited are not counted.
 ///
 /// # Errors
 /// Fails if the process has exited.

@@ -12,19 +12,21 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// The slots that all clients share.
+/// A limit on how many things, such as connections or streams, all clients together can have open.
+/// Each open thing occupies one slot.
 #[derive(Debug)]
 pub struct ClientSlots {
     slots_max: usize,
-    /// For this long, an occupant can only be evicted by a client that holds at least two slots
-    /// fewer than the occupant's own client.
+    /// How long a slot is protected from eviction after it was taken. The protection does not apply
+    /// if the slot's client holds at least two slots more than the client that needs room.
     time_min: Duration,
     occupants: Mutex<Occupants>,
 }
 
 #[derive(Debug, Default)]
 struct Occupants {
-    /// The occupants, numbered in order of arrival, so the oldest has the lowest number.
+    /// The occupied slots, each with the client that holds it. The keys count up as slots are
+    /// taken, so the oldest slot has the lowest key.
     by_number: foldhash::HashMap<u64, Occupant>,
     next: u64,
 }
@@ -36,10 +38,12 @@ struct Occupant {
     ended: CancellationToken,
 }
 
-/// A guard that frees its slot when it is dropped.
+/// A guard that counts one open connection, stream or request against the limit of a `ClientSlots`,
+/// until it is dropped.
 #[derive(Debug)]
 pub struct ClientSlot {
-    /// Cancelled when the occupant is evicted, or immediately if no slot was available.
+    /// Cancelled when the work that this guard covers must end to make room for newer work. It is
+    /// cancelled from the start if there was no room.
     pub ended: CancellationToken,
     slots: Arc<ClientSlots>,
     number: u64,
@@ -54,7 +58,9 @@ impl ClientSlots {
         })
     }
 
-    /// Occupies a slot. `ended` is cancelled on eviction, or immediately if no slot is available.
+    /// Counts a new connection, stream or request of `client` against the limit. If the limit is
+    /// reached, an older one may be ended to make room, by cancelling its `ended` token. If no room
+    /// can be made, the new one's token is cancelled immediately.
     pub fn take(self: &Arc<Self>, client: IpAddr, ended: CancellationToken) -> ClientSlot {
         let client = counted_address(client);
         let mut occupants = self.lock();
@@ -100,8 +106,11 @@ pub fn counted_address(client: IpAddr) -> IpAddr {
 }
 
 impl Occupants {
-    /// Evicts the oldest occupant of the clients that hold the most slots, to make room for
-    /// `client`. Returns false if that occupant may stay.
+    /// Tries to make room for `client`. It finds the clients with the most open connections or
+    /// requests, and cancels the oldest that any of them has.
+    ///
+    /// Returns false, and cancels nothing, if that one is younger than `time_min` and its client
+    /// has at most one more open than `client`.
     fn evict(&mut self, client: IpAddr, time_min: Duration) -> bool {
         let mut counts: HashMap<IpAddr, usize> = HashMap::new();
         for occupant in self.by_number.values() {

@@ -39,8 +39,8 @@ pub fn now_s() -> i64 {
     i64::try_from(unix_time().as_secs()).unwrap_or(i64::MAX)
 }
 
-/// Waits until the wall clock is outside a period, given in milliseconds since 1970. This also
-/// happens if the clock is set back to before the start of the period.
+/// Waits until the wall clock is outside `period_ms`, which is in milliseconds since 1970. The wait
+/// also ends if the clock is set back to before the start of the period.
 pub async fn sleep_during(period_ms: Range<u64>) {
     loop {
         let now_ms = wall_ms();

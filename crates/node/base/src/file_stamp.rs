@@ -15,8 +15,8 @@ pub struct FileStamp {
 }
 
 impl FileStamp {
-    /// Reads the stamp of a file, following symbolic links. Returns `None` if the path is missing
-    /// or is not a regular file.
+    /// Reads the metadata that shows whether a file has changed, following symbolic links. Returns
+    /// `None` if the path is missing or is not a regular file.
     pub fn of(path: impl AsRef<Path>) -> Option<FileStamp> {
         let metadata = path.as_ref().metadata().ok()?;
         if !metadata.is_file() {

@@ -26,7 +26,8 @@ pub fn cannot_listen(address: &impl Display, purpose: &str) -> impl Fn(io::Error
 /// `kill -9`, the system needs a moment to end a process, and longer if it used much memory.
 pub const ENDING_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// How long a starting agent waits for the release of a socket that it can work without.
+/// How long a starting agent waits for an exiting process to release a socket, if the agent can
+/// also run without that socket.
 pub const ENDING_TIME_OPTIONAL: Duration = Duration::from_millis(300);
 
 /// The pause between attempts to acquire something that an exiting process still holds.

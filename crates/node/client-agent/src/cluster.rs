@@ -47,7 +47,9 @@ pub(super) async fn write_command(
     )?;
     let priority = Priority::of_write(&command, write.source);
     link.check_rate(priority != Priority::Essential)?;
-    // Anti-entropy retries its own writes, and they must not keep the agent's clients waiting.
+    // The agent's own anti-entropy writes are sent as `Sync`, which fails immediately if no server
+    // is reachable. Anti-entropy retries later anyway, and waiting for a server would delay the
+    // agent's clients.
     let kind = match write.source {
         Source::Agent => RequestKind::Sync,
         _ => RequestKind::Write,
@@ -204,8 +206,10 @@ impl Cluster for ClientAgent {
             if write.note.is_some() {
                 outcome = send(write.clone()).await;
             }
-            // A write without a note is sent here for the first time. A write with a note is sent
-            // again without it if the server has an earlier version that cannot read notes.
+            // `write.note` holds the writer's address and reason, which servers with older versions
+            // of Tribune cannot decode. If the server rejected the write above, send it again
+            // without the note. A write that has no note skips the attempt above, and is first sent
+            // here.
             if outcome == Err(ClusterError::UnknownRequest) {
                 let without_note = |caller| {
                     send(Write {

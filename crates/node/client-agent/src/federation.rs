@@ -55,7 +55,8 @@ impl fmt::Debug for Federation {
     }
 }
 
-/// The client of one other datacenter, with the task that runs it.
+/// The client through which this agent talks to the servers of one remote datacenter, with the task
+/// that runs it.
 struct Link {
     agent: Arc<ClientAgent>,
     servers: watch::Sender<OwnCluster>,
@@ -167,7 +168,8 @@ impl Federation {
         })
     }
 
-    /// Asks a server of this datacenter for the list. Without an answer, the old entries stay.
+    /// Updates `list` by asking a server of this datacenter which datacenters exist. If no server
+    /// answers, the old entries stay.
     async fn refresh_list(&self, list: &mut DatacenterList) {
         let ask = |call| {
             timeout(
@@ -187,7 +189,8 @@ impl Federation {
                 list.datacenters = all.into();
                 list.is_current = true;
             }
-            // A server of an earlier version cannot list datacenters, so treat the list as empty.
+            // A server with an older version of Tribune cannot list datacenters, so treat the list
+            // as empty.
             Ok(Err(ClusterError::UnknownRequest)) => {
                 list.datacenters = Arc::default();
                 list.is_current = true;
@@ -278,7 +281,8 @@ impl Drop for Link {
 }
 
 /// Sends a request to another datacenter, and retries anonymously if the token is unknown there.
-/// DNS and failover need this, because their token may be a local one that the client did not pick.
+/// DNS lookups and the failover of prepared queries need this. Their token may be valid only in
+/// this datacenter, and the client may have had no say in which token is used.
 ///
 /// # Errors
 /// If the request fails.
@@ -319,12 +323,13 @@ async fn follow(federation: Weak<Federation>, name: String) {
 /// How long a request to all datacenters waits for the slowest one. Opening a connection between
 /// two continents takes most of this time.
 pub const ALL_WAIT_MAX: Duration = Duration::from_secs(2);
-/// A client agent asks its server for the datacenters at most this often, however many unknown
-/// names its callers try.
+/// A client agent fetches the list of datacenters from its server at most this often, even if many
+/// requests name datacenters that are not in the list.
 const LIST_AGE_MAX: Duration = Duration::from_millis(250);
 /// How long an agent waits for a server to send the list of datacenters.
 const LIST_WAIT_MAX: Duration = Duration::from_secs(2);
-/// How often a link learns of added and removed servers. The link notices failed servers itself.
+/// How often the agent refreshes the list of servers of a remote datacenter that it is using.
+/// Failed servers are detected separately, by the connection itself.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// The connection to a datacenter closes after this time without a request.
 const UNUSED_TIME_MAX: Duration = Duration::from_secs(600);

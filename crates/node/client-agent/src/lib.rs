@@ -153,8 +153,9 @@ impl ClientAgent {
         drop(connections);
     }
 
-    /// Returns the task that lets this agent use the keepers of the gossip pool, and act as a
-    /// keeper if it is configured as one.
+    /// Returns the task that lets this agent use keepers (client agents that store services for
+    /// others to use during a server outage). If this agent is configured as a keeper, the task
+    /// also does that work.
     pub fn follow_keepers(&self, config: KeeperConfig) -> Task {
         let agent = self.clone();
         boxed(
@@ -162,7 +163,8 @@ impl ClientAgent {
         )
     }
 
-    /// Saves the local views to the data directory, for the next start of the agent.
+    /// Saves the agent's cached copies of server data to the data directory, for the next start of
+    /// the agent.
     pub fn save_views(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.store.save())
     }

@@ -14,10 +14,11 @@ use tribune_state::Caller;
 
 use crate::federation::Federation;
 
-/// How long to wait for the promoted datacenter to become the primary. That datacenter first spends
-/// up to ten seconds trying to fetch the last changes.
+/// How long to wait for the chosen datacenter to become the primary. Before it takes over, it
+/// spends up to ten seconds trying to fetch the latest changes from the old primary.
 const MOVE_TIME_MAX: Duration = Duration::from_secs(20);
-/// How long to wait for the other datacenters, which learn of the new primary by gossip.
+/// How long to wait for the other datacenters to recognize the new primary. They learn of it by
+/// gossip.
 const FOLLOW_TIME_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -74,7 +75,8 @@ pub async fn promote(
             until = Instant::now() + FOLLOW_TIME_MAX;
         }
 
-        // Datacenters that did not answer before the promotion are not waited for.
+        // Wait for the other datacenters to recognize the new primary, except for those that were
+        // already unreachable before the change of primary began.
         let has_all_followers = report
             .pending
             .iter()
@@ -123,7 +125,8 @@ fn note_followers(
     report.pending.clear();
     for (name, primary) in primaries {
         let follows = primary.as_ref() == Some(&report.datacenter);
-        // A datacenter that is its own primary has its own tokens, and is not expected to follow.
+        // A datacenter that names itself as the primary manages its own ACL tokens, so it is not
+        // expected to switch to the new primary. The previous primary is an exception.
         let is_independent = primary.as_ref() == Some(&name) && name != report.previous;
         if name == report.datacenter {
             if !follows

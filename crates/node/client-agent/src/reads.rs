@@ -30,7 +30,8 @@ use super::store::CacheStore;
 
 type RowsResult = Result<Arc<ReceivedRows>, ClusterError>;
 
-/// Answers each read from a server, from a local copy, or from a keeper.
+/// Answers the reads of a client agent. An answer comes from a server, from the agent's own cache,
+/// or, during a server outage, from another client agent that stores services.
 pub(super) struct Reader {
     pub link: Arc<ServerLink>,
     pub store: Arc<CacheStore>,
@@ -141,7 +142,8 @@ impl Reader {
         self.link.request_rows(kind, read.source, sent).await
     }
 
-    /// Asks a server for the changes that a local view lacks, to confirm that the view is current.
+    /// Confirms that the agent's cached copy of some data is current, by asking a server for any
+    /// changes that the copy lacks.
     async fn confirm_view(&self, query: FeedQuery, caller: &Caller) -> Result<(), ClusterError> {
         let request = Query::Feed(Box::new(query.clone()));
         let answer = self
@@ -180,14 +182,16 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    /// Waits until the answer has an index above `index`. Returns the server's answer if the wait
-    /// took place on a server, and `None` if the caller should now read the current answer.
+    /// Waits until the query's answer has an index above `index`. If the agent sent a blocking
+    /// query to a server for this, returns the server's answer. Returns `None` if the agent watched
+    /// its own cache instead, or the wait ended early or timed out. The caller should then read the
+    /// current answer.
     async fn await_change(&mut self, Wait { index, max }: Wait) -> Option<RowsResult> {
         let Reader { store, ending, .. } = self.reader;
         let until = Instant::now() + wait_time(max, random_u64());
         if ending.is_cancelled() {
-            // The agent is stopping, so queries return immediately. Yield, so that a caller that
-            // retries in a loop cannot keep its thread from shutting it down.
+            // The agent is stopping, so blocking queries return immediately. A caller that retries
+            // in a loop would then never yield, and would block the tasks that shut the agent down.
             tokio::task::yield_now().await;
         }
         loop {
@@ -228,8 +232,8 @@ impl Reading<'_> {
         let Reader { store, keepers, .. } = reader;
         let caller = &read.caller;
 
-        // The server request is sent when it is first awaited. It stays pending while local copies
-        // are tried.
+        // The request to the server is only sent when it is first awaited. Once sent, it stays in
+        // flight while the loop below tries to answer from the agent's cache.
         let mut request = pin!(reader.request(key, read, kind, 0));
         let mut input = ReadInput::Start;
         let mut failure = NoLeader;
@@ -329,12 +333,14 @@ impl Reading<'_> {
     }
 }
 
-/// Wraps an answer from a copy that was last known to be current `age` ago.
+/// Wraps an answer that was built from cached data. `age` is the time since that data was last
+/// known to be current.
 fn stale_answer(answer: Answer, age: Duration) -> Arc<SharedAnswer> {
     Arc::new(SharedAnswer::of_server(answer, stale_contact(age)))
 }
 
-/// The leader contact to report with an answer from a copy of this age.
+/// Returns the `Contact` to report with an answer from cached data: no leader is known, and the
+/// time since the last contact is `age`, the age of the data.
 fn stale_contact(age: Duration) -> Contact {
     Contact {
         known_leader: false,

@@ -18,7 +18,8 @@ pub struct PoolChanges {
     pub datacenter: String,
 }
 
-/// Keeps the cluster and the list of its servers up to date until this agent has left the pool.
+/// Keeps `list` up to date with the identity of this agent's cluster and the addresses of its
+/// servers. Runs until this agent has left the gossip pool.
 pub async fn follow_pool(pool: PoolChanges, list: watch::Sender<OwnCluster>) {
     let PoolChanges {
         mut members,
@@ -73,7 +74,9 @@ pub async fn follow_pool(pool: PoolChanges, list: watch::Sender<OwnCluster>) {
             Ok(()) = knows_pool.changed() => {}
             name = found.recv() => match name {
                 Ok(name) => replacement.joined(&name),
-                // Missed names do no harm, because the agent keeps joining until it has a server.
+                // The channel overflowed, and dropped the names of some agents that `retry_join`
+                // reached. That is harmless, because this agent keeps joining until it has a
+                // server.
                 Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,
             },

@@ -31,30 +31,38 @@ use super::view_stream;
 use crate::cache_file;
 
 const FILE: &str = "views.bin";
-/// The file may be twice as large as the views, because a keeper holds a service's rows twice.
+/// The size limit for the file in which the agent saves its cached server data. It is twice the
+/// limit in memory, because an agent that stores services for other agents saves each of them
+/// twice: the latest rows, and the rows that a server has signed.
 const FILE_BYTES_MAX: u64 = 2 * VIEWS_BYTES_MAX as u64;
 
-/// The memory for caching the answers built from local views, including their encodings.
+/// The memory for reusing answers that the agent has computed from its cached server data,
+/// including the encoded forms of those answers.
 const ANSWERS_BYTES_MAX: usize = 16 << 20;
 /// An answer with its JSON takes about this many times the memory of its rows.
 const ENCODED_FACTOR: usize = 4;
 /// The estimated memory of a cached answer and its query, in addition to the rows and their JSON.
 const ANSWER_FIXED_BYTES: usize = 4 << 10;
 
-/// How often idle views are forgotten, and the file is compared with the views.
+/// How often the agent drops cached data that nobody reads, and checks whether the cache needs to
+/// be saved to disk.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(5);
-/// How often the views are saved while their rows keep changing.
+/// How often the agent saves its cached server data to disk while that data keeps changing.
 const SAVE_ROWS_INTERVAL: Duration = Duration::from_secs(60);
-/// How often unchanged views are saved, so that the file records that they are still current.
+/// How often the agent saves its cached server data to disk even though the data has not changed.
+/// The saved file records when the data was last known to be current.
 const SAVE_AGES_INTERVAL: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug)]
 pub struct ViewsConfig {
-    /// The directory in which views are saved across restarts, or `None` to not save them.
+    /// The directory in which the agent's cached server data is saved across restarts, or `None` to
+    /// not save it.
     pub data_dir: Option<PathBuf>,
-    /// A view that is older than this is not used to answer reads.
+    /// Cached data is not used to answer reads if it was last known to be current longer ago than
+    /// this.
     pub age_max: Duration,
-    /// True to ask for the signatures that a keeper needs.
+    /// True if this agent stores services for other agents to use during a server outage. It then
+    /// asks the servers to sign each list of instances, so that the other agents can verify it.
     pub is_keeper: bool,
 }
 
@@ -68,11 +76,12 @@ impl Default for ViewsConfig {
     }
 }
 
-/// Holds the local copies of a client agent, and carries out the effects that they request.
+/// Holds a client agent's cache of server data. `ClientCache` does no I/O itself, so this type
+/// starts and stops the streams that update the cache, and wakes the queries that wait for changes.
 pub(super) struct CacheStore {
     pub link: Arc<ServerLink>,
     pub config: ViewsConfig,
-    /// Compiles ACL rules into permissions, without the lock on `state`.
+    /// Compiles ACL rules into permissions. It can be used without locking `state`.
     pub resolver: Arc<Resolver>,
     state: Mutex<StoreState>,
     /// Held while the file is written.
@@ -84,9 +93,11 @@ pub(super) struct StoreState {
     pub cache: ClientCache,
     pub dns: DnsMemory<AbortOnDropHandle<()>>,
     streams: SortedMap<StreamId, AbortOnDropHandle<()>>,
-    /// The blocking queries that wait for each topic. A change drops the sender, which wakes them.
+    /// Wakes the blocking queries that wait for cached data, such as one service's instances, to
+    /// change. When the data changes, its sender is dropped, which wakes all receivers.
     pub waiting: HashMap<FeedTopic, watch::Sender<()>>,
-    /// Answers built from local views, each with the version of the view that it was built from.
+    /// Answers that were computed from the agent's cached server data, each with the version of the
+    /// data that it was computed from.
     answers: Cache<Query, (u64, Arc<SharedAnswer>), ANSWERS_BYTES_MAX>,
 }
 
@@ -125,13 +136,14 @@ impl CacheStore {
         state.cache.views.bytes() + state.answers.size()
     }
 
-    /// Locks the state for anything that leaves the views unchanged. Changes to views must go
-    /// through `step`, which carries out their effects.
+    /// Locks the state. To modify `cache.views`, use `step` instead, because a change there may
+    /// require starting or stopping streams, or waking blocking queries.
     pub fn lock(&self) -> MutexGuard<'_, StoreState> {
         lock(&self.state)
     }
 
-    /// Runs `change` on the locked state, and then carries out the effects that the views request.
+    /// Runs `change` on the locked state. Then does what the change requires: starts or stops the
+    /// streams that update the cache, and wakes blocking queries whose data has changed.
     pub fn step<T>(
         self: &Arc<Self>,
         change: impl FnOnce(&mut StoreState, &CacheContext) -> T,
@@ -159,8 +171,9 @@ impl CacheStore {
         }
     }
 
-    /// Answers a query from a local view. Also replaces the remembered last answer to the query if
-    /// that is outdated.
+    /// Answers a query from `found`, the agent's cached copy of the data. The agent also keeps the
+    /// last answer to a query for use during a server outage. If that answer is outdated, it is
+    /// replaced with the new one.
     pub fn answer(&self, found: &Found, query: &Query, caller: &Caller) -> Option<Answer> {
         let answer = found.content.answer(query)?;
         query.unload();
@@ -175,7 +188,8 @@ impl CacheStore {
         Some(answer)
     }
 
-    /// Answers a query from a current view. Reads of the same view version share one answer.
+    /// Answers a query from `found`, a cached copy of the data that is known to be up to date.
+    /// Identical queries share one answer until the data changes.
     pub fn shared_answer(
         &self,
         found: &Found,
@@ -206,7 +220,8 @@ impl CacheStore {
         Some(answer)
     }
 
-    /// The permissions of a caller. Only a stale request may get cached ones.
+    /// Returns the permissions of a caller. Cached permissions are used only if `consistency` is
+    /// `Stale`.
     pub async fn permissions(
         self: &Arc<Self>,
         caller: &Caller,
@@ -304,7 +319,8 @@ impl CacheStore {
             } else {
                 SAVE_ROWS_INTERVAL
             };
-            // A change in who may read which view is saved without waiting for the interval.
+            // If the tokens' access to the cached data has changed, save immediately. Other changes
+            // are saved only once `interval` has passed.
             if grants != saved_grants || saved_at + interval <= now {
                 saved_grants = grants;
                 saved_rows = rows;

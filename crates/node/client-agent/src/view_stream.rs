@@ -22,7 +22,8 @@ use super::store::{CacheStore, StoreState};
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 const OVERLOAD_PAUSE: Duration = Duration::from_secs(10);
 
-/// Runs a stream, and restarts it for as long as the views need it.
+/// Runs the stream `id`, on which a server sends changes to some of the agent's cached data.
+/// Restarts the stream whenever it ends, for as long as the cache needs it.
 pub(super) async fn run(store: Arc<CacheStore>, id: StreamId) {
     while let Some((query, caller)) = store.step(|state, _| state.cache.views.subscription(&id)) {
         let topic = query.topics.first().cloned();
@@ -36,7 +37,8 @@ pub(super) async fn run(store: Arc<CacheStore>, id: StreamId) {
             match ended {
                 Ok(()) | Err(ClusterError::NoLeader | ClusterError::LeadershipLost) => {}
                 Err(_) if is_overloaded => cache.views.delay(&id),
-                // An unknown token loses all its topics, not only the topic of this stream.
+                // If the server does not know the token, the token loses access to all cached data,
+                // and not only to the data that this stream updates.
                 Err(ClusterError::Denied(denial)) if denial.is_unknown_token() => {
                     cache.revoke(None, &caller)
                 }
@@ -60,7 +62,8 @@ pub(super) async fn run(store: Arc<CacheStore>, id: StreamId) {
     }
 }
 
-/// Applies the batches of one stream to the views, until the stream ends or must start over.
+/// Opens a stream of changes from a server, and applies each change to the agent's cache. Returns
+/// when the stream ends or must be restarted.
 async fn follow(
     store: &Arc<CacheStore>,
     id: &StreamId,
@@ -79,8 +82,9 @@ async fn follow(
                     .lock()
                     .cache
                     .forget_changed_permissions(caller, &batch);
-                // Use the time of the server's last message instead of the current time. On a busy
-                // machine, this task runs long after the batch has arrived.
+                // Date the changes by the server's last message, because on a busy machine this
+                // task may run long after they arrived. With a later date, a token whose own
+                // updates have stopped since could be refused this data.
                 let received_at = store.link.context().heard.at;
                 let may_continue = store.step(|state, _| {
                     state

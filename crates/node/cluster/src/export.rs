@@ -19,7 +19,8 @@ use crate::ClusterError;
 const EXPORT_PAUSE_MAX: Duration = Duration::from_secs(60);
 const PART_BYTES: usize = 256 << 10;
 
-/// The rows of one state, in the encoding of [`tribune_state::backup::Row::put`].
+/// A backup that is being streamed. It contains the rows of the state at one index, in the encoding
+/// of [`tribune_state::backup::Row::put`].
 pub struct Export {
     pub head: ExportHead,
     /// The encoded rows. If the server gives up, the stream ends short of [`ExportHead::bytes`].
@@ -31,12 +32,14 @@ pub struct Export {
 pub struct ExportHead {
     pub index: u64,
     pub term: u64,
-    /// The total length of all parts.
+    /// The total size of the backup's encoded rows.
     pub bytes: u64,
 }
 
 impl Export {
-    /// Starts to encode the rows of a view, and holds the permit for as long as it holds the view.
+    /// Starts to encode `view`, an immutable snapshot of the state, on a background thread.
+    /// `permit` limits how many backups run at once, and is held until the thread is done with the
+    /// snapshot.
     pub async fn of(
         view: View,
         term: u64,
@@ -68,8 +71,9 @@ impl Export {
         started.map_err(|_| ClusterError::Overloaded)?;
         let bytes = size_receiver.await.map_err(|_| ClusterError::Stopping)?;
 
-        // A task relays the parts and enforces `EXPORT_PAUSE_MAX`. The encoding thread cannot do
-        // that itself, because it may outlive the runtime that drives the timers.
+        // A task passes the encoded chunks on to the backup's reader, and gives up if the reader
+        // stalls for `EXPORT_PAUSE_MAX`. The encoding thread cannot apply this timeout itself,
+        // because it may outlive the runtime that drives the timers.
         let (sender, mut parts) = mpsc::channel(1);
         spawn(boxed(async move {
             while let Some(part) = encoded.recv().await {

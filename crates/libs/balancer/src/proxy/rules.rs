@@ -32,8 +32,8 @@ pub struct Rules {
     /// Performs TLS handshakes with clients. `None` if clients connect without TLS.
     pub(super) tls: Option<TlsAcceptor>,
     pub(super) instance_tls: Option<InstanceTls>,
-    /// If set, the balancer's owner admits and routes all connections, and `services`, `tls` and
-    /// `instance_tls` are not used.
+    /// If set, this object decides which connections to accept and where to route them. `services`,
+    /// `tls` and `instance_tls` are then not used.
     pub(super) admission: Option<Arc<dyn Admission>>,
 }
 
@@ -60,8 +60,8 @@ impl Rules {
         let routes = settings.routes.len();
         let (services, followed) = Services::new(settings.selection(own_place), by_host, routes);
 
-        // Follow the configured services now, so that their instances are known before the first
-        // request.
+        // Ask for the instances of the configured services now, so that they are known before the
+        // first request.
         let route_services = settings.routes.iter().map(|route| &route.service);
         for name in route_services.chain([&settings.service]) {
             if !name.is_empty() && name != BY_HOST {
@@ -93,7 +93,8 @@ impl Rules {
         }
     }
 
-    /// Builds the rules of a balancer that leaves admission and routing to an `Acceptor`.
+    /// Builds the configuration of a balancer in which `acceptor` decides which clients may
+    /// connect, and creates the handlers that route their requests.
     pub fn of_acceptor(
         acceptor: Arc<dyn Acceptor>,
         limits: Limits,
@@ -107,8 +108,9 @@ impl Rules {
         Rules::of_admission(Arc::new(ByAcceptor(acceptor)), settings)
     }
 
-    /// Builds the rules of a balancer that hands each new connection to an `Admission`. Only the
-    /// listener's part of `settings` applies, because each backend has settings of its own.
+    /// Builds the configuration of a balancer that hands each new connection to `admission`, which
+    /// performs any handshake and creates the connection's handler. Only the `settings` that
+    /// concern the listener apply, because each backend has settings of its own.
     pub fn of_admission(admission: Arc<dyn Admission>, settings: LoadBalancer) -> Rules {
         let (services, _) = Services::new(Default::default(), false, 0);
         Rules {
@@ -120,8 +122,9 @@ impl Rules {
         }
     }
 
-    /// Copies the instances from the previous rules, for use until the catalog has been read again.
-    /// That read can take a long time if no server is reachable.
+    /// After a reload, copies each service's instances from the previous configuration, `earlier`.
+    /// They are used until the catalog has been read again, which can take a long time if no server
+    /// is reachable.
     pub(super) fn inherit(&self, earlier: &Rules) {
         let selects_same = |name: &str| {
             let new = &self.settings;

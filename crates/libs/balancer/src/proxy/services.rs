@@ -22,15 +22,16 @@ use crate::retry_budget::RetryBudget;
 use crate::selection::{Selection, SelectionSettings, hash_of};
 use crate::target::Instance;
 
-/// The services that a balancer follows, by name.
+/// The services that a balancer currently forwards to, by name, each with its instances.
 #[derive(Debug)]
 pub(super) struct Services {
     settings: SelectionSettings,
     known: RwLock<BTreeMap<String, Arc<Service>>>,
     /// True if each request selects its service by host name, so that any name may be requested.
     by_host: bool,
-    /// Hands new services to the balancer's owner, which follows them in the catalog. The capacity
-    /// of this channel also limits the size of `known`.
+    /// Sends each new service to the code that runs the balancer, which then watches the service's
+    /// instances in the catalog. The channel's capacity doubles as the maximum number of entries in
+    /// `known`.
     new: mpsc::Sender<Instances>,
     /// A random number that identifies this balancer in `Via` headers.
     balancer: u64,
@@ -47,7 +48,8 @@ pub(super) struct Service {
     created_at_ms: u64,
 }
 
-/// A handle through which the balancer's owner supplies the instances of one service.
+/// A handle through which the code that runs a balancer supplies the current instances of one
+/// service.
 #[derive(Clone, Debug)]
 pub struct Instances {
     service: String,
@@ -58,8 +60,9 @@ pub struct Instances {
 }
 
 impl Services {
-    /// Creates an empty set for up to `SERVICES_MAX + routes` services. The returned channel yields
-    /// a handle for each service that is added.
+    /// Creates an empty set of services, with room for `SERVICES_MAX + routes`. For each service
+    /// that is added later, the returned channel yields an `Instances`, through which the caller
+    /// supplies that service's instances.
     pub fn new(
         settings: SelectionSettings,
         by_host: bool,
@@ -90,8 +93,8 @@ impl Services {
         }
     }
 
-    /// Returns a service by name, and starts to follow it if it is new. Returns `None` if the
-    /// balancer already follows too many services.
+    /// Returns a service by name. A new service is added to the set, and its instances are
+    /// requested from the catalog. Returns `None` if there is no room for another service.
     pub fn get(&self, name: &str) -> Option<Arc<Service>> {
         let now_ms = now_ms();
         let known = self
@@ -111,9 +114,9 @@ impl Services {
             .get(name)
             .is_some_and(|service| service.is_current(now_ms))
         {
-            // The owner drains this channel promptly, so it is only full if requests for new
-            // services arrive too fast. The slot is reserved first, so that a request that is
-            // refused evicts no service.
+            // The receiver drains this channel promptly, so it is only full if requests for new
+            // services arrive too fast. Reserve room in it first, so that the code below does not
+            // remove a service from `known` for a request that then fails.
             let slot = self.new.try_reserve().ok()?;
             if known.len() >= self.new.max_capacity() && !known.contains_key(name) {
                 if !self.by_host {
@@ -241,8 +244,8 @@ impl Service {
         self.is_followed() || now_ms < self.created_at_ms + MISSING_MS_MAX
     }
 
-    /// Returns false once the owner has stopped following this service, which it does if the
-    /// catalog has no such service.
+    /// Returns false once nobody watches the catalog for this service's instances. The watch ends
+    /// if the catalog has no service of this name.
     fn is_followed(&self) -> bool {
         self.selection.receiver_count() > 0
     }
@@ -293,8 +296,9 @@ impl Instances {
         true
     }
 
-    /// The nodes to look up before [`Instances::set_rows`] with these rows; see
-    /// [`Selection::missing_nodes`].
+    /// Returns the nodes that may have left the cluster, because their instances are missing from
+    /// `rows`. Look these nodes up in the catalog, and pass those that are gone to
+    /// [`Instances::set_rows`]. See [`Selection::missing_nodes`] for the exact conditions.
     pub fn nodes_missing_from(&self, rows: &[CheckServiceNode]) -> BTreeSet<String> {
         self.changes.borrow().missing_nodes(rows)
     }
@@ -375,7 +379,8 @@ impl Instances {
     }
 }
 
-/// Limits the services that one balancer follows by host name. Each one costs a blocking query.
+/// The maximum number of services in a balancer that selects services by each request's host name.
+/// Each service costs a blocking query.
 const SERVICES_MAX: usize = 128;
 /// A service that was selected by host name is forgotten after this long without a request.
 const UNUSED_MS_MAX: u64 = 60_000;
@@ -386,8 +391,9 @@ const MISSING_MS_MAX: u64 = 1000;
 const FIRST_READ_TIME_MAX: Duration = Duration::from_secs(5);
 /// After an update of the instances, the balancer waits this many times as long as the update took.
 const UPDATE_PAUSE: u32 = 100;
-/// Even a fast update is followed by a pause, because fetching a small response costs more than
-/// processing it.
+/// The shortest pause between two updates of a service's instances. The pause limits CPU use, and
+/// is derived from the time spent processing the last catalog response. For a small response that
+/// time is too low an estimate, because fetching it costs more than processing it.
 const UPDATE_PAUSE_MIN: Duration = Duration::from_millis(50);
 const UPDATE_PAUSE_MAX: Duration = Duration::from_secs(1);
 

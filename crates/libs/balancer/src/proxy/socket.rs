@@ -79,14 +79,15 @@ impl Socket {
         }
     }
 
-    /// Makes every read and write fail after the end of this lifetime. Call this before
-    /// [`Socket::probe`], because an earlier probe never reports the retirement.
+    /// Makes every read and write fail once `lifetime` has ended. Call this before
+    /// [`Socket::probe`]. A `Probe` that was created earlier does not know the lifetime, so it
+    /// never reports that the connection is too old for new requests.
     pub(super) fn set_lifetime(&mut self, lifetime: Lifetime) {
         self.lifetime = Some(LifetimeWatch::start(lifetime));
     }
 
-    /// Fails if the connection's lifetime has ended. The peer then gets a reset, so that it cannot
-    /// mistake truncated data for a complete message.
+    /// Fails if the connection has outlived the limit given to `set_lifetime`. The peer then gets a
+    /// reset, so that it cannot mistake truncated data for a complete message.
     fn check_lifetime(&self) -> io::Result<()> {
         let Some(lifetime) = &self.lifetime else {
             return Ok(());
@@ -291,8 +292,9 @@ impl AsyncWrite for Socket {
         Poll::Ready(Ok(()))
     }
 
-    /// Waits until all data has been sent, because the kernel abandons a closed socket whose peer
-    /// has stopped reading.
+    /// Shuts down the sending side, and waits until the kernel has sent all queued data. If the
+    /// socket were closed earlier, the kernel could discard that data while the peer is not
+    /// reading.
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.check_lifetime()?;
         if self.closing.is_none() {
@@ -316,8 +318,8 @@ impl AsyncWrite for Socket {
     }
 }
 
-/// The bounds of the interval for checking a closing socket. The interval grows with the time for
-/// which the peer has accepted no data.
+/// The shortest and the longest pause between checks of whether a closing socket still has unsent
+/// data. The longer the peer has accepted no data, the longer the pause.
 const CLOSING_MIN: Duration = Duration::from_millis(10);
 const CLOSING_MAX: Duration = Duration::from_secs(1);
 const KEEPALIVE_PROBES: u32 = 3;

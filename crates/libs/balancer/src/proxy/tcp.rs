@@ -23,7 +23,8 @@ use crate::selection::Request;
 use crate::target::{OpenRequest, RequestResult};
 
 /// Asks the handler where a connection goes, connects to an instance there, and copies bytes
-/// between the two until the connection ends or is revoked.
+/// between the client and the instance. Stops when the connection ends, or when the handler demands
+/// that it be closed.
 pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, addresses: Addresses) {
     let ip = addresses.client.ip().to_canonical();
     let Some(Forward {
@@ -48,8 +49,8 @@ pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, add
             Ok(connected) => connected,
             Err(refusal) => return report_refusal(exchange, &refusal),
         };
-        // Holding the destination for the life of the tunnel would keep its service followed in the
-        // catalog, even after a reload.
+        // `destination` keeps the catalog watch for its service alive. Drop it, so that a long
+        // connection does not keep the watch running after a reload has removed the service.
         drop(destination);
         drop(dialer);
         if let Some(exchange) = exchange {
@@ -74,8 +75,8 @@ pub(super) async fn serve(handler: Rc<dyn TcpHandler>, client: ClientStream, add
     }
 }
 
-/// Closes a connection in an orderly way, which tells the caller's proxy that this is a denial and
-/// not a failure.
+/// Closes a connection that the handler has rejected. The close is orderly and not a reset, so that
+/// a mesh proxy at the other end can tell the rejection from a failure.
 async fn deny(mut client: ClientStream) {
     let _ = timeout(DENIAL_TIME_MAX, client.shutdown()).await;
 }

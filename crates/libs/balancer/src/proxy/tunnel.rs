@@ -25,7 +25,8 @@ struct Side {
 enum End {
     Closed,
     SenderFailed,
-    /// A write to the reader has failed. Data that it sent earlier may still be undelivered.
+    /// Writing to the receiving side has failed. Data that this side sent earlier, in the opposite
+    /// direction, may still be undelivered.
     ReaderFailed,
 }
 
@@ -72,8 +73,8 @@ async fn one_way(
         }
     };
     if is_closed && !sender.has_failed.load(Relaxed) {
-        // A failed shutdown still counts as a normal close. A peer that has sent everything and
-        // has gone away misses nothing.
+        // Report a normal close even if the shutdown fails. The receiving peer may have finished
+        // sending and gone away, and then it does not need to be told that the stream has ended.
         if let Err(error) = to.shutdown().await {
             reader.note_write_error(&error);
         }

@@ -138,7 +138,8 @@ impl RequestBody {
             .is_some_and(|upload| upload.allowed_bytes.get().is_none())
     }
 
-    /// Reports the size of each frame that arrives from now on to an exchange.
+    /// Makes this body tell `exchange`, the request's observer, the size of each frame that arrives
+    /// from now on.
     pub fn report_to(&self, exchange: &Rc<dyn Exchange>) {
         if let Some(upload) = &self.upload {
             upload.exchange.get_or_init(|| Rc::downgrade(exchange));
@@ -255,7 +256,8 @@ impl Deadline {
         }
     }
 
-    /// Returns the moment from which the time counts, or `None` while the client is uploading.
+    /// Returns the moment from which the request's timeout is measured. Returns `None` while the
+    /// client is uploading the body, because the upload does not count towards the timeout.
     fn start(&self) -> Option<Instant> {
         let Some(upload) = &self.body.upload else {
             return Some(self.began);
@@ -263,8 +265,9 @@ impl Deadline {
         if let Some(completed_at) = upload.completed_at.get() {
             return Some(completed_at);
         }
-        // Nothing reads the body until there is a connection to an instance. An unread body may
-        // well be complete, so the time has to run.
+        // Nothing reads the body until there is a connection to an instance. Until then, the client
+        // may already have sent the whole body and be waiting, so the timeout is measured from the
+        // start of the request.
         let is_unread = !upload.has_begun.get() && !upload.waits_for_client.get();
         if is_unread { Some(self.began) } else { None }
     }
@@ -370,7 +373,8 @@ impl Source {
                 };
             }
         };
-        // If the time runs out, dropping the source closes the connection or resets the stream.
+        // If the time runs out, the unfinished body is dropped. That closes the client's
+        // connection, or resets its HTTP/2 stream.
         let _ = timeout(time_max, all).await;
     }
 }

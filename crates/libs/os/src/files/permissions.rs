@@ -15,7 +15,8 @@ const SET_GROUP_ID: u32 = 0o2000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Inheritance {
     pub group: u32,
-    /// The bits that the system adds to the mode of the new directory.
+    /// The mode bits that the new directory inherits from its parent: the set-group-ID bit, or
+    /// none.
     pub mode: u32,
 }
 

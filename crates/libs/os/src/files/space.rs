@@ -28,7 +28,7 @@ pub fn preallocate(file: &File, bytes: u64) -> io::Result<()> {
 }
 
 /// Reserves space so that a file of length `len` can grow by `bytes`, without changing its length.
-/// The portable form only checks that the space is free now.
+/// On systems other than Linux, this only checks that the space is free now.
 ///
 /// # Errors
 /// Fails if the system can tell that there is not enough space.

@@ -31,8 +31,9 @@ fn read_bytes() -> usize {
         .unwrap_or(usize::MAX)
 }
 
-/// Returns how much of the memory allowance one thread takes. Under a resource limit, a thread
-/// takes more, because such limits also count the unused part of its stack.
+/// Estimates how many bytes one thread counts towards this process's memory limit. The estimate is
+/// higher if `RLIMIT_AS` or `RLIMIT_DATA` is set, because those limits also count the unused part
+/// of a thread's stack.
 pub fn thread_bytes() -> usize {
     if process_limit_bytes().is_some() {
         2304 << 10

@@ -6,14 +6,18 @@
 
 use std::cell::Cell;
 
-/// If a task yields and no other task is writing, the yield was wasted. This many of the thread's
-/// next writes then skip the yield.
+/// Before a write, a task yields so that the writes of several tasks happen together. If no other
+/// task turns out to be writing, that yield was wasted. The thread then makes this many writes
+/// without yielding.
 const SKIPPED_WRITES: u32 = 64;
 
 thread_local! {
-    /// Counts how often the tasks of this thread have joined or left a round.
+    /// Counts how often this thread's tasks have entered or left the yield in `before_write`. A
+    /// task compares the count before and after yielding to learn whether other tasks are writing
+    /// too.
     static MOVES: Cell<u64> = const { Cell::new(0) };
-    /// The number of writes on this thread that will still skip the yield.
+    /// How many more calls of `before_write` on this thread return at once, without yielding to
+    /// other tasks.
     static SKIPS_LEFT: Cell<u32> = const { Cell::new(0) };
 }
 
@@ -33,7 +37,8 @@ pub async fn before_write() {
     }
 }
 
-/// Records that a task has joined or left a round, and returns the previous count.
+/// Increments `MOVES` when a task enters or leaves the yield in `before_write`. Returns the
+/// counter's previous value.
 fn count_move() -> u64 {
     MOVES.replace(MOVES.get() + 1)
 }

@@ -128,8 +128,9 @@ fn with_both_families<T>(
     if address.is_ipv6() || !address.ip().is_unspecified() {
         return open(address);
     }
-    // Check first that the port is free for IPv4. Otherwise a previous process that is still
-    // exiting could be mistaken for a program that uses the port only for IPv6.
+    // Check first that the port is free for IPv4. If a previous process still held the port, the
+    // dual-stack bind below would fail. If that process then exited, the IPv4 fallback would
+    // succeed, and IPv6 would be lost for no reason.
     drop(open(address)?);
     open((Ipv6Addr::UNSPECIFIED, address.port()).into()).or_else(|error| {
         let opened = open(address)?;
@@ -175,20 +176,27 @@ fn bound_socket(address: SocketAddr, kind: Type, families: Families) -> io::Resu
     bound.map_err(|error| with_alias_hint(address.ip(), error))
 }
 
-/// Binds a TCP socket without sharing its port. `bind` takes whether to set `SO_REUSEADDR`.
+/// Binds a TCP socket, and fails if another listener uses the port. The argument of `bind` says
+/// whether to set `SO_REUSEADDR`.
 ///
 /// A restart needs `SO_REUSEADDR` while old connections linger. But on macOS, that option also lets
-/// a listener at the wildcard and one at a single address share a port, and the second one takes
-/// the clients of the first. Source: macOS manual page setsockopt(2); XNU's `in_pcb.c`.
+/// a listener at a single address share a port with a wildcard listener, and take its clients. So
+/// this function first binds without the option. If the port is in use, it binds with the option
+/// only if `is_served` finds no listener.
+///
+/// Source: macOS manual page setsockopt(2); XNU's `in_pcb.c`.
 fn bind_alone(
     bind: impl Fn(bool) -> io::Result<Socket>,
     is_served: impl FnOnce() -> bool,
 ) -> io::Result<Socket> {
     match bind(false) {
-        // Accepted connections inherit `SO_REUSEADDR`, so they will not block the next start.
+        // Accepted connections inherit `SO_REUSEADDR`. If they linger after this process exits,
+        // they then do not keep its successor from binding the port.
         Ok(socket) => socket.set_reuse_address(true).map(|()| socket),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-            // The trial socket is closed before probing, because it would hide the other listener.
+            // Test whether `SO_REUSEADDR` allows the bind, and close that socket again. `is_served`
+            // looks for an existing listener by connecting to the port, and the test socket would
+            // hide that listener.
             drop(bind(true)?);
             if is_served() { Err(error) } else { bind(true) }
         }

@@ -16,23 +16,28 @@ use tokio::time::sleep;
 use super::family::POLL_INTERVAL;
 use super::process_table::{self, Table, ancestors};
 
-/// Records that all descendants of `adopter` belong to one program, except the bystanders.
+/// Identifies the processes that belong to a child program, even if they have detached themselves
+/// as daemons do. They are the descendants of the process that started the program, apart from its
+/// unrelated children and their descendants.
 #[derive(Clone, Debug)]
 pub struct Adoption {
-    /// The id of the process that has started the program.
+    /// The id of the process that started the child program. On Linux, it becomes the parent of
+    /// that program's orphans.
     pub adopter: i32,
-    /// The adopter's children that are not part of the program, such as those that it inherited
-    /// from a shell through `exec`.
+    /// The children that the `adopter` process already had before it started the child program. It
+    /// may have inherited them from a shell through `exec`, for example.
     pub bystanders: BTreeSet<i32>,
 }
 
 impl Adoption {
-    /// Makes this process the adopter. Call it before the program starts, and then keep
-    /// [`Adoption::reap_orphans`] running.
+    /// Prepares this process to track a child program. On Linux, it becomes a subreaper, so that
+    /// the program's orphans become its children. Call this before starting the program, and then
+    /// keep [`Adoption::reap_orphans`] running.
     pub fn begin() -> Adoption {
         #[cfg(linux_forms)]
         if process_table::is_readable() {
-            // If the system refuses, workers are still found through their parents.
+            // If this call fails, orphans are not adopted. A descendant can then still be found as
+            // long as its parents are running.
             let _ = rustix::process::set_child_subreaper(Some(getpid()));
         }
         let adopter = getpid().as_raw_pid();
@@ -45,8 +50,8 @@ impl Adoption {
         }
     }
 
-    /// Reaps adopted processes as they exit, so that no zombies pile up. `program` and the
-    /// bystanders are not reaped, because the caller waits for them itself.
+    /// Reaps adopted orphans as they exit, so that no zombies pile up. It skips `program` and the
+    /// children that existed before `begin`, because the caller waits for those itself.
     pub async fn reap_orphans(&self, program: i32) -> Infallible {
         let Ok(mut exits) = signal(SignalKind::child()) else {
             return pending().await;
@@ -63,8 +68,9 @@ impl Adoption {
         }
     }
 
-    /// Returns true if a process belongs to the program. A process in the adopter's own process
-    /// group never does.
+    /// Returns true if the process `id` belongs to the child program: it descends from
+    /// `self.adopter`, but not through one of `self.bystanders`. Processes in the same process
+    /// group as `self.adopter` are excluded.
     pub(super) fn includes(&self, table: &Table, id: i32) -> bool {
         let Some(adopter) = table.get(&self.adopter) else {
             return false;

@@ -32,11 +32,12 @@ pub struct Processes {
 }
 
 enum Members {
-    /// The program runs in process groups of its own. If there is a `TerminalLoan`, it may read
-    /// the terminal of this process.
+    /// The child program runs in process groups of its own. The `TerminalLoan` is present if this
+    /// process lets the program use its terminal, as a shell does for a foreground job.
     Groups(FollowedGroups, Option<Box<TerminalLoan>>),
-    /// The members are all descendants of this process, which adopts the orphans among them. They
-    /// share its process group, and therefore its terminal.
+    /// Every descendant of this process counts as part of the child program, and this process
+    /// adopts those that become orphans. The program shares the process group of this process, and
+    /// therefore its terminal.
     #[cfg(linux_forms)]
     Descendants { _stops: StopFollower },
 }
@@ -93,8 +94,9 @@ impl Processes {
         }
     }
 
-    /// Waits until all of the processes have exited. Call this after waiting for the program
-    /// itself. This process takes its terminal back first, so that Ctrl-C reaches it again.
+    /// Waits until every process that the child program started has exited. Call this after waiting
+    /// for the child itself. If the child had the terminal, this process first returns to the
+    /// foreground, so that Ctrl-C reaches it again.
     pub async fn ended(&self) {
         if let Some(loan) = self.loan() {
             loan.end();
@@ -104,7 +106,8 @@ impl Processes {
         }
     }
 
-    /// Sends a signal to all of the processes, or to the parents that can forward it. Errors are
+    /// Sends a signal to the child program and its descendants. A process group that the program
+    /// has created is skipped if its parent process is alive and can forward the signal. Errors are
     /// ignored, because some processes may have exited already.
     pub fn send(&self, signal: Signal) {
         self.has_sent_interrupt
@@ -125,7 +128,8 @@ impl Processes {
         !matches!(self.members, Members::Groups(..))
     }
 
-    /// True if Ctrl-C may reach the program without this process noticing.
+    /// True if the child program may be in the terminal's foreground. Ctrl-C then reaches the child
+    /// without this process noticing.
     pub fn hides_interrupts(&self) -> bool {
         self.loan().is_some()
     }
@@ -138,11 +142,12 @@ impl Processes {
         self.hides_interrupts() && signal.and_then(keyboard_signal).is_some()
     }
 
-    /// Returns the Ctrl-C or Ctrl-\ that killed the program without reaching this process, if there
-    /// was one. Call this before [`Self::ended`].
+    /// Returns the Ctrl-C or Ctrl-\ that killed the child program without reaching this process, if
+    /// there was one. The caller can then forward that signal to its own process group. Call this
+    /// before [`Self::ended`].
     ///
-    /// As in a shell, an exit code such as 130 is not enough. It may have another cause, and the
-    /// signal would then end processes that nobody has asked to stop.
+    /// As in a shell, the child must have died of the signal. An exit code such as 130 may have
+    /// another cause, and forwarding a signal would then end processes that nobody asked to stop.
     pub fn interrupt(&self, status: ExitStatus) -> Option<Interrupt> {
         let signal = keyboard_signal(status.signal()?)?;
         if !self.loan()?.is_in_use() {
@@ -163,8 +168,9 @@ impl Processes {
         }
     }
 
-    /// Returns true while any of the processes is running, and delivers signals that orphans have
-    /// missed.
+    /// Returns true while the child program or any of its descendants is running. Also sends SIGINT
+    /// or SIGTERM to each process group whose parent was expected to forward that signal, but has
+    /// exited.
     fn poll(&self) -> bool {
         match &self.members {
             Members::Groups(groups, _) => groups.poll(),

@@ -28,15 +28,16 @@ impl FollowedGroups {
     }
 
     pub fn send(&self, signal: Signal) {
-        // Look for new groups first. The signal may kill their parents, which are the only way to
-        // tell that they belong to the program.
+        // Look for new process groups before sending the signal. A group is recognized as the child
+        // program's by its parent process, and the signal may kill that parent.
         let (mut groups, table) = self.refresh();
         for group in groups.recipients(&table, signal) {
             send_to_group(group, signal);
         }
     }
 
-    /// Sends the signals that orphans have missed. Returns true while any process is running.
+    /// Returns true while any process of the child program is running. Also sends SIGINT or SIGTERM
+    /// to each process group whose parent was expected to forward that signal, but has exited.
     pub fn poll(&self) -> bool {
         let (mut groups, table) = self.refresh();
         for (group, signal) in groups.take_missed(&table) {
@@ -50,12 +51,15 @@ impl FollowedGroups {
         !groups.is_empty()
     }
 
-    /// Records the program's current groups, before a signal from elsewhere kills their parents.
+    /// Records the process groups that the child program has created so far. A group is recognized
+    /// by its parent process, so it could not be found after a signal such as Ctrl-C has killed
+    /// that parent.
     pub fn note(&self) {
         drop(self.refresh());
     }
 
-    /// Reads the process table, and adds the program's new groups. Returns the groups still locked.
+    /// Reads the process table, and records any new process groups of the child program. Returns
+    /// the lock guard for the recorded groups, and the table.
     fn refresh(&self) -> (MutexGuard<'_, Groups>, Table) {
         let mut groups = lock_and_prune(&self.0);
         let mut table = process_table::all();
@@ -73,8 +77,9 @@ impl FollowedGroups {
     }
 }
 
-/// Keeps forgetting the groups that have exited. Hours may pass between two signals, and the system
-/// could meanwhile give the id of such a group to an unrelated process.
+/// Periodically removes the process groups that have exited from the recorded ones. The system may
+/// reuse the id of an exited group, so a signal that is sent hours later could otherwise hit an
+/// unrelated process.
 async fn forget_ended(groups: Weak<Mutex<Groups>>) {
     while groups
         .upgrade()

@@ -12,19 +12,22 @@ use rustix::process::Signal;
 use super::adoption::Adoption;
 use super::process_table::{Entry, Table, ancestors};
 
-/// These signals go to every group directly, because a parent cannot forward them. It cannot catch
-/// SIGKILL or SIGSTOP, and SIGCONT must also reach children whose parent was never stopped.
+/// These signals are sent directly to each process group of the child program, instead of relying
+/// on parent processes to forward them. A parent cannot catch SIGKILL or SIGSTOP. SIGCONT must also
+/// reach children whose parent was never stopped.
 const FOR_ALL_GROUPS: [Signal; 3] = [Signal::KILL, Signal::STOP, Signal::CONT];
 
 pub(super) struct Groups {
-    /// The id of this process.
+    /// The id of the current process, which has started the child program.
     own_id: i32,
-    /// The group in which the program has started.
+    /// The id of the process group in which the child program was started.
     first: i32,
-    /// The program's groups. The value is the SIGINT or SIGTERM that the group did not get
-    /// directly, because its parent is expected to forward it.
+    /// The ids of the child program's process groups. SIGINT and SIGTERM are not sent to a group
+    /// while the process that started it is alive to forward them. The value is the signal that was
+    /// withheld from the group for this reason, if any.
     known: BTreeMap<i32, Option<Signal>>,
-    /// Set once the workers that have detached themselves belong to the program too.
+    /// Identifies the child program's descendants that have moved to another session, as daemons
+    /// do. While this is `None`, those processes are ignored.
     adoption: Option<Adoption>,
 }
 
@@ -56,13 +59,14 @@ impl Groups {
         self.known.is_empty()
     }
 
-    /// True if there is a group besides the first.
+    /// True if the child program has a process group besides the one in which it was started.
     pub fn has_others(&self) -> bool {
         self.known.keys().any(|group| *group != self.first)
     }
 
-    /// Forgets the groups that no longer exist, because the system may reuse their ids. The process
-    /// table cannot decide that, since it misses a process that starts while the table is read.
+    /// Forgets the process groups for which `exists` returns false, because the system may reuse
+    /// their ids. A listing of all processes is no substitute for `exists`. It can miss a process
+    /// that starts during the listing, so a live group could look empty.
     pub fn retain(&mut self, exists: impl Fn(i32) -> bool) {
         self.known.retain(|group, _| exists(*group));
     }
@@ -73,7 +77,8 @@ impl Groups {
             return;
         };
 
-        // Forget the groups in other sessions, unless detached workers belong to the program.
+        // Forget the process groups that are in another session than this process, as daemons are.
+        // They are kept only if `include_detached` has been called.
         let includes_detached = self.includes_detached();
         let is_in_reach =
             |entry: &Entry| includes_detached || entry.session == this_process.session;
@@ -81,7 +86,8 @@ impl Groups {
             self.known.remove(&out_of_reach.group);
         }
 
-        // Each new group may reveal further ones, so repeat until none is found.
+        // The members of a newly found process group may have started further groups, so repeat
+        // until no new group is found.
         loop {
             let mut new_groups = BTreeSet::new();
             for (id, entry) in table {
@@ -91,7 +97,9 @@ impl Groups {
                 if !is_candidate || !self.belongs_to_program(table, *id) {
                     continue;
                 }
-                // A process of the program may have joined a group that an unrelated process leads.
+                // A descendant of the child program may have joined a process group that an
+                // unrelated process leads. Skip that group, because signalling it would hit
+                // unrelated processes.
                 let has_unrelated_leader = table.contains_key(&entry.group)
                     && !self.belongs_to_program(table, entry.group);
                 if !has_unrelated_leader {
@@ -107,8 +115,9 @@ impl Groups {
         }
     }
 
-    /// Returns the groups that should get `signal` now. A group is skipped while its parent can
-    /// forward the signal, because many programs abandon their cleanup at a second SIGTERM.
+    /// Returns the process groups that should get `signal` now. A group is skipped if the process
+    /// that started it is alive and can forward the signal. The group would otherwise get the
+    /// signal twice, and many programs abandon their cleanup at a second SIGTERM.
     pub fn recipients(&mut self, table: &Table, signal: Signal) -> Vec<i32> {
         let with_parent = self.with_parent(table);
         let mut recipients = Vec::new();
@@ -124,8 +133,12 @@ impl Groups {
         recipients
     }
 
-    /// Returns each SIGINT or SIGTERM that a group has probably missed, because its parent exited
-    /// without waiting for it, as a shell does. Each signal is returned only once.
+    /// Returns the process groups that still need a SIGINT or SIGTERM, each with its signal. Each
+    /// is returned only once.
+    ///
+    /// `recipients` skips a group if its parent process is expected to forward the signal. If that
+    /// parent exits and leaves the group running, as a shell does, it has probably not forwarded
+    /// it.
     pub fn take_missed(&mut self, table: &Table) -> Vec<(i32, Signal)> {
         let with_parent = self.with_parent(table);
         let mut missed = Vec::new();
@@ -140,7 +153,9 @@ impl Groups {
         missed
     }
 
-    /// Returns true if a process was adopted for the program, or has an ancestor in a known group.
+    /// Returns true if the process `id` has an ancestor in one of the child program's process
+    /// groups. After `include_detached`, the orphans that this process has adopted from the program
+    /// count too.
     fn belongs_to_program(&self, table: &Table, id: i32) -> bool {
         if let Some(adoption) = &self.adoption
             && adoption.includes(table, id)
@@ -154,8 +169,9 @@ impl Groups {
         parents.any(|parent| self.contains(parent.group))
     }
 
-    /// Returns the groups that have a member whose parent is in another of the program's groups.
-    /// The program's first group is never included.
+    /// Returns the child program's process groups that a parent process could forward a signal to.
+    /// A group qualifies if the parent of one of its members is in a different group of the
+    /// program. The group in which the program was started is never included.
     fn with_parent(&self, table: &Table) -> BTreeSet<i32> {
         let mut groups = BTreeSet::new();
         for entry in table.values() {

@@ -55,8 +55,9 @@ pub fn raise_open_files(wanted: u64) -> io::Result<()> {
 
 /// Makes this process terminate, without a core dump, if it uses more than `bytes_max` of memory.
 ///
-/// macOS counts the whole address space towards `RLIMIT_DATA`, used or not, and refuses a limit
-/// below its current size. The portable form therefore starts a thread that watches the peak usage.
+/// Linux enforces this with `RLIMIT_DATA`. macOS counts the whole address space towards that limit,
+/// used or not, and refuses a limit below its current size. On systems other than Linux, a thread
+/// therefore watches the peak usage instead.
 ///
 /// # Errors
 /// Fails if the watching thread cannot start.

@@ -68,8 +68,8 @@ pub fn is_running(id: Pid) -> bool {
     test_kill_process(id) != Err(rustix::io::Errno::SRCH)
 }
 
-/// Returns true if the command line of a process is known to end with these arguments. The portable
-/// form cannot read command lines, and always returns false.
+/// Returns true if the command line of a process is known to end with these arguments. Command
+/// lines can only be read on Linux, so this always returns false on other systems.
 pub fn has_arguments(id: Pid, arguments: &[String]) -> bool {
     if cfg!(not(linux_forms)) {
         return false;

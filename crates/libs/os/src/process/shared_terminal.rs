@@ -11,7 +11,8 @@ use tokio::task::JoinHandle;
 use super::task::spawn_boxed;
 use super::{process_table, signal_action};
 
-/// Stops and continues all descendants together with this process, until it is dropped.
+/// While this guard exists, Ctrl-Z suspends all descendants together with this process. They resume
+/// when this process does.
 pub(super) struct StopFollower(JoinHandle<()>);
 
 impl StopFollower {
@@ -55,6 +56,7 @@ fn stop_other_groups() -> Vec<Pid> {
     stopped
 }
 
-/// Limits the rounds of stopping workers. Only a process of another user can keep starting new
-/// ones, because it cannot be stopped.
+/// How often `stop_other_groups` looks for more descendants to suspend. The limit only matters if a
+/// descendant belongs to another user. That process cannot be suspended, so it could start new
+/// processes forever.
 const ROUNDS_MAX: usize = 10;

@@ -20,10 +20,11 @@ pub(super) fn raise_with_default_action(signal: Signal) {
     unsafe { libc::raise(signal.as_raw()) };
 }
 
-/// Stops this process and the rest of its group, and returns when it continues.
+/// Stops this process and the rest of its process group, and returns when this process continues.
 ///
-/// A parent that sees the group stop may stop and continue this process at any moment. The signal
-/// for this thread is pending by then, and SIGCONT discards it, so the process never stops twice.
+/// A parent that sees the group stop may send SIGCONT at any moment. If this thread raised its own
+/// stop signal after that, the process would stop a second time. So it raises the signal first, and
+/// blocks it until the group has been signalled. A SIGCONT in between discards the pending signal.
 pub(super) fn stop_with_own_group(stop: Signal) {
     let _default = TemporaryAction::set(stop, libc::SIG_DFL);
     // SAFETY: the signal sets are valid, and no handler runs. The thread's mask is restored.
@@ -70,8 +71,8 @@ impl Drop for TemporaryAction {
 fn exchange(signal: Signal, new: Option<&libc::sigaction>) -> libc::sigaction {
     let mut earlier = default_action();
     let new = new.map_or(ptr::null(), ptr::from_ref);
-    // SAFETY: both pointers are valid. A new action has no handler, or is one that the system has
-    // returned for this signal.
+    // SAFETY: both pointers are valid. `new` cannot install an invalid handler: it is `SIG_DFL`,
+    // `SIG_IGN`, or an action that `sigaction` returned earlier for this signal.
     unsafe { libc::sigaction(signal.as_raw(), new, &raw mut earlier) };
     earlier
 }

@@ -22,8 +22,8 @@ use super::followed_groups::{FollowedGroups, group_exists};
 use super::signal_action::{self, TemporaryAction};
 use super::task::spawn_boxed;
 
-/// How often to look for new process groups. They must be found in advance, because Ctrl-C kills
-/// their parents without warning.
+/// How often to look for process groups that the child program has created. A group is recognized
+/// by its parent process, so it must be recorded before a Ctrl-C kills that parent.
 const NOTE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// True if this process has a terminal on which its children can prompt, even if its standard input
@@ -63,20 +63,23 @@ pub(super) struct TerminalLoan {
 }
 
 impl TerminalLoan {
-    /// Lends the terminal to `group`. Call this after the program has started, because the program
-    /// would otherwise inherit the ignored signals.
+    /// Lends the terminal to `group`, the process group of a child program. This process ignores
+    /// SIGTTIN and SIGTTOU from then on. Call this after starting the child, which would otherwise
+    /// inherit that setting.
     pub fn start(group: Pid, groups: &FollowedGroups, signals: JobSignals) -> TerminalLoan {
         let _ignored = [Signal::TTIN, Signal::TTOU].map(TemporaryAction::ignore);
-        // In a pipeline, a pager may need the terminal. The program then gets it on first use.
+        // If standard output is not a terminal, it may be piped to a pager that needs the terminal.
+        // In that case, the child program only gets the terminal once it tries to use it.
         let job = Job {
             group,
             groups: groups.clone(),
             wants_terminal: io::stdout().is_terminal(),
         };
         job.lend_terminal();
-        // Continue any member that stopped because it read the terminal too early. SIGCONT would
-        // also undo a Ctrl-Z typed since the loan, so it must follow at once. `resume` is too slow
-        // for that, because it reads the process table first.
+        // A process in `group` has been stopped if it read the terminal before the group was in the
+        // foreground, so continue the group. Do that at once, because a later SIGCONT could undo a
+        // Ctrl-Z that the user has typed meanwhile. `resume` is too slow, because it reads the
+        // process table first.
         let _ = kill_process_group(group, Signal::CONT);
         TerminalLoan {
             group,
@@ -85,7 +88,8 @@ impl TerminalLoan {
         }
     }
 
-    /// Returns true if keys such as Ctrl-C currently signal the program, and not this process.
+    /// Returns true if the child program has the terminal, so that keys such as Ctrl-C signal the
+    /// child and not this process.
     pub fn is_in_use(&self) -> bool {
         is_lent_to(self.group)
     }
@@ -102,20 +106,24 @@ impl Drop for TerminalLoan {
     }
 }
 
-/// A Ctrl-C or Ctrl-\ that has ended a program, and has reached no process outside its group.
+/// A Ctrl-C or Ctrl-\ that has killed the child program. Only the child's process group got the
+/// signal, so a script that runs this process will continue unless the signal is passed on.
 #[derive(Debug)]
 #[must_use]
 pub struct Interrupt(pub(super) Signal);
 
 impl Interrupt {
-    /// Sends the signal to the script or pipeline around this process, and ends this process.
+    /// Sends the keyboard signal to the process group of this process, and then exits. The group
+    /// includes any script or pipeline that this process is part of.
     ///
     /// Source: "Signals" in the manual of Bash, which is the `sh` of macOS.
     pub fn pass_on(self) -> ! {
         let Interrupt(signal) = self;
         let _ignored = TemporaryAction::ignore(signal);
         let _ = kill_current_process_group(signal);
-        // Bash continues a script unless the command dies of SIGINT too. SIGQUIT would dump core.
+        // After Ctrl-C, Bash aborts a script only if the running command was killed by SIGINT, so
+        // this process kills itself with that signal. It does not do so for SIGQUIT, which would
+        // dump core.
         if signal == Signal::INT {
             signal_action::raise_with_default_action(signal);
         }
@@ -132,7 +140,8 @@ struct Job {
 }
 
 impl Job {
-    /// Stops and continues this process together with the program.
+    /// Handles job control. When the child program is suspended, as by Ctrl-Z, this process
+    /// suspends itself too. When this process is continued, it continues the child.
     async fn follow(mut self, mut signals: JobSignals) {
         loop {
             let stop = tokio::select! {
@@ -146,16 +155,18 @@ impl Job {
             let Some(stop) = stop else { continue };
             let needs_terminal = stop != Signal::TSTP;
             self.wants_terminal |= needs_terminal;
-            // A program that stopped only to use the terminal can get it at once if this job is in
-            // the foreground. After any other stop, this process stops too.
+            // The child may have been stopped by SIGTTIN or SIGTTOU, for using the terminal from
+            // the background. It can continue at once if this process or the child is in the
+            // foreground. In every other case, this process stops too.
             let is_available = is_in_foreground(getpgrp()) || is_in_foreground(self.group);
             let can_continue = needs_terminal && is_available;
             if !can_continue {
                 self.suspend(stop);
             }
             self.resume();
-            // Without a shell above it, this process does not stop, and the program tries to use
-            // the terminal again. The pause keeps that from becoming a busy loop.
+            // If no shell controls this process, the system ignores its attempt to stop, and
+            // `suspend` returns at once. The resumed child then tries to use the terminal and stops
+            // again. The pause keeps that from becoming a busy loop.
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -175,11 +186,13 @@ impl Job {
 
     /// Stops the program and this process. Returns when the shell continues them with `fg` or `bg`.
     fn suspend(&self, stop: Signal) {
-        // SIGSTOP is needed because some processes may ignore Ctrl-Z, and because Ctrl-Z reaches
-        // only the foreground group.
+        // Suspend all of the child program's processes with SIGSTOP. The Ctrl-Z alone is not
+        // enough, because a process may ignore it, and because it reaches only the foreground
+        // process group.
         self.groups.send(Signal::STOP);
         take_back(self.group);
-        // The shell waits for the whole job, which may include a script or a pipeline.
+        // Stop the whole process group, which may include a script or a pipeline that this process
+        // is part of. The shell shows its prompt only when all of them have stopped.
         signal_action::stop_with_own_group(stop);
     }
 
@@ -200,8 +213,9 @@ fn is_in_foreground(group: Pid) -> bool {
     tcgetpgrp(stdin()) == Ok(group)
 }
 
-/// Returns true if `group` has the terminal, or if the foreground group has exited. In that case,
-/// the system reports a group that does not exist, but not always the same one.
+/// Returns true if `group` is the terminal's foreground group, or if the foreground group has
+/// exited. After that exit, `tcgetpgrp` returns the id of some nonexistent group, which need not be
+/// the id of the group that exited.
 fn is_lent_to(group: Pid) -> bool {
     tcgetpgrp(stdin()).is_ok_and(|holder| holder == group || !group_exists(holder))
 }

@@ -10,7 +10,7 @@ use std::io;
 use super::Name;
 use crate::clock;
 
-/// Measures the processor time of this process while it exists.
+/// Measures how much processor time this process uses after the sampler is created.
 pub struct Sampler {
     start_ns: u64,
     counted_ns: u64,

@@ -20,33 +20,40 @@ use tribune_state::cache::Cache;
 use super::credentials;
 use super::credentials::KeeperCredentials;
 
-/// How long an agent waits for the answer of a keeper.
+/// How long an agent waits for an answer from a keeper (a client agent that stores services for
+/// others to use during a server outage).
 const ASK_TIME_MAX: Duration = Duration::from_secs(1);
-/// Keepers are asked for a service again after this time.
+/// While no server is reachable, an agent fetches a service's instances from other client agents
+/// that store them. It reuses the result for this long before it asks again.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The memory for caching instance lists from keepers: twice the size of the largest possible list.
+/// The memory for caching the lists of service instances that other client agents supply during a
+/// server outage. It is twice the size of the largest possible list.
 const LISTS_BYTES_MAX: usize = 32 << 20;
 /// The estimated memory of a cached list, in addition to its rows.
 const LIST_FIXED_BYTES: usize = 1 << 10;
 
 type Rounds = Cache<ServiceName, Arc<Round>, LISTS_BYTES_MAX>;
 
-/// One round of requests to the keepers of a service. All reads of that service share the result.
+/// One attempt to fetch a service's instances from its keepers (the client agents that store it for
+/// use during a server outage). All reads of that service share the result.
 struct Round {
     asked_at: Duration,
-    /// The result of the previous round, which is kept unless this round brings a newer list.
+    /// The service's instances as previously fetched from other agents. They stay in use unless
+    /// this fetch returns newer ones.
     earlier: Option<SealedRows>,
     newest: OnceCell<Option<SealedRows>>,
 }
 
-/// The keepers of the pool, as this agent knows them.
+/// What this agent knows about keepers, and what it has fetched from them. A keeper is a client
+/// agent that stores services for others to use while no server is reachable.
 #[derive(Default)]
 pub struct Keepers {
-    /// The addresses of the keepers that are alive in the gossip pool, by node name.
+    /// The addresses of the live keepers (client agents that store services for others to use
+    /// during a server outage), by node name.
     pub(super) living: ArcSwap<BTreeMap<String, SocketAddr>>,
-    /// The keepers that were alive when a server was last known. An agent that has left the gossip
-    /// pool knows no other keepers.
+    /// A copy of `living` from the last time that this agent knew of a server. It is used while
+    /// `living` is empty, as it is after this agent has left the gossip pool.
     pub(super) remembered: ArcSwap<BTreeMap<String, SocketAddr>>,
     pub(super) pass: ArcSwapOption<KeeperCredentials>,
     rounds: Mutex<Rounds>,
@@ -76,7 +83,8 @@ impl Keepers {
 
             let candidates = answers.into_iter().flatten().chain(round.earlier.clone());
             let newest = candidates.max_by_key(SealedRows::recency);
-            // Insert the round again, so that the cache counts the size of the new list.
+            // This cache entry was inserted before its result was known. Insert it again, so that
+            // the cache accounts for the size of the fetched instances.
             let bytes = cached_bytes(service, newest.as_ref());
             self.rounds().insert(service.clone(), round.clone(), bytes);
             newest
@@ -84,7 +92,8 @@ impl Keepers {
         round.newest.get_or_init(ask_all).await.clone()
     }
 
-    /// Returns the latest round for a service, or begins a new one if that is too old.
+    /// Returns the cache entry for the latest fetch of a service from other agents. If there is
+    /// none, or it is older than `ASK_INTERVAL`, creates a new entry for the caller to fill.
     fn current_round(&self, now: Duration, service: &ServiceName) -> Arc<Round> {
         let mut rounds = self.rounds();
         let earlier = match rounds.find(service, |round| Some(round.clone())) {
@@ -112,7 +121,8 @@ fn cached_bytes(service: &ServiceName, list: Option<&SealedRows>) -> usize {
     LIST_FIXED_BYTES + service.as_str().len() + list.map_or(0, |list| list.rows.bytes())
 }
 
-/// Asks one keeper for a service. Returns `None` unless it sends a list that a server has signed.
+/// Asks the client agent at `keeper` for its stored list of a service's instances. Returns `None`
+/// unless it sends a list that a server has signed.
 async fn ask(
     pass: &KeeperCredentials,
     keeper: SocketAddr,

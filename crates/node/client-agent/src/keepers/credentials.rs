@@ -31,10 +31,12 @@ use crate::cache_file;
 const FILE: &str = "keeper-note.bin";
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// The size limit for a signed note, and for a request to a keeper.
+/// The size limit for the two short messages between agents: the server-signed statement that
+/// authenticates an agent, and the request for a service's instances.
 pub(super) const SHORT_BYTES_MAX: usize = 4 << 10;
 
-/// The credentials with which this agent connects to keepers, or accepts connections as a keeper.
+/// The credentials with which client agents authenticate each other when one fetches stored
+/// services from another during a server outage. Both sides of the connection need them.
 #[derive(Serialize, Deserialize)]
 pub(super) struct KeeperCredentials {
     certificate: Vec<u8>,
@@ -55,7 +57,8 @@ impl KeeperCredentials {
         let _ = std::fs::remove_file(data_dir.join(FILE));
     }
 
-    /// Creates a certificate, asks a server for a signed note for it, and saves both.
+    /// Creates a self-signed certificate, and asks a server to sign a statement (a `Note`) that
+    /// vouches for it. Saves both in `data_dir`.
     pub async fn request(
         agent: &dyn Cluster,
         caller: Caller,
@@ -143,8 +146,10 @@ impl KeeperCredentials {
         })
     }
 
-    /// Sends this agent's note and verifies the peer's. This authenticates the peer, because the
-    /// TLS handshake accepts any certificate.
+    /// Authenticates both sides of a connection, which the TLS handshake does not do because it
+    /// accepts any certificate. Each side sends its `Note`, a server-signed statement that contains
+    /// the hash of its certificate. Fails unless the peer's note is valid and matches the
+    /// certificate from the handshake.
     async fn exchange_notes(
         &self,
         mut stream: TlsStream<TcpStream>,
@@ -168,7 +173,8 @@ impl KeeperCredentials {
     fn admits(&self, certificate: &[u8], note: &Note, signature: &[u8], wall_ms: u64) -> bool {
         note.certificate == hash(certificate)
             && wall_ms < note.until_ms
-            // Once access control is on, a note that was issued without it is no longer accepted.
+            // If this agent's credentials were issued with ACLs enabled, reject a peer whose
+            // credentials were issued without an ACL check.
             && note.is_checked >= self.note.is_checked
             && self.servers.have_signed(note, signature)
     }

@@ -24,15 +24,19 @@ use super::ask::Keepers;
 use super::credentials;
 use super::credentials::SHORT_BYTES_MAX;
 
-/// The shortest time between two reads of the names of all services.
+/// The shortest time between two queries for the names of all services, from which this agent picks
+/// the services that it stores for other agents.
 const NAMES_PAUSE: Duration = Duration::from_secs(1);
-/// The longest wait for a change in the list of services. A keeper also recomputes its share after
-/// this time, and so adapts when other keepers join or leave.
+/// The longest wait of the blocking query for the names of all services. After each query, this
+/// agent recomputes which services it must store for other agents. That also depends on which other
+/// agents store services, so it can change while the names stay the same.
 const NAMES_WAIT: Duration = Duration::from_secs(3);
 
-/// The most agents that a keeper serves at a time. Further agents have to wait.
+/// The most agents that can fetch stored services from this agent at the same time. Further agents
+/// have to wait.
 const ASKERS_MAX: usize = 1024;
-/// The time limit for serving one agent, which would not wait any longer for the answer anyway.
+/// The time limit for answering one agent's request. The requesting agent gives up after this time
+/// anyway.
 const ASKER_TIME_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
@@ -46,7 +50,8 @@ impl Keeper {
         &self.store.link.dialer.greeting.node
     }
 
-    /// Keeps a local view of each service that is assigned to this keeper.
+    /// Keeps an up-to-date copy of the services that this agent must store for other agents to use
+    /// during a server outage. The services are divided among all live agents that have this role.
     pub async fn hold(&self, agent: &dyn Cluster, tokens: &watch::Receiver<AgentTokens>) {
         let mut index = Index(0);
         let mut held = SortedSet::<FeedTopic>::new();
@@ -63,7 +68,9 @@ impl Keeper {
                 ..Read::stale(&caller)
             };
             let names = agent.read(query::services(), read).await;
-            // Without a leader, the keeper could not fetch other services, so it keeps its share.
+            // Change the set of stored services only while there is a leader. Without one, this
+            // agent could drop services that it has, and be unable to fetch the newly assigned
+            // ones.
             let may_hold = self.keepers.pass.load().is_some() && agent.contact().known_leader;
             if may_hold && let Ok(names) = names {
                 index = names.shared().answer().index;
@@ -91,7 +98,7 @@ impl Keeper {
         }
     }
 
-    /// Counts the services that this keeper could serve to other agents right now.
+    /// Counts the stored services that this agent could serve to other agents right now.
     pub fn held_count(&self) -> usize {
         let living = self.keepers.living.load_full();
         let own_name = self.name();

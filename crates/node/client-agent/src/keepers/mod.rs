@@ -35,11 +35,13 @@ use crate::keepers::credentials::KeeperCredentials;
 const FILE: &str = "keepers.bin";
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
-/// How often an agent renews its signed note. Frequent renewal leaves the note most of its lifetime
-/// when the servers become unreachable.
+/// How often an agent renews its `Note`, the server-signed statement with which it authenticates to
+/// other agents. Frequent renewal means that the note is far from expiry when the servers become
+/// unreachable.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_TIME: Duration = Duration::from_secs(1);
-/// The pause before the agent asks for a note again after a server has refused one.
+/// The pause before the agent tries again after a server has refused to issue its credentials for
+/// connections to other agents.
 const REFUSED_RETRY_TIME: Duration = Duration::from_secs(30);
 /// The minimum pause between scans of the gossip pool. In a large pool, members change constantly.
 const POOL_PAUSE: Duration = Duration::from_millis(200);
@@ -49,12 +51,15 @@ pub struct KeeperConfig {
     pub members: watch::Receiver<Members>,
     pub tokens: watch::Receiver<AgentTokens>,
     pub data_dir: Option<PathBuf>,
-    /// The socket on which a keeper serves other agents; `None` if this agent is not a keeper.
+    /// The socket on which this agent serves its stored services to other agents during a server
+    /// outage. `None` if this agent does not store services for others.
     pub listener: Option<TcpListener>,
 }
 
-/// Tracks the keepers of the pool, keeps this agent's note valid, and, if this agent is a keeper,
-/// stores and serves its share of the services.
+/// Runs the background work for keepers, the client agents that store services for others to use
+/// during a server outage. Every agent tracks which keepers are alive, and renews its credentials
+/// for connecting to them. If this agent is a keeper itself, it also stores and serves the services
+/// that are assigned to it.
 pub(super) async fn run(
     agent: &dyn Cluster,
     store: &Arc<CacheStore>,
@@ -97,7 +102,8 @@ pub(super) async fn run(
     tokio::join!(follow, renew, keep);
 }
 
-/// Keeps the list of living keepers current, and saves it for the next start of the agent.
+/// Watches the gossip pool for live keepers (client agents that store services for others to use
+/// during a server outage). Saves their addresses for the next start of the agent.
 async fn follow_pool(
     keepers: &Keepers,
     dialer: &Dialer,
@@ -148,7 +154,9 @@ async fn follow_pool(
     }
 }
 
-/// Waits until the pool has a keeper, and from then on keeps this agent's signed note valid.
+/// Periodically asks a server for new credentials, with which client agents authenticate each other
+/// to share stored services during an outage. Does nothing until the gossip pool has an agent that
+/// stores services for others.
 async fn renew(
     agent: &dyn Cluster,
     store: &Arc<CacheStore>,

@@ -40,7 +40,8 @@ pub(super) async fn renew(store: &Arc<CacheStore>, tokens: &AgentTokens, data_di
     }
 }
 
-/// Restores the saved rules of the tokens that the agent still uses.
+/// Loads the ACL rules of the agent's DNS token and default token from `data_dir` into the
+/// permission cache. Rules that were saved for any other token are ignored.
 pub(super) fn load(store: &CacheStore, tokens: &AgentTokens, data_dir: &Path) {
     let all: SavedRules =
         cache_file::read(&data_dir.join(FILE), FILE_BYTES_MAX).unwrap_or_default();

@@ -15,7 +15,8 @@ const LONG_ANSWER_BYTES: usize = 256 << 10;
 
 pub type ReadResult = Result<Arc<SharedAnswer>, ClusterError>;
 
-/// The answer to a request, for all its callers.
+/// A server's answer to a request. Identical blocking queries share one request, so several callers
+/// may receive clones of one answer.
 #[derive(Clone, Debug)]
 pub enum ReceivedAnswer {
     /// The answer to a read.
@@ -44,9 +45,12 @@ impl ReceivedAnswer {
     /// Turns a failure reply into an `Err`.
     ///
     /// `is_uncertain` means that the request was also sent to another server, which may have
-    /// applied it. A failure then becomes `LeadershipLost`, whose outcome is unknown. So does a
-    /// refusal that points to another datacenter: the write must not be forwarded there, because
-    /// this datacenter may have become the primary by the time the other copy arrives.
+    /// applied it. A failure then becomes `LeadershipLost`, which tells the caller that the outcome
+    /// is unknown.
+    ///
+    /// The same applies if the server refused a write because another datacenter owns the data.
+    /// Forwarding the write to that datacenter could apply it twice: this datacenter may become the
+    /// primary, and then accept the request that the other server received.
     pub fn into_result(self, is_uncertain: bool) -> Result<ReceivedAnswer, ClusterError> {
         let is_rejected = self.is_failure() || self.is_owned_elsewhere();
         if is_uncertain && is_rejected {
@@ -65,7 +69,8 @@ impl ReceivedAnswer {
 #[derive(Debug)]
 pub struct ReceivedRows {
     pub bytes: Bytes,
-    /// The answering server's contact with the leader.
+    /// Whether the answering server knew a leader, and how long ago it had last heard from the
+    /// leader.
     pub contact: Contact,
     answer: OnceLock<Option<Arc<SharedAnswer>>>,
 }

@@ -29,7 +29,8 @@ pub const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The time limit for connecting to a local server that relays a connection to another datacenter.
 const HOME_TIME_MAX: Duration = Duration::from_secs(1);
-/// The pause between attempts to connect to a local server as a relay.
+/// A client agent reaches other datacenters through a server of its own datacenter. This is the
+/// pause between attempts to connect to that server.
 const HOME_RETRY_TIME: Duration = Duration::from_millis(100);
 const NO_WAY_OUT: &str = "no server of this agent's own datacenter answers, and only they reach it";
 
@@ -51,7 +52,8 @@ pub enum NoCertificate {
 pub const CLUSTER_NOT_READY: &str = "the cluster is not ready yet";
 
 impl NoCertificate {
-    /// Decodes the refusal of the server at `address`. Servers send only the message.
+    /// Builds the error for a certificate request that the server at `address` has refused. Servers
+    /// send no error code, so the variant is chosen from the text of `message`.
     pub fn decode_refusal(address: SocketAddr, message: String) -> NoCertificate {
         if message.starts_with(CLUSTER_NOT_READY) {
             NoCertificate::ClusterNotReady(address, message)
@@ -88,10 +90,11 @@ pub struct Dialer {
     pub remote: Option<Remote>,
 }
 
-/// How an agent uses another datacenter.
+/// The extra settings of a `Dialer` whose servers are in another datacenter.
 pub struct Remote {
-    /// A client agent's own cluster, whose current server relays the connection. `None` on a
-    /// server, which connects to the other datacenter directly.
+    /// On a client agent, the handle to its own datacenter. The server that the agent is connected
+    /// to there relays connections to the remote datacenter. `None` on a server, which connects
+    /// directly.
     pub through: Option<Arc<dyn Cluster>>,
     /// Cancelled when the agent is about to stop, to end all blocking queries.
     pub ending: CancellationToken,

@@ -211,21 +211,24 @@ impl ServerLink {
         (answers, ActiveRequest { link: self, ticket })
     }
 
-    /// Records that a server's answer is being returned to a client, so that no later answer from a
-    /// local view is older.
+    /// Records that a server's answer is being returned to a client. Later reads then skip the
+    /// agent's cached data until it has caught up, so that clients do not see an older state.
     pub fn note_shown(&self) {
         let contact = &mut self.state().contact;
         contact.shown_at = contact.seen_at;
     }
 
-    /// Records that a client is getting an answer from a local view at log position `at`. The
-    /// position is capped, because a view saved by an earlier process may be from another cluster.
+    /// Records that a client is getting an answer from the agent's cache, with data as of log
+    /// position `at`. The position is capped at the highest one that a server has reported, because
+    /// cached data that was loaded from disk may come from another cluster.
     pub fn note_shown_at(&self, at: u64) {
         let contact = &mut self.state().contact;
         contact.shown_at = contact.shown_at.max(at.min(contact.seen_at));
     }
 
-    /// Returns the contact with the leader, as the last message from a server reported it.
+    /// Returns whether a leader is known, and how long ago it was last heard from, according to the
+    /// last message from a server. While no server is connected, no leader is known, and the time
+    /// since that message is added.
     pub fn contact(&self) -> Contact {
         let state = self.state();
         let LastContact {
@@ -247,7 +250,8 @@ impl ServerLink {
         }
     }
 
-    /// Refuses a request if too many bytes of requests are already waiting for its priority.
+    /// Fails with `Overloaded` if a request of size `bytes` would make the pending requests too
+    /// large in total. The lower the request's `priority`, the lower the limit.
     pub fn admit(&self, priority: Priority, bytes: usize) -> Result<(), ClusterError> {
         let waiting = self.state().requests.bytes();
         let has_room = priority.has_room(waiting + bytes, REQUESTS_BYTES_MAX);
@@ -295,8 +299,8 @@ impl ServerLink {
         }
     }
 
-    /// Runs `request` with the caller's token. Retries without the token if the server has an
-    /// earlier version, which cannot read tokens and needs none.
+    /// Runs `request` with the caller's token. If the server runs an older version of Tribune
+    /// without ACL support, it cannot decode the token, so the request is retried anonymously.
     pub async fn with_token<T, F: Future<Output = Result<T, ClusterError>>>(
         self: &Arc<Self>,
         caller: &Caller,
@@ -306,7 +310,9 @@ impl ServerLink {
             Err(ClusterError::UnknownRequest) if !caller.is_anonymous() => {
                 let rules = self.request_rules(caller, Consistency::Stale).await;
                 let supports_tokens = !matches!(rules, Err(ClusterError::UnknownRequest));
-                // The agent may have moved to an upgraded server meanwhile, which needs the token.
+                // Since the first attempt, the agent may have switched to a newer server that
+                // supports tokens. Keep the token in that case, or the request would run with
+                // anonymous permissions.
                 let caller = if supports_tokens {
                     caller.clone()
                 } else {
@@ -343,8 +349,9 @@ impl ServerLink {
         })
     }
 
-    /// Asks the server for the cluster's status, and returns once it has arrived. A server answers
-    /// a status request before later requests, so the answer to a following read proves that.
+    /// Asks the server for the cluster's status, and returns once the status has arrived. To wait
+    /// for it, this sends a read after the status request. A server answers the status request
+    /// first, so the status is there when the read completes.
     pub async fn refresh_status(self: &Arc<Self>) -> Result<(), ClusterError> {
         let read = || self.request_own(&Query::System, &Caller::Anonymous, Consistency::Stale);
         if !self.state().requests.is_connected() {
@@ -452,7 +459,8 @@ impl ServerLink {
         Ok(())
     }
 
-    /// Returns the name of the servers' datacenter, unless that is this agent's own datacenter.
+    /// Returns the name of the datacenter that this link connects to, or `None` if it is the
+    /// agent's own datacenter.
     fn remote_name(&self) -> Option<&str> {
         if self.dialer.remote.is_some() {
             Some(&self.dialer.greeting.datacenter)

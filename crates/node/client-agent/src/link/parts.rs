@@ -8,12 +8,14 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 
-/// This many bytes of each answer do not count against the memory budget. That is safe, because a
-/// server sends its long answers one after the other.
+/// The first this many bytes of each answer do not count against `PROCESS_BUDGET`, the memory limit
+/// for huge answers. These uncounted bytes cannot pile up in many half-received answers, because a
+/// server sends only one long answer at a time.
 const FREE_BYTES: usize = 8 << 20;
 
-/// The process-wide budget for huge answers is a sixteenth of the available memory. Decoding an
-/// answer takes as much again, and the responses built from its rows take twice as much.
+/// The memory limit that all huge answers in this process share. It is only a sixteenth of the
+/// available memory, because an answer needs about four times its size in total: once as received,
+/// once decoded, and twice for the responses built from it.
 static PROCESS_BUDGET: LazyLock<Arc<HugeAnswers>> =
     LazyLock::new(|| HugeAnswers::new(tribune_os::machine::allowance::bytes() / 16));
 
@@ -32,8 +34,9 @@ impl HugeAnswers {
     }
 }
 
-/// The received parts of one answer. They count against the budget until they are dropped, even
-/// after they have been turned into the [`Bytes`] of the complete answer.
+/// The parts of one answer that have arrived so far. They count against the process-wide memory
+/// limit for huge answers until they are dropped, even after they have been turned into the
+/// [`Bytes`] of the complete answer.
 pub struct Parts {
     bytes: Vec<u8>,
     budget: Arc<HugeAnswers>,

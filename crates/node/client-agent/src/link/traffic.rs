@@ -20,11 +20,12 @@ use tribune_sorted::SortedMap;
 use super::answer::{ReceivedAnswer, ReceivedRows};
 use super::parts::Parts;
 
-/// The maximum bytes of the incomplete answers of a connection.
+/// Long answers arrive in parts. This limits the total size of the partly received answers on one
+/// connection.
 const PARTS_BYTES_MAX: usize = 4 * ANSWER_BYTES_MAX;
 
-/// The mutable state of the link to the servers: its requests, its connections, and the latest news
-/// from a server.
+/// The mutable state of the link to the servers: its requests, its connections, and what a server
+/// last reported about the leader and the cluster.
 pub struct Traffic {
     pub requests: ServerRequests<Recipient>,
     pub connections: SortedMap<ConnectionId, Connection>,
@@ -119,8 +120,9 @@ impl Traffic {
             Some(Recipient::Once(_)) => true,
             None => false,
         };
-        // A stream gets here if its queue is full. The stream then ends, and its reader resumes
-        // from its last position.
+        // The request is finished. For a streaming request, this point is only reached if its
+        // channel did not accept the answer, as when it is full. The stream is then cancelled, and
+        // its consumer opens a new one from the last change that it received.
         let answered = if received.is_failure() && !is_stream {
             self.requests.refused(id, head.number)
         } else if received.is_owned_elsewhere() {
@@ -138,7 +140,7 @@ impl Traffic {
         Ok(PendingWork::Answer(answered.callers, result))
     }
 
-    /// Handles a status that the agent has not asked for.
+    /// Handles a report of the cluster's status that a server has sent without being asked.
     fn receive_report(
         &mut self,
         now: Duration,
@@ -300,12 +302,14 @@ pub struct LastContact {
     pub at: Option<Duration>,
     /// The Raft id of the leader, or 0 if the server knows none.
     pub leader: u64,
-    /// How long the server had not heard from the leader.
+    /// The time since the server had last heard from the leader, at the moment when it sent its
+    /// message to this agent.
     pub last_contact_ms: u64,
-    /// The log position of the newest state that this agent may have seen.
+    /// The highest Raft log position that any server has reported in a message to this agent.
     pub seen_at: u64,
-    /// The log position of the newest state that a client of this agent may have seen. A local view
-    /// must reach this position before it answers.
+    /// An upper bound on the Raft log position of the data that this agent has returned to its
+    /// clients. The agent's cached data must catch up to this position before it is used, so that
+    /// clients do not see an older state.
     pub shown_at: u64,
 }
 

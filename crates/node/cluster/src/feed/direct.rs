@@ -13,25 +13,29 @@ use tribune_state::feed::{Batch, BatchReuse, Position};
 
 use crate::shared_answer::Rows;
 
-/// After offering a batch to this many readers, the group yields to other tasks.
+/// The task that sends a batch of changes to many subscribers yields to other tasks after this many
+/// subscribers.
 const READERS_PER_TURN: usize = 64;
 
 /// Sends the bytes of a batch without waiting. Returns false if it could not, and sent nothing.
 pub(crate) type SendNow = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
-/// The sleeping readers of a group.
+/// The subscribers to a stream of changes whose own tasks are asleep. One shared task writes new
+/// changes straight to their connections, which saves waking each of them.
 #[derive(Default)]
 pub(super) struct DirectReaders(Mutex<BTreeMap<u64, SleepingReader>>);
 
 struct SleepingReader {
     position: Position,
     send_now: SendNow,
-    /// Dropping this sender wakes the reader. Once it is `None`, no more batches are sent directly.
+    /// Dropping this sender wakes the subscriber's own task. Once this is `None`, `send_now` is not
+    /// called again, and that task must send any further changes itself.
     waker: Option<oneshot::Sender<()>>,
 }
 
-/// A guard for a reader's entry in the list. Dropping it removes the entry, and writes the entry's
-/// position back to the reader.
+/// A guard that keeps a subscriber registered in `DirectReaders`, where another task sends changes
+/// on its behalf. Dropping the guard unregisters the subscriber, and advances its `position` past
+/// the changes that were sent.
 pub(super) struct DirectReader<'a> {
     list: &'a DirectReaders,
     number: u64,
@@ -64,7 +68,10 @@ impl DirectReaders {
         }
     }
 
-    /// Sends a batch that was read from `from` to each reader that lacks it, or wakes the reader.
+    /// Passes `batch`, the changes after the position `from`, to each sleeping subscriber that does
+    /// not have them yet. If possible, the batch is written straight to the subscriber's
+    /// connection. The subscriber is woken instead if the batch is long, if the subscriber has
+    /// missed earlier changes, or if its connection is busy.
     pub async fn offer(&self, from: Position, batch: &Rows<Batch>) {
         let Some(last) = self.lock().last_key_value().map(|(last, _)| *last) else {
             return;
@@ -78,7 +85,8 @@ impl DirectReaders {
         let mut next = 0;
         while next <= last {
             let first = next;
-            // If no reader is left in the range, this value ends the loop.
+            // The `for` loop overwrites `next` unless `first..=last` has no entries left. In that
+            // case, `u64::MAX` ends the `while` loop.
             next = u64::MAX;
             for (number, reader) in self.lock().range_mut(first..=last).take(READERS_PER_TURN) {
                 next = number + 1;

@@ -26,16 +26,19 @@ pub(crate) use self::direct::SendNow;
 use crate::shared_answer::{Rows, SharedAnswer};
 use crate::{Cluster, ClusterError, Read, Wait};
 
-/// How often a quiet feed advances its position although nothing has changed. Feeds for the local
-/// views of client agents do not need that, and wait for `VIEW_WAIT_TIME` instead.
+/// How often a stream of changes advances its resume position while none of its data changes.
+/// Streams that update the caches of client agents do not need this, and use the longer
+/// `VIEW_WAIT_TIME`.
 pub const BOOKMARK_INTERVAL: Duration = Duration::from_secs(5);
 const VIEW_WAIT_TIME: Duration = Duration::from_secs(600);
 
-/// The minimum time between the start of a read that failed or brought nothing, and the next read.
+/// If a query for new changes fails or makes no progress, the next query starts at least this long
+/// after the previous one started.
 const RETRY_TIME: Duration = Duration::from_millis(200);
 
-/// After each batch, a group pauses this long per reader, so that every reader can take the batch
-/// before the next one replaces it.
+/// One task fetches changes for many subscribers, and keeps only the latest batch of them. After
+/// each batch, it pauses this long per subscriber, so that all of them can take the batch before
+/// the next one replaces it.
 const READER_TIME: Duration = Duration::from_micros(20);
 /// A pause shorter than this is skipped, because timers are not precise enough for it.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -43,11 +46,14 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 /// Identifies a group of readers: their query without its position, and their token.
 type GroupKey = (FeedQuery, Caller);
 
-/// All groups of feed readers in one agent. Clones share the same groups.
+/// The registry of an agent's subscriptions to changes. Subscribers with the same query and token
+/// share one `Group`, which fetches the changes once for all of them. Clones refer to the same
+/// registry.
 #[derive(Clone, Default)]
 pub struct Feeds(Arc<Mutex<HashMap<GroupKey, Weak<Group>>>>);
 
-/// The readers with the same topics and token, and the task that reads the feed for them.
+/// One subscription to changes, shared by all subscribers with the same query and token. A single
+/// task fetches the changes for all of them.
 struct Group {
     source: FeedSource,
     latest: watch::Receiver<Latest>,
@@ -61,19 +67,24 @@ struct FeedSource {
     key: GroupKey,
 }
 
-/// What the task of a group has read most recently.
+/// The most recent changes that a shared background task has fetched for its subscribers.
 struct Latest {
-    /// The last batch, with the position before it. An error ends the group.
+    /// The most recently fetched changes, with the position from which they start. After an error,
+    /// no more changes are fetched, and all subscribers get the error.
     batch: Result<Option<(Position, Rows<Batch>)>, ClusterError>,
-    /// A range of positions, from the first to the second, in which nothing has changed.
+    /// The start and the end of the most recent stretch of the change history in which the
+    /// subscribed data did not change.
     quiet: (Position, Position),
-    /// Counts the times that the servers may have lost writes which the group had seen.
+    /// Counts how often the servers may have lost writes that were already passed to subscribers.
+    /// When it rises, each subscriber checks its position with the leader.
     rewinds: u64,
 }
 
 impl Latest {
-    /// True if a reader at this position may join the group. While the group has no batch yet, a
-    /// reader from before the group's start must not join, because it would not notice its gap.
+    /// True if a new subscriber at the position `reader` can share this subscription. A subscriber
+    /// that is behind notices what it has missed by comparing its position with `self.batch`. So
+    /// while there is no batch yet, a subscriber from before the start of the subscription is
+    /// refused.
     fn serves(&self, reader: Position) -> bool {
         match &self.batch {
             Ok(batch) => batch.is_some() || self.quiet.0.index <= reader.whole_index(),
@@ -82,7 +93,7 @@ impl Latest {
     }
 }
 
-/// The position from which a `FeedReader` starts to follow the feed.
+/// The point in the history of changes after which a new `FeedReader` starts to receive them.
 #[derive(Clone, Copy, Debug)]
 pub struct ReaderStart {
     position: Position,
@@ -104,15 +115,17 @@ pub struct FeedReader {
     group: Arc<Group>,
     latest: watch::Receiver<Latest>,
     position: Position,
-    /// The value of `Latest::rewinds` for which this reader has checked its own position.
+    /// The last value of `Latest::rewinds` that this subscriber has handled. A higher value there
+    /// means that the servers may have lost writes, so the subscriber must check its position with
+    /// the leader.
     rewinds: u64,
-    /// A read that this reader makes alone to close a gap. It is stored here because it may take
-    /// longer than the caller is willing to wait for one batch.
+    /// A query in progress with which this subscriber fetches changes that it has missed. It is
+    /// stored here so that it continues even if the caller cancels a call of `next`.
     catching_up: Option<BoxFuture<'static, Result<Option<Rows<Batch>>, ClusterError>>>,
     send_now: Option<SendNow>,
 }
 
-/// Reads the feed once.
+/// Fetches one batch of changes to the data that `query` selects.
 ///
 /// # Errors
 /// If the cluster fails the request.
@@ -124,7 +137,7 @@ pub async fn read(
     batch_of(cluster.ask(Query::Feed(Box::new(query)), read).await?)
 }
 
-/// Gives access to the batch in the answer to a feed query.
+/// Extracts the list of changes from the answer to a `Query::Feed`, without copying it.
 pub fn batch_of(answer: Arc<SharedAnswer>) -> Result<Rows<Batch>, ClusterError> {
     let batch = Rows::of(answer, |body| {
         if let Body::Feed(batch) = body {
@@ -141,8 +154,9 @@ fn is_reader_ahead(batch: &Rows<Batch>) -> bool {
 }
 
 impl FeedReader {
-    /// Continues after a batch that [`read`] has returned for this query. The reader joins an
-    /// existing group if it can, and otherwise starts a new one.
+    /// Subscribes to the changes that follow those that [`read`] has returned for this query. If
+    /// possible, the subscriber shares a background task with others that have the same query and
+    /// token. Otherwise it starts a new task.
     pub fn new(
         cluster: Arc<dyn Cluster>,
         query: FeedQuery,
@@ -179,8 +193,8 @@ impl FeedReader {
         reader
     }
 
-    /// Makes the reader fetch its next batch from the leader, because its position may refer to
-    /// writes that the cluster has lost.
+    /// Makes this subscriber fetch its next changes from the leader, because the changes that it
+    /// has received so far may include writes that the cluster has lost.
     fn check_position(&mut self) {
         let source = self.group.source.clone();
         let after = self.position;
@@ -189,13 +203,15 @@ impl FeedReader {
         }));
     }
 
-    /// Lets the group send batches through `send_now` while [`FeedReader::next`] is waiting. `next`
-    /// then returns only the batches that could not be sent that way.
+    /// Lets the shared background task send changes straight through `send_now` while
+    /// [`FeedReader::next`] is waiting, which saves waking this subscriber. `next` then returns
+    /// only the changes that could not be sent that way.
     pub fn send_directly(&mut self, send_now: SendNow) {
         self.send_now = Some(send_now);
     }
 
-    /// Returns the newest position up to which this reader has received all changes.
+    /// Returns the newest point in the history of changes up to which this subscriber has received
+    /// everything.
     pub fn position(&mut self) -> Position {
         let Latest {
             quiet: (from, until),
@@ -237,8 +253,9 @@ impl FeedReader {
         }
     }
 
-    /// Returns the group's last batch if it directly follows this reader's position. Otherwise
-    /// waits for another batch or begins to catch up, and returns `None`.
+    /// Returns the changes that the shared background task fetched last, if they are the next ones
+    /// that this subscriber needs. Otherwise returns `None`, after either waiting for newer changes
+    /// or starting a query of its own for missed ones.
     async fn next_of_group(&mut self) -> Result<Option<Rows<Batch>>, ClusterError> {
         let (last_batch, rewinds) = {
             let latest = self.latest.borrow_and_update();
@@ -268,8 +285,9 @@ impl FeedReader {
         }
         if let Some(send_now) = &self.send_now {
             let mut reader = self.group.direct.add(&mut self.position, send_now.clone());
-            // A batch that arrived before `add` was not offered to this reader, so the reader may
-            // only sleep if there is no such batch.
+            // While this subscriber sleeps, the shared task sends changes on its behalf. That only
+            // covers changes that arrive after the registration above, so sleep only if no earlier
+            // change is waiting.
             if matches!(self.latest.has_changed(), Ok(false)) {
                 reader.woken().await;
                 return Ok(None);
@@ -284,7 +302,9 @@ impl FeedReader {
 }
 
 impl Feeds {
-    /// Starts a group that follows the feed from `position`, and registers it under `key`.
+    /// Spawns a task that fetches the changes after `position` for all subscribers with the query
+    /// and token in `key`. Registers the returned `Group` under `key`, so that later subscribers
+    /// can share it.
     fn start_group(
         &self,
         cluster: Arc<dyn Cluster>,
@@ -326,7 +346,8 @@ impl Drop for Group {
     fn drop(&mut self) {
         let feeds = self.source.cluster.feeds();
         let mut groups = feeds.lock();
-        // A new group may already have replaced this one under the same key, and must stay.
+        // Remove the map entry only if its `Weak` is dead. A new `Group` may already have replaced
+        // this one under the same key, and must stay.
         if groups
             .get(&self.source.key)
             .is_some_and(|group| group.strong_count() == 0)
@@ -337,8 +358,8 @@ impl Drop for Group {
 }
 
 impl FeedSource {
-    /// Reads the batch after a position. If the read fails temporarily or makes no progress, pauses
-    /// and returns `None`.
+    /// Fetches the next changes after `after`, a position in the history of changes. If the query
+    /// fails temporarily or makes no progress, pauses and returns `None`.
     async fn read(
         &self,
         after: Position,
@@ -366,8 +387,9 @@ impl FeedSource {
         Ok(None)
     }
 
-    /// Waits for a leader, and reads from it the batch between a position and the newest state. The
-    /// pause comes first, so that a server that keeps lagging does not flood the leader.
+    /// Waits until there is a leader, and fetches the changes since `after` from it. Sleeps for
+    /// `RETRY_TIME` before each attempt, so that a server that keeps lagging does not flood the
+    /// leader with queries.
     async fn await_leader(&self, after: Position) -> Result<Rows<Batch>, ClusterError> {
         loop {
             sleep(RETRY_TIME).await;
@@ -404,7 +426,8 @@ impl FeedSource {
     }
 }
 
-/// The task of a group: reads the feed, and publishes each batch to the group's readers.
+/// The background task for subscribers that have the same query and token. It repeatedly fetches
+/// the next changes, and passes them to all of those subscribers.
 async fn follow(
     source: FeedSource,
     latest: watch::Sender<Latest>,

@@ -29,8 +29,8 @@ pub struct Dispatch<'a> {
 }
 
 impl Dispatch<'_> {
-    /// Registers an exchange that is told about everything that happens to the request from now on.
-    /// Only the first call has an effect.
+    /// Registers an observer, which the proxy notifies of everything that happens to the request
+    /// from now on, such as its response or a failure. Only the first call has an effect.
     pub fn watch(self, exchange: Rc<dyn Exchange>) {
         self.exchange.get_or_init(|| exchange);
     }
@@ -65,7 +65,9 @@ impl Dispatch<'_> {
             settings: &current.rules.settings,
             upstreams: &current.upstreams,
             route: &route,
-            // If this call authenticates its connection, that connection is closed afterwards.
+            // NTLM and Negotiate authenticate a whole connection, which then must not serve other
+            // clients. `logins` stores those connections for reuse. This one is temporary, so any
+            // connection in it is closed after the call.
             logins: &Rc::default(),
             interim: &self.interim.silent(),
             deadline: None,

@@ -9,17 +9,21 @@ use hyper::{HeaderMap, StatusCode};
 use crate::Instance;
 use crate::proxy::refusal::Failure;
 
-/// Observes one request or TCP connection. The proxy drops the exchange when that has finished.
+/// An observer that the proxy notifies of the progress of one request or TCP connection. The proxy
+/// drops the observer when the request or connection has finished.
 pub trait Exchange {
     /// Called with the response that the client is about to receive. For a TCP connection, the
     /// status is 200 if an instance was reached.
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str);
 
-    /// Called when the instances have failed: before `answer` if the balancer sends its own error
-    /// response, or after `answer` if the response's body is cut short.
+    /// Called when the service's instances have failed to serve the request. If the balancer sends
+    /// its own error response, this call comes before `answer`. If an instance cuts the body of its
+    /// response short, this call comes after `answer`.
     fn fail(&self, _failure: Failure) {}
 
-    /// Called if the client disconnects before `answer`, or half-closes and may still be waiting.
+    /// Called if the client disconnects while it waits for the response. Also called if the client
+    /// only closes its sending side, although it may then still read the response.
+    ///
     /// The argument is the time since the end of the request's body. It is zero during the upload,
     /// and `None` if there is no body.
     fn note_departure(&self, _since_upload: Option<Duration>) {}

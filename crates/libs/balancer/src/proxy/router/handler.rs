@@ -36,7 +36,8 @@ pub trait Handler {
     ) -> MaybePending<'a>;
 
     /// Called instead of `decide` for a request that the proxy responds to by itself, such as one
-    /// with an invalid host. The returned exchange is told about that response.
+    /// with an invalid host. The handler may return an observer, for example to log the request.
+    /// The proxy then reports its response to that observer.
     fn observe(self: Rc<Self>, _head: &mut Parts) -> Option<Rc<dyn Exchange>> {
         None
     }
@@ -52,8 +53,9 @@ pub trait TcpHandler {
     /// Decides where the connection goes. Returning `None` closes it.
     fn decide(self: Rc<Self>, client: IpAddr) -> Option<Forward>;
 
-    /// Returns a future that completes when the connection must be closed. The proxy releases the
-    /// handler with this call, so that a long connection does not keep outdated routes in memory.
+    /// Returns a future that completes when the connection must be closed. This call consumes the
+    /// proxy's `Rc` of the handler, so that a long connection does not keep the handler's outdated
+    /// routes in memory.
     fn revoked(self: Rc<Self>) -> Pin<Box<dyn Future<Output = ()>>> {
         Box::pin(pending())
     }
@@ -65,17 +67,19 @@ pub enum ConnectionHandler {
     Tcp(Rc<dyn TcpHandler>),
 }
 
-/// Selects the conventions by which the proxy forwards a handler's requests.
+/// The kind of proxy to act as. It determines which forwarding headers are added to a request, and
+/// which status codes report failures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ProxyMode {
     /// An ordinary reverse proxy. It adds `Via`, obeys `Max-Forwards`, and reports the client in
     /// `X-Forwarded-For` and related headers.
     Reverse,
-    /// A hop inside a service mesh. It leaves all those headers alone, and reports failures with
-    /// the status codes that Envoy uses.
+    /// A proxy inside a service mesh. It leaves `Via`, `Max-Forwards` and the `X-Forwarded-*`
+    /// headers alone, and reports failures with the status codes that Envoy uses.
     Mesh,
-    /// The entrance to a service mesh. It works like `Mesh`, but reports the client like `Reverse`.
+    /// The entrance to a service mesh. It works like `Mesh`, but adds the client's address in
+    /// `X-Forwarded-For` and related headers.
     MeshIngress,
 }
 
@@ -100,19 +104,21 @@ pub struct Forward {
     pub(in crate::proxy) destination: Destination,
     /// With the hash policy, requests with the same key go to the same instance.
     pub key: u64,
-    /// The [pin](crate::Instance::pin) of the instance that gets the request if it can take one.
+    /// The preferred instance, identified by the hash of its id (its [pin](crate::Instance::pin)).
+    /// That instance gets the request whenever it is available.
     pub pin: Option<u64>,
     /// The client gets status 413 as soon as its request body exceeds this length.
     pub body_bytes_max: Option<u64>,
     pub retries: Option<Arc<RetryPolicy>>,
-    /// Observes the forwarding. It is ignored if [`Dispatch::watch`] has registered an exchange.
+    /// An observer that the proxy notifies of the request's progress. It is ignored if the handler
+    /// has already registered an observer with [`Dispatch::watch`].
     pub exchange: Option<Rc<dyn Exchange>>,
 }
 
 /// The set of instances from which the proxy selects one.
 pub(in crate::proxy) enum Destination {
     Backend(Arc<Backend>),
-    /// A service that the listener's own rules follow.
+    /// A service that the balancer's own settings have selected, rather than a custom handler.
     Service {
         pools: Rc<RulesAndPools>,
         service: Arc<Service>,

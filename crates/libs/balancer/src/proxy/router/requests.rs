@@ -22,7 +22,7 @@ use crate::proxy::services::Service;
 use crate::proxy::upload::RequestBody;
 use crate::route::BY_HOST;
 
-/// A handler's decision, once the request has been prepared for it.
+/// What to do with a request whose head is ready: forward it along a route, or send a reply.
 pub(in crate::proxy) enum Prepared {
     Forward(Rc<RulesAndPools>, Route),
     Respond(Reply),
@@ -36,8 +36,9 @@ pub(super) struct NextHop {
     is_http2: bool,
 }
 
-/// Cleans the head of a request, asks the connection's handler for a decision, and prepares the
-/// request for its destination. `listener` holds the current rules of the listener.
+/// Updates the hop-by-hop and forwarding headers of a request, and asks the connection's handler
+/// whether to forward the request or respond to it. Then prepares the request for its destination.
+/// `listener` holds the listener's current settings and connection pools.
 pub(in crate::proxy) async fn prepare(
     listener: Rc<RulesAndPools>,
     head: &mut Parts,
@@ -118,7 +119,8 @@ fn ask_handler<'a>(
     }
 }
 
-/// Lets the handler observe a request that gets its response before the handler is asked.
+/// Tells the connection's handler about a request that the proxy responds to by itself, without
+/// calling `decide`. If the handler returns an observer, it is notified of the response.
 fn report_undecided(head: &mut Parts, dispatch: Dispatch<'_>) {
     if let Some(handler) = &dispatch.client.handler
         && let Some(exchange) = handler.clone().observe(head)

@@ -176,7 +176,8 @@ fn sysconf(name: c_int) -> Option<u64> {
         .filter(|value| *value > 0)
 }
 
-/// Probing a descriptor takes one system call, so probing this many takes a few milliseconds.
+/// The most file descriptors to test when counting the open ones. Each test is one system call, so
+/// this many take a few milliseconds.
 const DESCRIPTORS_TRIED_MAX: c_int = 16_384;
 
 #[cfg(test)]

@@ -41,8 +41,8 @@ pub struct Interface {
     pub flags: InterfaceFlags,
     /// True if the default IPv4 route leads through this interface to a gateway.
     pub has_default_route: bool,
-    /// True if this interface has the default route that counts on a machine without an IPv4
-    /// gateway: a route into a tunnel, or the default route for IPv6.
+    /// True if this interface has the fallback default route: a default route into a tunnel, or the
+    /// default route for IPv6. On a machine without an IPv4 gateway, this is the default interface.
     pub has_other_default_route: bool,
 }
 
@@ -175,8 +175,9 @@ fn format_hardware_address(octets: Option<[u8; 6]>) -> String {
     }
 }
 
-/// The names of the interfaces for which `has_default_route` and `has_other_default_route` of
-/// [`Interface`] are true.
+/// The names of the interfaces that have a default route. `to_gateway` has the IPv4 route to a
+/// gateway, and `other` has a route into a tunnel or the IPv6 route. Each [`Interface`] gets its
+/// flags from these names.
 #[derive(Debug, PartialEq)]
 struct DefaultRoutes {
     to_gateway: Option<String>,

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use super::PeerState;
 
-/// Needs no state of its own, because the kernel tracks the progress of the connection.
+/// Reads the state of a TCP connection from the kernel. It needs no fields, because Linux itself
+/// tracks the connection's progress.
 #[derive(Clone)]
 pub struct Gauge;
 

@@ -27,7 +27,8 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Observes a new connection, whose peer counts as dead if it ignores data for `dead_after`.
+    /// Creates the observer of a new connection. The peer counts as dead if it leaves sent data
+    /// unacknowledged for `dead_after`.
     #[inline]
     pub fn new(socket: &impl AsFd, dead_after: Duration) -> Observer {
         let fd = socket.as_fd().as_raw_fd();
@@ -100,8 +101,8 @@ impl PeerState {
         if self.since_heard < time {
             return false;
         }
-        // The peer ignores data if some was sent after its last sign of life, and long enough ago
-        // for an answer to have arrived.
+        // Unacknowledged data only counts against the peer on two conditions. It was sent after the
+        // peer was last heard from, and an acknowledgement has had time to arrive.
         let ignores_data = self.has_unacknowledged
             && (ROUND_TRIP_MAX..self.since_heard).contains(&self.since_sent);
         ignores_data || self.unanswered_probes > 1

@@ -35,7 +35,8 @@ impl Gauge {
 }
 
 struct Progress {
-    /// The length that the send queue has if the peer took nothing since the last observation.
+    /// The length of the send queue at the last check, plus the bytes written since. A shorter
+    /// queue means that the peer has received data.
     expected_bytes: usize,
     /// When the peer was last seen to make progress.
     advanced_at: Instant,
@@ -50,7 +51,8 @@ impl Progress {
     }
 
     fn count_written(&mut self, bytes: usize, now: Instant) {
-        // The time during which the queue was empty does not count as a pause of the peer.
+        // While the send queue was empty, the peer had nothing to receive. That time must not count
+        // as time in which the peer was stalled.
         if self.expected_bytes == 0 {
             self.advanced_at = now;
         }
@@ -62,7 +64,8 @@ impl Progress {
     fn observe(&mut self, queued_bytes: Option<usize>, now: Instant) -> PeerState {
         let is_closed = queued_bytes.is_none();
         let queued_bytes = queued_bytes.unwrap_or(0);
-        // The queue can also be longer than expected, because Linux counts the FIN as one byte.
+        // Any difference from the expected length counts as progress. Usually the queue has shrunk,
+        // but it can also be one byte longer, because Linux counts the FIN as a byte.
         if queued_bytes != self.expected_bytes {
             *self = Progress {
                 expected_bytes: queued_bytes,
@@ -79,6 +82,8 @@ impl Progress {
     }
 }
 
+/// The macOS calls that read the length of a socket's send queue and limit its retransmissions.
+///
 /// Source: macOS manual page tcp(4); XNU's `netinet/tcp.h` and `netinet/tcp_fsm.h`.
 #[cfg(target_os = "macos")]
 #[expect(
@@ -144,8 +149,9 @@ mod system {
         usize::try_from(bytes).ok()
     }
 
-    /// Does nothing, so the system's default limit applies. `TCP_USER_TIMEOUT` is unsuitable,
-    /// because it would also drop a live peer that has only paused reading.
+    /// Does nothing, so the system retransmits unacknowledged data for its default time.
+    /// `TCP_USER_TIMEOUT` could shorten that time, but it would also disconnect a live peer that
+    /// has only paused reading.
     pub fn limit_retransmissions(_: RawFd, _: Duration) {}
 }
 

@@ -13,8 +13,8 @@ use nix::sys::socket::{
 
 use super::{Path, Source, send_one, to_socket_addr};
 
-/// Receives at most one packet into each buffer, and returns the length and the path of each. A
-/// buffer stays unused only if no more packets are waiting.
+/// Receives at most one packet into each buffer. Returns the length of each packet, and the
+/// addresses for answering it. A buffer stays unused only if no more packets are waiting.
 pub fn receive<const BYTES: usize>(
     socket: RawFd,
     is_wildcard: bool,
@@ -39,7 +39,7 @@ pub fn receive<const BYTES: usize>(
     Ok(packets.collect())
 }
 
-/// Sends answers that have the same source. Returns how many were sent.
+/// Sends answers that all leave from the same local address. Returns how many were sent.
 #[inline]
 pub fn send(socket: RawFd, answers: &[(Vec<u8>, Path)]) -> io::Result<usize> {
     let source = match answers {

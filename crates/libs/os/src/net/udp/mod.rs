@@ -94,9 +94,11 @@ impl AnsweringSocket {
         }))
     }
 
-    /// Receives the packets that are waiting. If a buffer stays unused, the socket must be empty,
-    /// so tokio's readiness is cleared without another system call to confirm that. tokio keeps
-    /// the readiness if it has seen another packet arrive in the meantime.
+    /// Receives the packets that are waiting.
+    ///
+    /// Fewer packets than buffers means that the socket is empty. tokio is then told that the
+    /// socket is not readable, which saves the system call that would confirm it. tokio ignores
+    /// this if it has seen another packet arrive in the meantime.
     fn try_receive<const BYTES: usize>(
         &self,
         buffers: &mut [[u8; BYTES]],
@@ -118,8 +120,8 @@ impl AnsweringSocket {
         received
     }
 
-    /// Sends each answer along the path of its question. An answer that the system refuses to send
-    /// is dropped, since any UDP packet may be lost.
+    /// Sends each answer to its client, from the local address at which the question arrived. An
+    /// answer that the system refuses to send is dropped, since any UDP packet may be lost.
     pub async fn send(&self, answers: &[(Vec<u8>, Path)]) {
         for mut rest in answers.chunk_by(|(_, one), (_, next)| one.source == next.source) {
             while !rest.is_empty() {

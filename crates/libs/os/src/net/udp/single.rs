@@ -25,8 +25,8 @@ pub fn allow_large_packets(socket: &impl AsFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Receives at most one packet into each buffer, and returns the length and the path of each. A
-/// buffer stays unused only if no more packets are waiting.
+/// Receives at most one packet into each buffer. Returns the length of each packet, and the
+/// addresses for answering it. A buffer stays unused only if no more packets are waiting.
 pub fn receive<const BYTES: usize>(
     socket: RawFd,
     is_wildcard: bool,
@@ -97,7 +97,8 @@ fn ipv4_source(destination: Ipv4Addr) -> Option<Source> {
     Source::V4(info).for_answers()
 }
 
-/// Sends the first answer. Returns how many were sent.
+/// Sends only the first of `answers`, and leaves the rest to later calls. Returns 1, or 0 if
+/// `answers` is empty.
 pub fn send(socket: RawFd, answers: &[(Vec<u8>, Path)]) -> io::Result<usize> {
     let Some((bytes, path)) = answers.first() else {
         return Ok(0);
