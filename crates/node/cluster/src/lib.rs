@@ -64,14 +64,17 @@ pub trait Cluster: ClusterStatus + Upkeep {
     /// A server has the whole state. A client agent has the answers that it keeps up to date.
     fn memory(&self, caller: &Caller) -> Arc<dyn Memory>;
 
-    /// Returns the groups through which this agent's readers of the change feed share their reads.
+    /// Returns this agent's readers of the change feed (the stream of changes to rows), in groups.
+    /// Readers with the same query and token form a group, and one task fetches the changes for
+    /// them.
     fn feeds(&self) -> Feeds {
         Feeds::default()
     }
 
-    /// Changes data that only the leader holds in memory, or asks for it.
+    /// Sends a `Signal`: a request that changes or reads data which only the leader holds in
+    /// memory, such as the renewal of a session.
     ///
-    /// A client agent sends the signal to a server, which may send it to the leader.
+    /// A client agent sends the request to a server, which may forward it to the leader.
     fn signal(&self, signal: Signal, caller: Caller) -> PendingResult<'_, SignalOutcome>;
 
     /// Resolves a caller's permissions, so that the agent can authorise access to its local data.
@@ -99,9 +102,10 @@ pub trait Cluster: ClusterStatus + Upkeep {
     }
 }
 
-/// What an agent knows about the leader and the servers. None of it needs a token.
+/// What an agent knows about the leader and the servers. No method needs an ACL token.
 pub trait ClusterStatus: Send + Sync + 'static {
-    /// The log position of the newest state that this agent has seen, which includes its writes.
+    /// The Raft log position of the newest state that this agent has seen. It is at least the
+    /// position of the agent's own last write.
     fn position(&self) -> u64 {
         self.status().applied
     }
@@ -111,8 +115,8 @@ pub trait ClusterStatus: Send + Sync + 'static {
     /// A client agent knows it from its last contact with a server: the indexes are that server's.
     fn status(&self) -> Status;
 
-    /// Brings [`ClusterStatus::status`] up to date. A new link to another datacenter needs this,
-    /// because it has not received a status yet.
+    /// Brings [`ClusterStatus::status`] up to date. Call this after connecting to another
+    /// datacenter, because that datacenter's servers have not reported their status yet.
     fn refresh_status(&self) -> PendingResult<'_, ()> {
         Box::pin(async { Ok(()) })
     }
@@ -134,14 +138,16 @@ pub trait ClusterStatus: Send + Sync + 'static {
         Box::pin(async { None })
     }
 
-    /// True if Consul's servers may have newer data than this cluster.
+    /// True if, during a migration from or back to Consul, Consul's servers may be in charge
+    /// instead of this cluster. They may then have accepted writes that this cluster lacks.
     fn is_superseded(&self) -> bool {
         false
     }
 
-    /// Returns the contact with the leader, which is reported with every answer to a read.
+    /// Returns whether a leader is known, and the time since its last message. Every answer to a
+    /// read reports these two values.
     ///
-    /// A client agent returns the contact of the server that answered it last.
+    /// A client agent returns the values of the server that answered it last.
     fn contact(&self) -> Contact {
         let status = self.status();
         Contact {
@@ -211,7 +217,7 @@ pub trait Memory: Send + Sync {
     /// then use [`Cluster::ask`].
     fn answer(&self, query: &Query) -> Option<Body>;
 
-    /// The services that a client agent has copies of.
+    /// Lists the services whose instances a client agent has in its cache.
     fn known_services(&self) -> Vec<KnownService> {
         Vec::new()
     }
@@ -226,8 +232,8 @@ pub trait Memory: Send + Sync {
 impl Memory for (Arc<View>, Permissions) {
     fn answer(&self, query: &Query) -> Option<Body> {
         let (view, permissions) = self;
-        // The default ACL settings suffice: only the catalog is read this way, and no setting
-        // affects it.
+        // The default ACL settings suffice for this check. Callers use this method only for catalog
+        // queries, and no ACL setting affects those.
         may_ask(&AclSettings::default(), permissions, query).ok()?;
         Some(view.body(query, permissions))
     }
@@ -239,7 +245,8 @@ impl Memory for (Arc<View>, Permissions) {
     }
 }
 
-/// A `Memory` without data, so that every query has to go to the cluster.
+/// An implementation of the `Memory` trait that has no data in memory and answers no query, so that
+/// every query has to go to the cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct NoMemory;
 

@@ -36,9 +36,11 @@ pub enum ServerCall {
     Keyring(KeyringRequest),
     /// Replaces the signing root of the built-in CA with a new one.
     RotateRoot,
-    /// Signs a note that lets the agent whose certificate has this hash use keepers, or be one.
+    /// Signs a permit for the agent whose certificate has this hash. The permit lets the agent use
+    /// keepers (client agents that store services for others during an outage), or be one.
     KeeperNote([u8; 32]),
-    /// Saves a backup before the restore with this id. Repeat the call while it returns `Pending`.
+    /// Backs up the current data before a restore replaces it. The value is the id of the restore.
+    /// Repeat the call while it returns `Pending`.
     SaveBackup(u64),
     /// Lists the datacenters. This call needs no token.
     Datacenters,
@@ -51,42 +53,46 @@ pub enum ServerCall {
     Execute(Box<Execute>, Consistency),
     /// Asks for the status of replication from the primary datacenter. This call needs no token.
     Replication,
-    /// Asks for the state of the server's datacenter, and of its copies that overlap this prefix.
+    /// Asks for the status of the server's datacenter, including its replication from other
+    /// datacenters. Replicated KV prefixes are listed only if they overlap the given prefix.
     Report(String),
-    /// Tests the links between all servers and the named datacenter, in both directions.
+    /// Tests, in both directions, whether all servers and the named datacenter can work together.
+    /// The tests cover gossip, the server port, TLS and more.
     WhyDatacenter(String),
-    /// Tests the links from this server to the named datacenter. This call needs no token.
+    /// Tests whether this server can reach and use the named datacenter. This call needs no token.
     TestLinks(String),
     RemoveDatacenter(String),
     /// Runs a prepared query like `Execute`, but returns the instances in a fixed order, together
     /// with the data that they depend on.
     ExecuteForWatch(Box<Execute>, Consistency),
     Mesh(Box<MeshCall>),
-    /// A mesh call that a secondary datacenter has forwarded to the primary. It is not forwarded
-    /// again.
+    /// A request about the service mesh that a secondary datacenter has forwarded to the primary.
+    /// The receiver does not forward it again.
     MeshOfPrimary(Box<MeshCall>),
-    /// Asks for the history of the cluster over the last hour.
+    /// Asks for the cluster's measurements of the last hour, such as write rate and commit time.
     ClusterTrend,
-    /// Asks for the history of the named service over the last hour.
+    /// Asks how many instances the named service had over the last hour, passing and in total.
     ServiceTrend(String),
     Copies(Box<CopyCall>),
-    /// Runs a prepared query like `Execute`, but returns the outcome of `ExecuteForWatch`, which
-    /// also lists the datacenters that did not answer.
+    /// Runs a prepared query like `Execute`, but replies with `CallOutcome::ExecutedForWatch`,
+    /// because that variant also lists the datacenters that did not answer.
     ExecuteForDns(Box<Execute>, Consistency),
     /// Lists the datacenter names that several clusters use. This call needs no token.
     NameConflicts,
     /// Asks what is wrong in the server's datacenter. This call needs no leader.
     Diagnose(Audience),
-    /// Applies the given change of mode, if any, and then reports the mode of the cluster.
+    /// Reports the cluster's mode, which says whether it accepts writes (serving) or refuses them
+    /// (standby or withdrawn). If a change of mode is given, applies it first.
     Mode(Option<ModeChange>),
-    /// Signs a certificate for a Consul agent, whose token is in the request. Only a server may
-    /// make this call.
+    /// Signs a certificate for a Consul agent. The request contains that agent's ACL token. Only a
+    /// server may make this call.
     SignAgent(Box<CertificateRequest>),
-    /// Changes the mode like `Mode`, but lets a cluster start serving even if it received no data.
+    /// Works like the call `Mode`, but skips one check: a new cluster may start to accept writes
+    /// even if no data was migrated from Consul or restored from a snapshot.
     ForceMode(ModeChange),
-    /// Executes a prepared query for the upstream of a proxy, like `ExecuteForWatch`. The call
-    /// needs no leader, and the failover follows the health of the service behind sidecars and
-    /// gateways.
+    /// Like `ExecuteForWatch`, but for a prepared query that is a mesh proxy's upstream. The query
+    /// finds sidecars and gateways, yet whether it fails over also depends on the health of the
+    /// service instances behind them. This call needs no leader.
     ExecuteForProxy(Box<Execute>),
 }
 
@@ -98,11 +104,12 @@ pub enum CallOutcome {
     Done,
     Failed(String),
     Keyring(Vec<PoolReport>),
-    /// A note for keepers, its signature, and the public keys of the servers.
+    /// A permit to use or be a keeper (a client agent that stores services for others during an
+    /// outage), the permit's signature, and the public keys of the servers.
     KeeperNote(Note, Bytes, ServerKeys),
     Pending,
-    /// The name of the server that saved a backup, and the path of the file. A server that stores
-    /// nothing returns `Done` instead.
+    /// The name of the server that saved a backup, and the path of the file. A server that keeps
+    /// its data only in memory saves no backup, and returns `Done` instead.
     Saved(String, String),
     Datacenters(Vec<Datacenter>),
     Executed(Result<Execution, PreparedError>),
@@ -118,8 +125,8 @@ pub enum CallOutcome {
     },
     Copies(CopyOutcome),
     NameConflicts(Vec<NameConflict>),
-    /// The diagnosis, already encoded as the API response, so that it can gain fields without a
-    /// new call.
+    /// The report of the cluster's problems, already encoded as the JSON of the API response.
+    /// Unlike this enum's binary encoding, JSON can gain fields without a new `ServerCall` variant.
     Diagnosis(Bytes),
     Mode(Box<ModeReport>),
 }
@@ -131,20 +138,23 @@ pub enum CallOutcome {
 pub enum CopyCall {
     /// Asks which datacenter this one considers the primary. This call needs no token.
     FederationStatus,
-    /// Lists the rows in which this datacenter's copies differ from their sources.
+    /// Compares the rows that this datacenter replicates with the originals in other datacenters,
+    /// and lists the rows that differ.
     Differences,
     Settle(Settlement),
     /// Makes this datacenter the primary.
     Promote(PromoteOptions),
-    /// Asks the primary to give up the ownership of its rows.
+    /// Asks the primary datacenter to step down, so that the datacenter named in the `Claim` can
+    /// become the primary.
     HandOver(Claim),
-    /// Asks for the fingerprint of the token that this datacenter uses for copying.
+    /// Asks for the fingerprint of this datacenter's ACL replication token, so that a restore in
+    /// another datacenter can keep that token.
     TokenFingerprint,
-    /// Lists the datacenters whose copies of these keys have not received this datacenter's last
-    /// purge.
+    /// Lists the datacenters that replicate the keys under this prefix, and may still store old
+    /// values that this datacenter has erased.
     Unreached(Key),
-    /// Waits briefly until this datacenter's copies of `keys` include `write` from the datacenter
-    /// `source`. This call needs no token.
+    /// Waits briefly until this datacenter has replicated the KV prefix `keys` from the datacenter
+    /// `source`, up to and including `write`. This call needs no token.
     AwaitWrite {
         source: String,
         keys: Key,
@@ -164,8 +174,8 @@ pub struct PromoteOptions {
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum CopyOutcome {
     Done,
-    /// Which datacenter this one considers the primary. `None` until all of its servers record the
-    /// lineage of copied rows.
+    /// Which datacenter this one considers the primary. `None` until all its servers are upgraded
+    /// to a version that tracks which writes of other datacenters it has seen.
     FederationStatus(Option<Box<FederationStatus>>),
     Differences(Differences),
     Promotion(Box<Promotion>),
@@ -187,14 +197,16 @@ pub enum MeshCall {
     SignLeaf(LeafRequest),
     /// Signs an intermediate CA for a secondary datacenter, from its signing request.
     SignIntermediate(Vec<u8>),
-    /// Validates a write against this datacenter's entries, and returns its outcome without
-    /// applying it.
+    /// Validates a write against this datacenter's configuration entries, and returns the result
+    /// without applying the write.
     DryRun(EntryWrite),
-    /// Asks which roots the datacenter trusts and needs. This call needs no token.
+    /// Asks which CA roots the datacenter's proxies trust, and on which roots its service
+    /// certificates may still depend. This call needs no token.
     RootReport,
     /// Asks for the settings of the CA that a promoted datacenter takes over.
     SharedSettings,
-    /// Tells the CA to stop waiting for a datacenter that an operator has removed.
+    /// Tells the primary's CA that an operator has removed this datacenter, so that the CA stops
+    /// keeping old roots for it.
     ForgetDatacenter(String),
 }
 
@@ -251,7 +263,7 @@ pub struct ReplicationStatus {
 }
 
 impl ReplicationStatus {
-    /// True if the last attempt has succeeded.
+    /// True if the last attempt to replicate from the primary datacenter succeeded.
     pub fn is_running(&self) -> bool {
         self.last_success_ms > self.last_error_ms
     }

@@ -21,12 +21,14 @@ pub struct SharedAnswer {
     answer: CountedAnswer,
     encodings: [OnceLock<Bytes>; FORMS],
     for_agents: OnceLock<EncodedForAgents>,
-    /// On a client agent: the answering server's contact with the leader.
+    /// On a client agent: whether the server that sent this answer knew a leader, and how long ago
+    /// it had heard from the leader.
     contact: Option<Contact>,
     /// The encodings that are cached by name. Readers wait neither for each other nor for
     /// `encoder`.
     named: RwLock<Vec<(Box<str>, Bytes)>>,
-    /// Locked while a request encodes.
+    /// Locked while a request encodes this answer, so that concurrent requests do not repeat the
+    /// work.
     encoder: Mutex<()>,
 }
 
@@ -36,14 +38,15 @@ type EncodedForAgents = (Bytes, Option<OwnedSemaphorePermit>);
 /// The maximum size of an answer to an agent.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// The size limit for a datacenter's first copy of all configuration entries, which is a single
-/// answer. That answer adds versions to entries that may already fill their own size limit, or
-/// exceed it after an upgrade.
+/// The size limit for the single answer in which a datacenter first replicates all configuration
+/// entries. It is larger than the limit on stored entries, because the answer adds a version to
+/// each entry, and because entries from before an upgrade may exceed that limit.
 const COPIED_ENTRIES_BYTES_MAX: usize = 128 << 20;
 
 const LONG_ROWS_BYTES: usize = 64 << 10;
 
-/// The most named encodings that one answer keeps. Beyond that, a new one replaces the oldest.
+/// The maximum size of the list in which an answer caches its encoded bytes by name, for protocols
+/// other than HTTP. When the list is full, a new item replaces the oldest.
 const NAMED_ENCODINGS_MAX: usize = 64;
 
 /// How many numbered encodings ("forms") an answer caches. The HTTP API assigns the numbers.
@@ -94,8 +97,8 @@ impl SharedAnswer {
         ))
     }
 
-    /// Returns the answering server's contact with the leader, or `None` if this agent's own
-    /// contact applies.
+    /// Returns whether the server that sent this answer knew a leader, and when it last heard from
+    /// it. If this is `None`, report this agent's own values from `ClusterStatus::contact`.
     pub fn contact(&self) -> Option<Contact> {
         self.contact
     }
@@ -104,7 +107,8 @@ impl SharedAnswer {
         self.answer.answer()
     }
 
-    /// True if the encoding with the number `form` is already cached.
+    /// True if this answer is already cached in the output format `form`. The HTTP API assigns a
+    /// number to each of its formats.
     pub fn is_encoded(&self, form: usize) -> bool {
         self.encodings
             .get(form)
@@ -142,7 +146,7 @@ impl SharedAnswer {
         Ok(cell.get_or_init(|| bytes).clone())
     }
 
-    /// The encoding with this name, if it exists.
+    /// Returns this answer's encoded bytes, if `encode_as` has cached them under `name`.
     pub fn named_encoding(&self, name: &str) -> Option<Bytes> {
         let named = self.named.read().unwrap_or_else(PoisonError::into_inner);
         named
@@ -151,8 +155,8 @@ impl SharedAnswer {
             .map(|(_, bytes)| bytes.clone())
     }
 
-    /// Returns the encoding with this name, and calls `render` if it is not cached yet. Protocols
-    /// other than HTTP identify their encodings by name instead of by number.
+    /// Returns this answer in the output format called `name`, and calls `render` to encode it if
+    /// it is not cached yet. This is for protocols other than HTTP, which uses `encoded`.
     ///
     /// # Errors
     /// If `render` fails.

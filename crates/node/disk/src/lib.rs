@@ -24,11 +24,12 @@ use tribune_storage::{Disk, DiskError, ballast};
 
 pub use self::lock::{DirLock, LockError};
 
-/// A new file is filled in writes of one page. The kernel caches the bytes of one write as a unit,
-/// and the cost of changing a byte later grows with the size of that unit.
+/// A new file is written to its full length in advance, one page of this size at a time. The kernel
+/// caches the bytes of one write as a unit, so larger writes would make every later small change
+/// more expensive.
 const PREFILL_BYTES: usize = 4 << 10;
-/// A long prefill is synced in small steps of this size, because a sync of the log has to wait for
-/// the step in progress.
+/// While a large new file is written to its full length in advance, it is synced after this many
+/// bytes. The number is small because a sync of the Raft log must wait for a sync in progress.
 const PREFILL_SYNC_BYTES: u64 = 256 << 10;
 /// The multiplier of the 128-bit PCG generators, which gives the longest period.
 const GENERATOR_MULTIPLIER: u128 = 0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645;
@@ -52,7 +53,7 @@ struct Shared {
 struct OpenFile {
     file: Arc<File>,
     path: PathBuf,
-    /// The length that the file is known to have. If it is shorter, somebody else has truncated it.
+    /// The minimum length that this file must have. A shorter file was truncated by somebody else.
     len_min: u64,
 }
 
@@ -64,8 +65,8 @@ impl OpenFile {
             .as_ref()
             .is_ok_and(|opened| opened.len < self.len_min)
         {
-            // Treat the file as truncated from now on. Even if somebody restores it from a copy,
-            // that copy would lack the last writes.
+            // Somebody else has truncated the file. Make every later check fail too: the file might
+            // regain its length by being restored from a copy, but would lack the last writes.
             self.len_min = u64::MAX;
             return false;
         }
@@ -111,13 +112,17 @@ impl FileDisk {
         &self.shared.root
     }
 
-    /// Returns the path of the directory, or of an open data file, if somebody else has removed,
-    /// replaced or truncated it. The files must not be written through any other handle.
+    /// Detects whether somebody else has removed, replaced or truncated the directory or an open
+    /// data file, and returns the affected path.
+    ///
+    /// The check relies on the file lengths that this `FileDisk` has recorded, so all writes must
+    /// go through it or its clones.
     pub fn removed(&self) -> Option<PathBuf> {
         if !self.is_directory_in_place() {
             return Some(self.shared.root.clone());
         }
-        // Holding the lock keeps this process from renaming or removing files during the check.
+        // Hold the lock while the files are inspected, so that this process cannot rename or remove
+        // one in the meantime.
         let mut files = self.files();
         for (name, open) in files.iter_mut() {
             // The ballast file only reserves space, and holds no data.
@@ -203,7 +208,8 @@ impl FileDisk {
             DiskError::NotFound { .. } => DiskError::Removed,
             other => other,
         })?;
-        // Insert the file before the prefill, which takes long and must not hold the lock.
+        // Add the file to the map of open files and release the lock before writing the file to its
+        // full length, which takes long.
         let file = Arc::new(file);
         let open = OpenFile {
             file: Arc::clone(&file),
@@ -337,8 +343,9 @@ impl Disk for FileDisk {
 
     fn remove(&mut self, name: &str) -> Result<(), DiskError> {
         check_plain_name(name)?;
-        // The system frees a file when its last handle closes, which takes long for a snapshot.
-        // This extra handle delays that until the lock is released, which every log append needs.
+        // The system frees a file when its last handle closes, which is slow for a large snapshot.
+        // This extra handle delays that until the lock on the open files is released. Otherwise
+        // every append to the Raft log would have to wait.
         let _last_handle = self.file(name);
         let mut files = self.files();
         let removed = fs::remove_file(self.path(name));
@@ -374,8 +381,8 @@ fn incompressible_page() -> [u8; PREFILL_BYTES] {
     page
 }
 
-/// True if a path still leads to an open file, given the status of each. An error other than a
-/// missing path proves nothing, so the file then counts as unchanged.
+/// True if the file at a path (`at_path`) is still the file that this process has open (`opened`).
+/// A missing path gives false. Any other error proves nothing, and gives true.
 fn is_same_file(at_path: io::Result<FileStatus>, opened: io::Result<FileStatus>) -> bool {
     match (at_path, opened) {
         (Ok(at_path), Ok(opened)) => at_path.id == opened.id,

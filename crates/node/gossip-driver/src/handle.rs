@@ -100,7 +100,8 @@ impl PoolHandle {
         self.members.clone()
     }
 
-    /// Lists a server that this agent knew before a restart as failed, until that server answers.
+    /// After a restart, puts a previously known server back on the member list. The server has the
+    /// status "failed" until it answers.
     pub async fn recall(&self, server: &KnownServer) {
         if let Ok(tags) = Tags::new(&server.tags) {
             let input = Input::Recall(server.name.as_str().into(), server.address, tags);
@@ -108,7 +109,8 @@ impl PoolHandle {
         }
     }
 
-    /// Removes a server that `recall` has listed, unless the server has answered since then.
+    /// Undoes `recall`: removes the server that it put back on the member list after a restart.
+    /// Does nothing if the server has answered since then.
     pub async fn forget(&self, name: NodeName) {
         self.send(|answer| Request::Step(Input::Forget(name), answer))
             .await;
@@ -128,7 +130,8 @@ impl PoolHandle {
             .await;
     }
 
-    /// Tells every member that the member `name` is staying, even if it has left the pool before.
+    /// Sends every member a join intent on behalf of the member `name`. Otherwise Consul's agents
+    /// could treat that member as leaving, because it left the pool once before.
     pub async fn report_returned(&self, name: &str) {
         self.send(|answer| Request::Step(Input::Returned(name.into()), answer))
             .await;

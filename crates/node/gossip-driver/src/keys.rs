@@ -53,8 +53,8 @@ impl PoolKeys {
             .await;
 
         let deadline = Instant::now() + KEY_QUERY_TIME_MAX;
-        // Unless encryption is enforced, the request goes only to this agent, so no other answer
-        // will come.
+        // A request may contain a gossip key, so it is sent to other agents only if all gossip is
+        // encrypted. Otherwise only this agent's own answer will come.
         let is_local_only = !self.keyring.borrow().is_strict();
         while !missing.is_empty()
             && let Ok(Some((node, answer))) = timeout_at(deadline, received.recv()).await
@@ -222,7 +222,7 @@ pub(super) async fn serve(
     }
 }
 
-/// Why this agent could not carry out a key request.
+/// Why this agent could not carry out a request to list or change its gossip encryption keys.
 #[derive(Debug, thiserror::Error)]
 enum KeyChangeError {
     #[error(transparent)]

@@ -283,8 +283,9 @@ impl Gossip {
             .await
     }
 
-    /// Makes Consul's agents see this agent fail, and then announces it again with the given tags.
-    /// The tags change a moment after this function returns.
+    /// Makes Consul's agents remove this server from their server lists, which they do only when a
+    /// server fails. So this server pretends to fail, and rejoins with the given tags a moment
+    /// after this function returns.
     ///
     /// # Errors
     /// Fails if this agent has left the pool.

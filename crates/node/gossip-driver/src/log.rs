@@ -51,7 +51,8 @@ impl Log {
             Notice::NameConflict { .. } => &mut self.name_conflict_at,
             Notice::Accused { .. } => &mut self.accused_at,
             Notice::Refused { .. } => &mut self.refused_at,
-            // Other agents cannot cause a pause, so that warning needs no rate limit.
+            // `Paused` reports that this process was stalled. Other agents cannot trigger that
+            // warning, so it needs no rate limit. `NotAllowed` was handled above.
             Notice::Paused(_) | Notice::NotAllowed { .. } => &mut None,
         };
         if last.is_some_and(|at| at.elapsed() < REPEAT_INTERVAL) {

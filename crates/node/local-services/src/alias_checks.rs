@@ -13,10 +13,11 @@ use tribune_sorted::SortedMap;
 use tribune_state::ids::{CheckId, NodeName};
 use tribune_state::{Caller, Index, Source, query};
 
-/// A read ends after this time even if nothing has changed.
+/// The timeout of the blocking query with which an alias check watches another node.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// A node, the indexes of its last read, and the token of the checks.
+/// Identifies a blocking query that watches a node for alias checks: the node's name, the catalog
+/// indexes after which to wait for a change, and the ACL token to use.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct NodeRead {
     name: NodeName,
@@ -28,7 +29,8 @@ struct NodeRead {
 #[derive(Debug, Default)]
 pub struct NodeWatches {
     tasks: TaskSet<(NodeRead, Result<FollowedNode, ClusterError>)>,
-    /// The checks that wait for each read, each with the generation of its registration.
+    /// The alias checks that wait for each blocking query. The number tells the registrations of a
+    /// check apart, so that a result for an earlier registration can be dropped.
     waiting: SortedMap<NodeRead, Vec<(CheckId, u64)>>,
 }
 
@@ -55,7 +57,8 @@ impl NodeWatches {
         self.tasks.is_empty()
     }
 
-    /// Waits for the next read to finish, and returns one input for each check that shares it.
+    /// Waits until the next blocking query for a watched node returns. Returns its result once for
+    /// each alias check that was waiting for it.
     pub async fn next(&mut self) -> Vec<Input> {
         let (target, found) = match self.tasks.join_next().await {
             Some(Ok(ended)) => ended,

@@ -27,7 +27,8 @@ use tribune_storage::DiskError;
 use super::{CatalogAccess, LocalRows, Message, Prober, RemovedService, heartbeat, log};
 use crate::alias_checks::NodeWatches;
 
-/// The agent's core, and what its effects need.
+/// Runs `AgentCore`, the state machine for this agent's services and checks, and performs the I/O
+/// that it asks for.
 pub(super) struct Driver {
     pub core: AgentCore,
     pub cluster: Arc<dyn Cluster>,
@@ -36,7 +37,8 @@ pub(super) struct Driver {
     pub disk: Option<FileDisk>,
     pub published: watch::Sender<LocalRows>,
     pub began: Instant,
-    /// The probes, writes and saves under way. Each one ends with an input.
+    /// The running tasks: health checks, catalog requests and saves to disk. Each task returns its
+    /// result as an `Input` for `core`.
     pub running: TaskSet<Input>,
     pub watches: NodeWatches,
     /// Where to send the answer to each open request, by the number of the request.
@@ -45,7 +47,8 @@ pub(super) struct Driver {
     /// True if the last write was denied for a reason that is normal in a new installation: ACLs
     /// are not bootstrapped yet, or this agent has just started without a token.
     pub awaits_token: Arc<AtomicBool>,
-    /// True while the core has denied items, unless they only await a token.
+    /// True while ACLs deny the registration of this node, or of one of its services or checks.
+    /// Denials that are normal in a new installation (see `awaits_token`) do not set it.
     pub denied: watch::Sender<bool>,
 }
 
@@ -83,8 +86,9 @@ impl Driver {
                 }
                 Some(done) = self.running.join_next(), if !self.running.is_empty() => match done {
                     Ok(input) => {
-                        // Gossip reports a conflict over the node name before it reports a server
-                        // that could answer. Pass such a conflict to the core before the catalog.
+                        // If another agent uses this node's name, gossip reports that before it
+                        // finds a server from which to read the catalog. Keep that order: tell
+                        // `core` about the conflict first, and then give it the catalog's rows.
                         if matches!(input, Input::Catalog(_)) {
                             self.follow_name(&mut name_holder);
                         }
@@ -314,13 +318,14 @@ impl Driver {
         });
     }
 
-    /// True shortly after the start. A missing leader is normal then and is not logged here,
-    /// because the components that know its cause report it.
+    /// True shortly after the agent has started. It is normal to have no leader then, so this task
+    /// does not log it. Other parts of the agent know why there is none, and log that.
     fn is_starting(&self) -> bool {
         self.began.elapsed() < START_TIME
     }
 
-    /// Reads this node's rows. A stale read is sufficient, because it includes this agent's writes.
+    /// Reads this node's services and checks from the catalog. A stale read is sufficient, because
+    /// `Cluster` guarantees that even stale reads see this agent's own writes.
     fn read_catalog(&mut self) {
         let cluster = self.cluster.clone();
         let read = Read {
@@ -332,8 +337,8 @@ impl Driver {
         self.running.spawn(boxed(async move {
             match cluster.read(query, read).await {
                 Ok(answer) => Input::Catalog(Box::new(snapshot(&answer))),
-                // Treat a denied read as an empty catalog, because services may have tokens of
-                // their own that are allowed to write.
+                // The node's token may not read the catalog. Continue as if the catalog were empty,
+                // so that services with their own ACL tokens can still be registered.
                 Err(ClusterError::Denied(_)) => Input::Catalog(Box::default()),
                 Err(ClusterError::NoLeader) if is_starting => Input::CatalogUnavailable,
                 Err(error) => {
@@ -351,7 +356,8 @@ impl Driver {
     /// Saves what is not on disk yet. Writes to the catalog are cancelled, because the next start
     /// compares the registrations with the catalog anyway.
     async fn finish(mut self) {
-        // A save that has begun cannot be aborted: wait for it before the last save.
+        // A task that is already writing the registrations to disk cannot be aborted. Wait for it,
+        // so that it does not overlap with the final write below.
         self.running.abort_all();
         let mut saved = None;
         while let Some(ended) = self.running.join_next().await {

@@ -11,10 +11,11 @@ use tracing::debug;
 use tribune_agent_core::{Downtime, HEARTBEAT_FILE, Heartbeat, REGISTRATIONS_FILE};
 use tribune_os::clock::{since_boot, unix_time};
 
-/// Finds out how long the agent of this data directory was not running.
+/// Finds out how long the agent of this data directory was not running, from the heartbeat file, in
+/// which a running agent regularly records the time.
 ///
-/// Without a heartbeat, the modification time of the registrations stands in for it. Reading the
-/// registrations resets that time, so call this first: it saves the time as a heartbeat.
+/// If that file is missing, this function creates it from the modification time of the file of
+/// registered services. Call it before loading those services, which resets that time.
 pub fn establish_downtime(data_dir: &Path) -> Downtime {
     let now = now();
     let last = match fs::read(data_dir.join(HEARTBEAT_FILE)) {
@@ -28,7 +29,8 @@ pub fn establish_downtime(data_dir: &Path) -> Downtime {
     };
     match last {
         Some(last) => Downtime::between(last, now),
-        // A power failure is the usual cause of a damaged heartbeat.
+        // The heartbeat file, which records when the agent last ran, is unreadable or damaged. The
+        // usual cause is a power failure, so assume that the machine has rebooted.
         None => Downtime::Reboot,
     }
 }

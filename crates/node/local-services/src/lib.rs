@@ -94,7 +94,7 @@ pub struct LocalRows {
     checks: BTreeMap<String, Arc<CheckRow>>,
     /// A token for each service that a task waits on. The next change of that service cancels it.
     signals: Mutex<HashMap<ServiceId, CancellationToken>>,
-    /// The latest removals, oldest first.
+    /// The services that were recently deregistered because a check stayed critical, oldest first.
     removed: VecDeque<RemovedService>,
 }
 
@@ -294,7 +294,8 @@ impl LocalRows {
         Some(signals.entry(row.id.clone()).or_default().clone())
     }
 
-    /// The latest removals, oldest first.
+    /// Returns the services that were recently deregistered because a check stayed critical, oldest
+    /// first.
     pub fn removals(&self) -> &VecDeque<RemovedService> {
         &self.removed
     }

@@ -12,11 +12,11 @@ use super::LocalRows;
 /// The kind of the checks of maintenance mode.
 const KIND_MAINTENANCE: &str = "maintenance";
 
-/// The maximum number of log lines with the same message in one step. A start or a reload may
-/// register thousands of services, and then a single line gives their count instead.
+/// The maximum number of log lines with the same message for one batch of changes. A start or a
+/// reload may register thousands of services, and then a single line gives their count instead.
 const LINES_MAX: usize = 20;
 
-/// Explains at the start why checks that passed before are now critical.
+/// When the agent starts, logs why checks that passed before it stopped are critical again.
 pub(super) fn downtime(downtime: Downtime) {
     let reason = match downtime {
         Downtime::Brief => return,
@@ -29,12 +29,13 @@ pub(super) fn downtime(downtime: Downtime) {
     );
 }
 
-/// Logs the changes of a step. `published` is the state before it.
+/// Logs a batch of changes to this agent's services and checks. `published` holds the services and
+/// checks as they were before these changes.
 pub(super) fn changes(published: &LocalRows, changes: &[Change]) {
     if !tracing::enabled!(tracing::Level::INFO) {
         return;
     }
-    // A step may change a service or check more than once, so keep only the last change of each.
+    // `changes` may contain a service or check more than once, so keep only its last change.
     let last: SortedMap<_, _> = changes
         .iter()
         .map(|change| (sort_key(change), change))
@@ -85,7 +86,8 @@ struct Line<'a> {
     changed: Option<String>,
 }
 
-/// The line for a change, unless only the status or the output of a check has changed.
+/// Builds the log line for a change to a service or check. Returns `None` if there is nothing to
+/// log, for example because only the status or the output of a check has changed.
 fn line<'a>(published: &'a LocalRows, change: &'a Change) -> Option<Line<'a>> {
     let mut line = Line::default();
     match change {

@@ -163,9 +163,9 @@ impl CaSettings {
             let mut given = given_values(config);
             let (json, is_from_files) = match given.rfind(|(key, _)| is_same_field(name, key)) {
                 Some((_, value)) => (value.to_string(), false),
-                // The root's lifetime is shared even if it comes from the configuration files,
-                // because all datacenters use the same roots. The other settings in the files apply
-                // to one datacenter.
+                // Settings from the configuration files normally apply to one datacenter only. The
+                // root's lifetime is the exception: it is passed on to the other datacenters,
+                // because they all use the same roots.
                 None if matches!(setting, Setting::RootTtl) => {
                     (Value::from(normalized.as_str()).to_string(), true)
                 }

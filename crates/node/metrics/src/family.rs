@@ -10,13 +10,16 @@ use arc_swap::ArcSwap;
 
 use super::series::{Counter, Epoch, Id, Reading, Series};
 
-/// The most values of a label with their own counter: enough for the services of a large catalog.
+/// The maximum number of distinct label values that get their own counter. Further values are
+/// counted together as `other`. This is enough for the service names of a large catalog.
 const VALUES_MAX: usize = 1024;
-/// The longest value with its own counter: DNS finds no service with a longer name.
+/// The maximum length of a label value that gets its own counter. The values are typically service
+/// names from DNS queries, and a DNS name cannot be longer than this.
 const VALUE_BYTES_MAX: usize = 255;
-/// The counter of a value is removed after this many intervals without an event: an hour.
+/// A counter is removed if it was not incremented for this many ten-second intervals (one hour).
 const IDLE_INTERVALS_MAX: usize = 360;
-/// The value that replaces all values beyond the limits.
+/// The label value that replaces any value which is too long, or which first appears when
+/// `VALUES_MAX` counters already exist.
 const OTHER: &str = "other";
 
 /// Counters of one name that differ in one label.
@@ -43,7 +46,8 @@ impl CounterFamily {
 }
 
 impl Family {
-    /// Returns the counter for a value that has none yet, or the `other` counter beyond the limits.
+    /// Creates the counter for a new label value. If there are too many counters, or the value is
+    /// too long, returns the shared counter labelled `other` instead.
     fn new_value(&self, value: &str) -> Counter {
         let counters = self.counters.load();
         if counters.len() < VALUES_MAX && value.len() <= VALUE_BYTES_MAX {
@@ -70,7 +74,8 @@ impl Family {
         self.counters.load().get(value).cloned().unwrap_or(fresh)
     }
 
-    /// Prepares all counters for the interval `next`, and removes those that have long been idle.
+    /// Clears the storage in which each counter will count the reporting interval with the number
+    /// `next`. Also removes the counters that have long been idle.
     pub fn fold(&self, next: usize) {
         let counters = self.counters.load_full();
         let mut idle: Vec<&Arc<str>> = Vec::new();

@@ -67,7 +67,7 @@ impl Registry {
     }
 
     fn metrics(&self) -> MutexGuard<'_, Metrics> {
-        // The vectors are consistent even after a panic.
+        // Ignore lock poisoning, because a panic cannot leave the lists in `Metrics` inconsistent.
         self.shared
             .metrics
             .lock()
@@ -99,7 +99,8 @@ impl Registry {
         gauge
     }
 
-    /// Creates a sample, which appears in snapshots only after its first measurement.
+    /// Creates a `Sample`: a metric that records a distribution of values, such as latencies. It is
+    /// reported only once it has recorded a value.
     pub fn sample(&self, name: &'static str, labels: Labels) -> Sample {
         let series = self.series(name, labels);
         self.metrics().samples.push(series.clone());
@@ -145,7 +146,8 @@ impl Registry {
         self.shared.ended.subscribe()
     }
 
-    /// Returns the aggregate of the named sample for the last complete interval.
+    /// Summarises the values that the `Sample` metric called `name` recorded in the last complete
+    /// reporting interval.
     pub fn last_interval(&self, name: &str) -> Aggregate {
         let metrics = self.metrics();
         let shown = self.shared.epoch.now().saturating_sub(1);
@@ -155,7 +157,8 @@ impl Registry {
             .unwrap_or_default()
     }
 
-    /// Reads all metrics for the last complete interval, or for the first one while it is running.
+    /// Reads all metrics for the last complete reporting interval. If no interval has ended yet,
+    /// reads the current one.
     pub fn snapshot(&self) -> Snapshot {
         let metrics = self.metrics();
         let shown = self.shared.epoch.now().saturating_sub(1);

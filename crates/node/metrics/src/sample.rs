@@ -34,7 +34,8 @@ impl Sample {
     }
 }
 
-/// Estimates the `QUANTILES` over both slots, or returns `None` if they hold no measurement.
+/// Estimates the `QUANTILES` of the measurements in the current and the previous reporting
+/// interval, which `slots` holds. Returns `None` if there are no measurements.
 pub(super) fn quantiles(slots: &[Slot; 2]) -> Option<[f64; 3]> {
     let mut sums = [0_u64; BUCKETS];
     for buckets in slots.iter().filter_map(|slot| slot.buckets.get()) {
@@ -72,7 +73,8 @@ fn bucket_at_rank(counts: &[u64; BUCKETS], rank: f64) -> usize {
     BUCKETS - 1
 }
 
-/// Returns the value and the count of each non-empty bucket in a slot. A counter has no buckets.
+/// Returns the histogram of one reporting interval: the midpoint and the count of each non-empty
+/// bucket. The result is empty for a counter, which has no histogram.
 pub(super) fn numbers(slot: &Slot) -> Vec<(f64, u64)> {
     let Aggregate { min, max, .. } = slot.aggregate();
     let buckets = slot.buckets.get().into_iter().flatten().enumerate();
@@ -106,8 +108,8 @@ pub(super) fn middle_of(bucket: usize) -> f64 {
 
 /// How many of the 52 mantissa bits of a float are dropped, so that three remain to pick a bucket.
 const DIGITS_DROPPED: u32 = 49;
-/// The key of the first bucket, which also holds all values below 2^-20 milliseconds, or about a
-/// nanosecond.
+/// The exponent and top three mantissa bits of 2^-20, the float at which the first histogram bucket
+/// starts. That bucket also holds all smaller values (in milliseconds: below about a nanosecond).
 const FIRST_KEY: u64 = (1023 - 20) << 3;
 /// The buckets cover 50 powers of two, up to 2^30 milliseconds, which is twelve days.
 const BUCKETS: usize = 50 * 8;

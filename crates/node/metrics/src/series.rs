@@ -19,7 +19,8 @@ pub(super) struct Id {
     pub labels: Labels,
 }
 
-/// The number of the current interval. Its lowest bit selects the slot that is being written.
+/// The number of the current reporting interval. Each metric has two `Slot`s for its values, and
+/// writes to one in even intervals and to the other in odd intervals.
 #[derive(Debug, Default)]
 pub(super) struct Epoch(pub AtomicUsize);
 
@@ -75,14 +76,16 @@ pub struct Reading {
     /// How many values were recorded since the series was created.
     pub total_count: u64,
     pub total_sum: f64,
-    /// The quantiles of a sample. `None` for a counter, or if no value was recorded recently.
+    /// The estimated quantiles of the recent values, for a metric that records a distribution.
+    /// `None` for a counter, or if no value was recorded recently.
     pub quantiles: Option<[f64; 3]>,
-    /// The values of a sample in the last interval, rounded to their buckets and in ascending
-    /// order, each with how often it was recorded.
+    /// The histogram of the last reporting interval: the midpoint and the count of each non-empty
+    /// bucket, in ascending order. Empty for a counter.
     pub numbers: Vec<(f64, u64)>,
 }
 
-/// The recorded values of a counter or a sample. Values are never negative.
+/// The recorded values of one counter, or of one `Sample` (a distribution, such as of latencies).
+/// Values are never negative.
 #[derive(Debug, Default)]
 pub(super) struct Series {
     pub id: Id,
@@ -100,10 +103,11 @@ pub(super) struct Slot {
     count: AtomicU64,
     sum: AtomicU64,
     squares: AtomicU64,
-    /// The minimum, stored as `u64::MAX - bits`, so that an empty slot can start at 0.
+    /// The smallest value, stored as `u64::MAX - value.to_bits()`. Smaller values are thus stored
+    /// as larger numbers, and the field can start at 0 like the others.
     min: AtomicU64,
     max: AtomicU64,
-    /// For a sample: the count of each bucket.
+    /// The histogram of the values, as one count per bucket. Counters leave this unset.
     pub buckets: OnceLock<Box<[AtomicU32]>>,
 }
 
@@ -121,7 +125,8 @@ impl Series {
         if epoch.is_multiple_of(2) { even } else { odd }
     }
 
-    /// Records a value, and returns the slot to which it was added.
+    /// Records a value, and returns the accumulator of the current reporting interval, to which the
+    /// value was added.
     pub fn add(&self, number: f64) -> &Slot {
         let slot = self.slot(self.epoch.now());
         slot.count.fetch_add(1, Ordering::Relaxed);
@@ -133,8 +138,10 @@ impl Series {
         slot
     }
 
-    /// Adds the slot of the interval `next` to the totals, and clears it for reuse. Returns for how
-    /// many intervals in a row no value was recorded.
+    /// Prepares for the reporting interval `next`, which reuses the `Slot` of an earlier interval.
+    /// Adds that slot's count and sum to the all-time totals, and clears it.
+    ///
+    /// Returns for how many intervals in a row no value was recorded.
     pub fn fold(&self, next: usize) -> usize {
         let slot = self.slot(next);
         let count = slot.count.swap(0, Ordering::Relaxed);
@@ -201,7 +208,7 @@ fn add(sum: &AtomicU64, number: f64) {
 }
 
 fn raise(cell: &AtomicU64, bits: u64) {
-    // Most numbers do not change the maximum, and a load is cheaper than a write.
+    // Skip the expensive atomic write unless `bits` is a new maximum, which is rare.
     if cell.load(Ordering::Relaxed) < bits {
         cell.fetch_max(bits, Ordering::Relaxed);
     }

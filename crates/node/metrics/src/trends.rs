@@ -14,8 +14,8 @@ use tribune_api::operator::trends::{ClusterPoint, ServicePoint};
 const SPAN_S: u64 = 3600;
 /// The most points in the cluster's history: one for each ten-second interval of an hour.
 const TREND_POINTS_MAX: usize = 360;
-/// The size of the ring of service changes. It takes 768 KiB, and holds an hour for 90 services
-/// that change in every interval.
+/// How many changes to the instance counts of services are remembered, for all services together.
+/// They take 768 KiB, and cover an hour if 90 services change every ten seconds.
 const TREND_CHANGES_MAX: usize = 32_768;
 
 #[derive(Debug, Default)]
@@ -105,8 +105,8 @@ impl Trends {
         }
     }
 
-    /// Returns the history of a service. The name is case-sensitive, like the permission to read
-    /// it.
+    /// Returns how many instances a service had over the last hour. `name` is case-sensitive,
+    /// because the ACL check on service names is too.
     pub fn service(&self, name: &str, now_s: u64) -> Vec<ServicePoint> {
         let service = self.hasher.hash_one(name);
         let history = lock(&self.services);

@@ -192,8 +192,9 @@ impl Authority {
         }
 
         // rcgen cannot write every issuer name or sign with every key. So it only makes a draft
-        // with a stand-in issuer, and `reissue` gives that the real issuer and signature. If the CA
-        // has no key identifier, the empty one is not written.
+        // with a stand-in issuer, and `reissue` then puts in the real issuer and signature. If the
+        // CA has no key identifier, the empty default below is unused, because its extension is
+        // off.
         let mut stand_in = CertificateParams::default();
         stand_in.key_identifier_method = KeyIdMethod::PreSpecified(key_id.unwrap_or_default());
         let draft = params.signed_by(key, &Issuer::new(stand_in, KeyPair::generate()?))?;

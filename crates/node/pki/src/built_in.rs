@@ -40,10 +40,10 @@ pub struct Lifetimes {
 pub struct CertificateRequest {
     pub node: String,
     pub datacenter: String,
-    /// The token that must have `node:write`.
+    /// The agent's ACL token, which must have `node:write`.
     pub caller: Caller,
-    /// For a node that is joining: a token that may add nodes, and the id of the node. If `caller`
-    /// is not an existing token yet, it becomes the node's token.
+    /// For a node that is joining: an ACL token that may add nodes, and the id of the node. If no
+    /// token with the secret in `caller` exists yet, the server creates one for the node.
     pub new_node: Option<(Caller, String)>,
     /// A PKCS #10 signing request, which proves that the agent has the private key.
     pub signing_request: Vec<u8>,
@@ -114,11 +114,12 @@ pub fn cluster_of(root: &str) -> Option<Uuid> {
     cluster_id.parse().ok()
 }
 
-/// Returns the id in the trust domain, `<id>.consul`, of the certificates under a root and under
-/// its successors. Returns `None` if the root has no SPIFFE URI.
+/// Returns the `<id>` of the trust domain `<id>.consul` for certificates that are signed by `root`,
+/// or by the roots that later replace it. Returns `None` if the root has no SPIFFE URI.
 ///
 /// The id is the root's cluster id. If an imported root has an id that is not a UUID, the nil UUID
-/// takes its place. That cannot change, because all versions must compute the same trust domain.
+/// takes its place. Do not change this rule: all versions of Tribune must compute the same trust
+/// domain.
 pub fn trust_domain_id(root: &str) -> Option<Uuid> {
     let has_spiffe_uri = CertificateInfo::parse_pem(root.as_bytes())
         .iter()
@@ -226,8 +227,8 @@ pub fn is_of_node(certificate: &CertificateInfo, node: &str) -> bool {
         .any(|uri| uri.ends_with(&format!("{NODE_MARK}{}", uri_part(node))))
 }
 
-/// True if a client agent may have this DNS name. Wildcards are not allowed, and neither is a name
-/// that could be that of a server in any datacenter.
+/// True if a client agent's certificate may contain this DNS name. Wildcards are refused. So is any
+/// name with the label `server`, with which the agent could pose as a server.
 pub fn may_be_of_client(name: &str) -> bool {
     DnsName::try_from(name).is_ok()
         && !name

@@ -11,7 +11,8 @@ use yasna::models::ObjectIdentifier;
 const EC_KEY: &[u64] = &[1, 2, 840, 10045, 2, 1];
 const P256: &[u64] = &[1, 2, 840, 10045, 3, 1, 7];
 
-/// Converts a PEM key in either format to PKCS #8 bytes. Returns `None` unless it is a P-256 key.
+/// Converts a PEM key in PKCS #8 or SEC 1 format to PKCS #8 bytes. Returns `None` unless it is a
+/// P-256 key.
 pub fn pkcs8(pem: &str) -> Option<Vec<u8>> {
     let der = match PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok()? {
         PrivateKeyDer::Sec1(key) => yasna::construct_der(|out| {

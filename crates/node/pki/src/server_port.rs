@@ -69,8 +69,11 @@ pub enum PeerRole {
 }
 
 impl PortTls {
+    /// Builds the TLS configuration of the server port.
+    ///
     /// # Errors
-    /// If the versions and suites do not fit together, or the name of servers is not a DNS name.
+    /// If no cipher suite supports the configured TLS versions, or if `server_name` is not a valid
+    /// DNS name.
     pub fn new(settings: PortTlsSettings) -> Result<PortTls, Error> {
         let PortTlsSettings {
             provider,
@@ -182,8 +185,8 @@ impl PortTls {
             (Err(TlsFault::OtherCa), _) if *has_auto_encrypt => {
                 verify_with_built_in(chain, built_in, now)
             }
-            // The invalid date may belong to a cross-signed certificate in the chain, which this
-            // server does not need.
+            // The expired certificate may be just a cross-signed one in the peer's chain. So try
+            // again with only the peer's own certificate and the roots of the built-in CA.
             (Err(TlsFault::Expired), Purpose::Requests) if *has_auto_encrypt => {
                 verify_with_built_in(chain, built_in, now).or(Err(TlsFault::Expired))
             }
@@ -238,7 +241,8 @@ fn verify_with_built_in(
     let pems = built_in.iter().map(|root| root.root_cert.as_bytes());
     roots.add_parsable_certificates(pems.flat_map(CertificateDer::from_pem_slice));
 
-    // Ignore intermediate CAs: those of other datacenters may only sign for services.
+    // Verify the leaf directly against the roots, without intermediate CAs. Other datacenters hold
+    // intermediates that may sign certificates for services, but not for agents.
     let leaf_only = chain.get(..1).unwrap_or_default();
     let leaf = verify_chain(leaf_only, &roots, now)?;
     match CertificateInfo::parse(leaf) {

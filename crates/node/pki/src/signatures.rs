@@ -23,14 +23,16 @@ impl Statement for Seal {
     const KIND: &[u8] = b"tribune seal 1\0";
 }
 
-/// States that the agent with a given certificate may be a keeper, and may ask keepers for
-/// services.
+/// A permit, signed by a server, for the agent with a given certificate. It lets the agent be a
+/// keeper (a client agent that stores service instances for others during an outage), and fetch
+/// instances from keepers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Note {
     /// The SHA-256 hash of the agent's self-signed certificate.
     pub certificate: [u8; 32],
     pub until_ms: u64,
-    /// True if access control is on, and the agent's token may read all services and nodes.
+    /// True if the server checked that the holder's ACL token may read all services and nodes
+    /// before it issued this permit. False if ACLs were disabled.
     pub is_checked: bool,
 }
 

@@ -19,8 +19,11 @@ pub struct RequestedNames {
 }
 
 impl RequestedNames {
+    /// Parses a certificate signing request in PEM form.
+    ///
     /// # Errors
-    /// If the text is not a valid request, or asks for a name of another type.
+    /// If the text is not a valid request, or has a subject alternative name that is not a URI, a
+    /// DNS name or an IP address.
     pub fn parse_pem(pem: &str) -> Result<RequestedNames, SignError> {
         let der = CertificateSigningRequestDer::from_pem_slice(pem.as_bytes()).map_err(|_| {
             SignError::InvalidRequest(rcgen::Error::CouldNotParseCertificationRequest)

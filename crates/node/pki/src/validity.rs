@@ -20,7 +20,8 @@ impl Validity {
         }
     }
 
-    /// If `signer` issued the certificate, delays the start of the period until it is valid too.
+    /// If `signer` issued this certificate, makes the certificate's validity start no earlier than
+    /// the validity of `signer`.
     #[must_use]
     pub fn below(mut self, signer: &CertificateInfo) -> Validity {
         if signer.subject == self.issuer {
@@ -47,8 +48,9 @@ impl WrongDate {
     const EARLY: WrongDate = WrongDate("is not valid yet");
 }
 
-/// Holds a certificate that is not valid yet, while the agent keeps asking for a valid one. Without
-/// it, an agent whose clock is a few minutes behind would refuse every certificate.
+/// Stores a new certificate that is not valid yet by this machine's clock, until it becomes valid.
+/// If the clock is a few minutes behind, every freshly signed certificate seems to start in the
+/// future, so the agent could otherwise never use one.
 pub struct EarlyCertificate<T>(Option<(Validity, T)>);
 
 impl<T> Default for EarlyCertificate<T> {
@@ -58,11 +60,11 @@ impl<T> Default for EarlyCertificate<T> {
 }
 
 impl<T: Clone> EarlyCertificate<T> {
-    /// Returns the certificate to switch to: the new one if it is valid, or else the held one if
-    /// its time has come.
+    /// Returns the certificate to switch to. This is `new` if it is valid now. Otherwise it is the
+    /// certificate that an earlier call set aside as not yet valid, if that has become valid.
     ///
-    /// An agent that has no usable certificate takes the new one whatever its date. It has nothing
-    /// to lose, and peers accept that certificate if the wrong clock is this machine's.
+    /// If neither is valid and the agent has no usable certificate, returns `new` anyway. This
+    /// machine's clock may be the wrong one, and then peers accept `new`.
     ///
     /// # Errors
     /// If neither is valid, and the agent should keep the certificate that it uses.
@@ -79,15 +81,16 @@ impl<T: Clone> EarlyCertificate<T> {
         }
     }
 
-    /// Returns the new or the held certificate, whichever is valid now. If neither is, fails and
-    /// holds the one that becomes valid first.
+    /// Returns `new` if it is valid now, or else the certificate that an earlier call set aside, if
+    /// that is valid now. If neither is, fails and sets aside the one that becomes valid first.
     fn choose_valid(&mut self, new: T, validity: Validity, now_s: i64) -> Result<T, WrongDate> {
         if validity.contains(now_s) {
             self.0 = None;
             return Ok(new);
         }
 
-        // Drop a held certificate that has expired, or is from another CA than the new one.
+        // Drop the certificate that was set aside for later use if it has expired, or if it is from
+        // another CA than `new`.
         self.0
             .take_if(|(held, _)| held.not_after_s <= now_s || held.issuer != validity.issuer);
         let now_valid = self.0.take_if(|(held, _)| held.contains(now_s));

@@ -158,9 +158,10 @@ impl ClientCertVerifier for ClientVerifier {
     verify_signatures!();
 }
 
-/// Lets the handshake succeed with any certificate, or with none, so that it can be verified later.
-/// On the server port, `PortTls::admit` does that once the purpose of the connection is known.
-/// Between keepers and agents, the peer's signed note vouches for the certificate.
+/// Lets the TLS handshake succeed with any client certificate, or with none, so that the
+/// certificate can be verified afterwards. On the server port, `PortTls::admit` verifies it once it
+/// is known what the connection is for. Between client agents, the peer instead presents a permit
+/// for its certificate that a server has signed.
 #[derive(Debug)]
 pub struct LaterVerifier {
     pub algorithms: WebPkiSupportedAlgorithms,

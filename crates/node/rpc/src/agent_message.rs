@@ -31,8 +31,8 @@ pub struct Greeting {
     pub datacenter: String,
 }
 
-/// Follows the `Greeting` on a connection between two datacenters. The greeting then contains the
-/// name of the datacenter that should answer.
+/// An extra message that is sent after the `Greeting` if a connection crosses datacenters. In that
+/// case, `Greeting::datacenter` names the destination datacenter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Hop {
     /// A client agent asks its server to relay the connection to the server at this address.
@@ -70,34 +70,37 @@ pub enum AgentWork {
     Status,
     Read(AgentRead),
     Write(Command, Write),
-    /// Change the data that only the leader holds in memory, or return it.
+    /// Change or read data that the leader holds in memory outside the Raft log, for example to
+    /// renew a session.
     Signal(Signal),
     /// Return why there is no leader.
     WhyNoLeader,
     /// Read on behalf of the agent itself, exempt from the configured rate limits. A server of an
     /// earlier version does not know this variant.
     OwnRead(AgentRead),
-    /// Run one step of the backup that has this id.
+    /// Begin the backup that has this id, or return its next chunk.
     Export(u64, ExportStep),
     /// Tells the server that this agent can decode access control errors. No answer is needed.
     KnowsTokens,
-    /// Send a signal with the token of a caller.
+    /// Like `Signal` (a request to the leader, such as a session renewal), but with an ACL token.
     SignalOf(Caller, Signal),
     /// Run one step of a backup with the token of a caller.
     ExportOf(Caller, u64, ExportStep),
     Login(Box<Login>),
     Call(Caller, ServerCall),
-    /// Answer this read of the change feed, and then keep sending each new batch.
+    /// Subscribe to changes: answer the query, and then keep sending the rows that change.
     Follow {
-        /// The feed query, encoded like the query of an [`AgentRead`].
+        /// The query that selects the rows to watch, encoded like the query of an [`AgentRead`].
         query: Bytes,
-        /// True if the agent is a keeper, which needs the server to sign the service's instances.
+        /// True if the server should also send a signed list of the watched service's instances. An
+        /// agent needs that signature to pass the list on to other agents during an outage.
         wants_seals: bool,
     },
     /// The write of another agent, which a secondary datacenter passes on to the primary.
     WriteOf(Origin, Command, Write),
-    /// A write that a secondary datacenter forwards to the primary, for another agent or for its
-    /// own client. A datacenter that is not the primary refuses it, and reports which one is.
+    /// A write that a server in a secondary datacenter forwards to the primary datacenter. `Origin`
+    /// is set if the server received the write from another agent. If the receiving datacenter is
+    /// not the primary, it refuses the write and reports which datacenter is.
     WriteIfOwner(Option<Origin>, Command, Write),
 }
 
@@ -105,11 +108,11 @@ pub enum AgentWork {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum ExportStep {
     Begin(Consistency),
-    /// Return the part at this offset.
+    /// Return the chunk of the backup that starts at this offset.
     Part(u64),
 }
 
-/// A read of an agent.
+/// A query that an agent sends to a server, with its options.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct AgentRead {
     /// The query, as [`tribune_state::codec::encode_query`] writes it.
@@ -139,7 +142,7 @@ pub struct AnswerHead {
 /// The kind of content that follows an `AnswerHead`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum Content {
-    /// A part of a long answer, which further parts follow.
+    /// One part of a long answer. More parts follow.
     Part,
     /// The answer to a read, or its last part, from [`tribune_state::codec::encode_answer`].
     Rows,
@@ -167,7 +170,8 @@ pub enum Reply {
     ExportPart(Option<Bytes>),
     Login(LoginOutcome),
     Called(CallOutcome),
-    /// A server's statement of a service's instances, with its signature. Sent in a feed stream.
+    /// A server's signed list of all instances of a service, and the signature. It is sent to an
+    /// agent that has subscribed to the service with `wants_seals`.
     Seal(Seal, Bytes),
 }
 

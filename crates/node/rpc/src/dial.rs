@@ -10,7 +10,7 @@ use tribune_base::entropy::random_bytes;
 use super::agent_message::{self, AgentRequest, AgentWork, AnswerHead, Greeting, Hop, Welcome};
 use super::{OpenConnection, PortAccess, Stream, frame};
 
-/// The time in which a server must accept a connection and introduce itself.
+/// The time limit for connecting to a server and completing the handshake.
 pub const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 /// The delay after the first failed attempt. It doubles with each further failure.
 pub(crate) const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
@@ -19,7 +19,8 @@ pub const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 /// A warning is logged for a server that has not answered for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// Connects to an address and begins a connection for this purpose.
+/// Connects to a server and performs the handshake, within a time limit. The byte `purpose` tells
+/// the server what the connection is for.
 pub async fn connect(
     access: &PortAccess,
     address: &str,
@@ -44,7 +45,8 @@ pub async fn greet(
     Ok(welcome.refusal)
 }
 
-/// Sends one request on a new connection. Returns the head and the content of a short answer.
+/// Sends one request on a new connection, and returns the header and the body of the answer. The
+/// answer must fit into a single frame.
 pub async fn ask_once(
     stream: &mut Stream,
     work: &AgentWork,

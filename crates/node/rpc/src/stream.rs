@@ -123,7 +123,8 @@ pub fn set_options(stream: &TcpStream) -> io::Result<()> {
     KEEPALIVE.enable(stream)
 }
 
-/// A silent connection ends 19 seconds after its other end is gone.
+/// TCP keepalive settings that close an idle connection 19 seconds after the peer was last heard
+/// from, if the peer does not answer the probes.
 const KEEPALIVE: Keepalive = Keepalive {
     idle: Duration::from_secs(10),
     interval: Duration::from_secs(3),

@@ -49,8 +49,8 @@ pub(super) async fn permissions(
     Ok(server.shared.acl().with_own_default(&caller, rules.clone()))
 }
 
-/// Waits for the cluster to reach a format level, and returns false if it does not in time. The
-/// level rises shortly after the last server is upgraded.
+/// Waits until the cluster may write the data format `level`, and returns false on a timeout. A new
+/// format is enabled shortly after the last server is upgraded to a version that can read it.
 pub(super) async fn await_level(server: &Server, level: level::Level) -> bool {
     let until = Instant::now() + LEVEL_WAIT_MAX;
     while server.view().system().level < level {
@@ -64,8 +64,8 @@ pub(super) async fn await_level(server: &Server, level: level::Level) -> bool {
 
 const LEVEL_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Checks that the caller may send a signal. Returns false if the signal renews a session that does
-/// not exist.
+/// Checks that the caller's token allows `signal`, a request for data in the leader's memory.
+/// Returns false if the request is to renew a session that does not exist.
 pub(super) async fn check_signal(
     server: &Server,
     signal: &Signal,
@@ -99,7 +99,8 @@ pub(super) async fn check_signal(
     Ok(true)
 }
 
-/// Removes the nodes and services that the caller may not read from the outcome of a signal.
+/// Removes the nodes and services that the caller may not read from `outcome`. This is the leader's
+/// answer to a request for its in-memory data, such as the traffic between services.
 pub(super) async fn filter_reports(
     server: &Server,
     caller: Caller,
@@ -107,8 +108,9 @@ pub(super) async fn filter_reports(
 ) -> Result<(), ClusterError> {
     let permissions = permissions(server, caller, Consistency::Stale).await?;
     let filter = RowFilter::new(&permissions);
-    // Anyone may see the wildcard. It reveals only that there are more pairs of services than the
-    // leader counts individually.
+    // The leader counts calls for each pair of source and destination service, and counts pairs
+    // beyond its limit under the name `WILDCARD`. Anyone may see that name, because it reveals only
+    // that the limit was reached.
     let is_visible = |name: &str| name == WILDCARD || filter.shows(Resource::Service, name);
     match outcome {
         SignalOutcome::Reports(reports, _) => {

@@ -14,10 +14,11 @@ use tribune_state::acl::{Caller, Resource};
 
 use super::Server;
 
-/// The maximum number of concurrent backups on one server. Each backup keeps the rows in memory
-/// that have been replaced since it started.
+/// The maximum number of concurrent backups on one server. Each backup holds on to the state from
+/// when it started, so rows that were replaced since then cannot be freed.
 pub(crate) const EXPORTS_MAX: usize = 8;
-/// How often a lagging server checks whether it has caught up with the leader's answer.
+/// Before a backup, a lagging server waits until it has applied the log entries that the backup
+/// must include. This is how often it checks.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Starts a backup of this server's state, once that state is as recent as `read` requires.
@@ -42,9 +43,9 @@ pub(super) async fn begin(server: &Server, read: Read) -> Result<Export, Cluster
     }
 
     let view = server.view();
-    // Without access control anybody may save a backup, so the backup includes the CA's secrets
-    // only if a mesh needs them. If the state contains tokens, it comes from a cluster that had
-    // access control, and its secrets stay hidden.
+    // With ACLs disabled anybody may save a backup, so it normally omits the CA's secrets. They are
+    // included if a service mesh is in use, which needs them after a restore. But if the state
+    // contains ACL data, the secrets were once protected by ACLs, and are still omitted.
     let has_mesh =
         view.mesh_endpoint_count() + view.entries().count() > 0 || view.mesh_ca().config.is_some();
     let needs_ca = has_mesh && view.acl().all().next().is_none();

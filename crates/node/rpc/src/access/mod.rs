@@ -45,28 +45,34 @@ const TLS: u8 = 3;
 const TLS_HANDSHAKE: u8 = 22;
 /// The first byte of a connection in Tribune's protocol. Consul's protocols use 0 to 9, and TLS 22.
 pub const PROTOCOL: u8 = 0xA7;
-/// The purpose byte of a client agent's connection. Between servers, this byte is the channel.
+/// The byte with which a peer announces that a connection is for a client agent's requests.
+/// Connections between servers use other values, such as 1 for Raft messages.
 pub const CLIENT_AGENTS: u8 = 4;
-/// The purpose byte of a connection on which a client agent asks for its certificate.
+/// The byte with which a client agent announces that it connects to ask for its certificate.
 pub const CERTIFICATES: u8 = 6;
-/// The purpose byte that replaces `CLIENT_AGENTS` when the proofs use a key of the WAN pool.
+/// Sent instead of `CLIENT_AGENTS` if both ends are to authenticate with the gossip key of the WAN
+/// pool, and not with that of the local pool.
 const WITH_WAN_KEY: u8 = 7;
-/// The second byte of a connection that begins with proofs. The purpose byte follows it.
+/// The second byte of a connection on which both ends prove that they know the gossip key. The next
+/// byte says what the connection is for.
 const PROOFS: u8 = 5;
-/// A server that refuses a peer sends this instead of its random number, followed by one byte with
-/// the number of the `TlsFault`.
+/// A server that refuses a peer's TLS setup sends this text, followed by one byte for the
+/// `TlsFault`. Together they replace the random challenge that the peer expects in the handshake.
 const REFUSED: &[u8; NUMBER_BYTES - 1] = b"the server refuses this agent: ";
-/// The minimum time between scans of the gossip pool. In a large pool, members change constantly.
+/// How long the list of gossip members that run an old version is reused before it is rebuilt. A
+/// large pool changes constantly, so rebuilding the list after every change would be expensive.
 const POOL_AGE_MAX: Duration = Duration::from_millis(100);
 
 /// Decides who may use the server port. Both ends of a connection need it.
 pub struct PortAccess {
     keyring: watch::Receiver<Keyring>,
-    /// On a server: the keys of the WAN pool. Two datacenters still share these keys if only one of
-    /// them has rotated the key of its own pool.
+    /// On a server: the gossip keys of the WAN pool. They let two datacenters authenticate each
+    /// other even when the keys of their LAN pools differ, for example after one has rotated its
+    /// key.
     pub wan_keyring: OnceLock<watch::Receiver<Keyring>>,
-    /// The datacenters that only accepted the WAN pool's key. That key is tried first for them,
-    /// because both ends would log every failed attempt with the local key.
+    /// The datacenters whose servers rejected the local gossip key in the handshake, but accepted
+    /// the WAN pool's key. New connections to them try the WAN key first, because both ends log
+    /// every failed handshake.
     wan_key_users: Mutex<BTreeSet<String>>,
     tls: watch::Receiver<Arc<PortTls>>,
     /// On a server: returns the newest state, which contains the roots of the built-in CA.
@@ -107,7 +113,8 @@ impl OtherKey {
     }
 }
 
-/// Tracks the agents in the gossip pool whose version is too old to prove the gossip key.
+/// Tracks the gossip members whose version of Tribune is too old to prove, when they connect, that
+/// they know the gossip key.
 #[derive(Debug)]
 struct Pool {
     members: watch::Receiver<Members>,
@@ -120,7 +127,8 @@ struct Pool {
 pub struct OpenConnection {
     pub stream: Stream,
     pub purpose: u8,
-    /// True if the peer has proved the gossip key. Agents of Tribune's first version cannot.
+    /// True if the peer has proved in the handshake that it knows the gossip key. Agents of
+    /// Tribune's first version cannot do that.
     pub is_proven: bool,
     pub session: Session,
 }
@@ -192,7 +200,8 @@ impl PortAccess {
     }
 
     /// Connects to a server of another datacenter, whose certificate has that datacenter's name.
-    /// If one gossip key fails, tries the other: the key of the local pool, or of the WAN pool.
+    /// The handshake authenticates with the gossip key of either the local pool or the WAN pool. If
+    /// the server does not share the first key that is tried, reconnects with the second.
     pub async fn dial_in(
         &self,
         datacenter: &str,
@@ -341,8 +350,8 @@ impl PortAccess {
             acceptor,
         };
         let own_proof = own_claim.prove(&self.keys_for(purpose));
-        // Send this agent's proof before verifying the server's, so that if the keys differ, the
-        // server can log that too.
+        // Each end proves that it knows the gossip key. Send this agent's proof before verifying
+        // the server's, so that if the two have different gossip keys, the server can log that too.
         frame::write(stream, own_proof.as_ref()).await?;
         let server_claim = Claim {
             is_dialler: false,
@@ -500,8 +509,8 @@ impl PortAccess {
         Err(self.report(peer, "cannot use TLS with an agent", &reason))
     }
 
-    /// Admits a peer that sends no proof, but only if it may be an agent of an earlier version in
-    /// the gossip pool.
+    /// Admits a peer that has not proved that it knows the gossip key. This is allowed only if the
+    /// peer may be a gossip member whose version of Tribune is too old to send such a proof.
     fn admit_old(&self, purpose: u8, endpoints: Endpoints) -> io::Result<()> {
         let old = self.old_agents();
         let running = old.running(purpose == CLIENT_AGENTS);
@@ -509,8 +518,8 @@ impl PortAccess {
         if endpoints.may_be(running) {
             return Ok(());
         }
-        // While gossip accepts plain text, anybody could send a valid proof, so the address of the
-        // peer need not match.
+        // While gossip accepts plain text, anybody can pass the handshake without a key. So there
+        // is no point in requiring the peer to have the address of an old agent.
         if accepts_plain_gossip && !running.is_empty() {
             return Ok(());
         }
@@ -519,7 +528,8 @@ impl PortAccess {
         Err(self.report(endpoints.peer, REFUSAL, reason))
     }
 
-    /// Checks the proof of the agent at an address.
+    /// Verifies `proof`, the HMAC with which the peer at `address` shows that it knows the gossip
+    /// key.
     fn verify(&self, claim: &Claim, proof: &[u8], address: IpAddr) -> io::Result<()> {
         if claim.is_proven(&self.keys_for(claim.purpose), proof) {
             return Ok(());
@@ -528,9 +538,11 @@ impl PortAccess {
         Err(io::Error::new(ErrorKind::PermissionDenied, OtherKey))
     }
 
-    /// Returns the keyring for the proofs of a purpose. The WAN keyring is not used while it
-    /// accepts plain text: a WAN pool without a key must not open the port of a datacenter that has
-    /// one.
+    /// Returns the gossip keys that authenticate a connection of the kind `purpose`: those of the
+    /// WAN pool for `WITH_WAN_KEY`, and otherwise the local ones.
+    ///
+    /// While the WAN pool accepts plain text, the local keys are used instead. Otherwise anybody
+    /// could connect without a key, even if the local pool has one.
     fn keys_for(&self, purpose: u8) -> watch::Ref<'_, Keyring> {
         if purpose == WITH_WAN_KEY
             && let Some(wan_keyring) = self.wan_keyring.get()
@@ -612,7 +624,8 @@ fn fault_of(error: &io::Error) -> Option<TlsFault> {
     TlsFault::of(rustls_error(error)?)
 }
 
-/// Reads the purpose of a connection and, if the dialling peer offers a proof, its random number.
+/// Reads the byte that says what a connection is for. If the peer offers to prove that it knows the
+/// gossip key, also reads the random challenge that it sends for that exchange.
 async fn read_purpose(stream: &mut Stream) -> io::Result<(u8, Option<[u8; NUMBER_BYTES]>)> {
     Ok(match stream.read_u8().await? {
         PROOFS => (stream.read_u8().await?, Some(read_number(stream).await?)),

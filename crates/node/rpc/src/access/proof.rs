@@ -8,12 +8,14 @@
 use ring::hmac;
 use tribune_gossip::{GossipKey, Keyring};
 
-/// The length in bytes of a random number, and of a proof.
+/// The length in bytes of the random challenge that each end sends in the handshake, and of the
+/// HMAC with which it proves that it knows the gossip key.
 pub(super) const NUMBER_BYTES: usize = 32;
 /// Separates this use of the gossip key from all others.
 const KEY_LABEL: &[u8] = b"tribune server port 1";
 
-/// What an agent proves: that it has the key, now, and for this connection.
+/// The data that an agent signs to prove that it knows the gossip key. The random challenges of
+/// both ends (`dialler` and `acceptor`) make the signature valid for one connection only.
 #[derive(Clone, Copy)]
 pub(super) struct Claim {
     pub purpose: u8,
@@ -43,7 +45,7 @@ impl Claim {
     }
 }
 
-/// Derives the key for proofs from a gossip key.
+/// Derives from a gossip key the HMAC key that authenticates connections to the server port.
 fn derive_key(gossip_key: &[u8]) -> hmac::Key {
     let gossip_key = hmac::Key::new(hmac::HMAC_SHA256, gossip_key);
     hmac::Key::new(

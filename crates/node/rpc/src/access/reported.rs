@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 /// A refused address is reported again after this time.
 const REPORT_AGAIN_AFTER: Duration = Duration::from_secs(600);
-/// The maximum number of refusals that are remembered as reported.
+/// The maximum number of recently logged refusals to remember. While this many are remembered,
+/// further refusals are not logged.
 const REPORTED_MAX: usize = 256;
 
 /// The addresses whose refusal was logged recently, each with the reason and the time.

@@ -14,7 +14,8 @@ use crate::Stream;
 
 #[derive(Debug)]
 pub struct Session {
-    /// What the peer was admitted for; `None` if this agent opened the connection.
+    /// For an accepted connection: what it is used for, and what the peer's certificate allows.
+    /// `None` if this agent opened the connection.
     pub admitted: Option<(Purpose, PeerRole)>,
     /// The datacenter of the server that this agent dialled, if it is not the agent's own.
     pub(super) datacenter: Option<String>,
@@ -26,8 +27,8 @@ pub struct Session {
 }
 
 impl Session {
-    /// Creates a session. `settings` must have marked as seen the value with which the connection
-    /// was opened, so that only later changes are checked.
+    /// Creates a session. The connection is checked again whenever `settings` reports a change. So
+    /// the last value that this receiver has seen must be the TLS settings used in the handshake.
     pub(super) fn new(
         stream: &Stream,
         settings: watch::Receiver<Arc<PortTls>>,
@@ -43,7 +44,8 @@ impl Session {
         }
     }
 
-    /// Runs the work of the connection until it ends, or the settings forbid the connection.
+    /// Runs `work`, the future that serves this connection. Stops it with an error if a change of
+    /// the TLS settings forbids the connection.
     pub fn while_allowed(
         self,
         work: BoxFuture<'_, io::Result<()>>,

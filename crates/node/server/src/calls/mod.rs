@@ -77,9 +77,11 @@ impl From<String> for AgentRefusal {
     }
 }
 
-/// The lifetime of a keeper's note if access control has checked the agent's token.
+/// The lifetime of a permit with which client agents exchange service instances during an outage,
+/// if ACLs are enabled and the server has checked the agent's token.
 const CHECKED_NOTE_MS: u64 = 3_600_000;
-/// The lifetime of a keeper's note in a cluster without access control.
+/// The lifetime of a permit with which client agents exchange service instances during an outage,
+/// if ACLs are disabled.
 const OPEN_NOTE_MS: u64 = 7 * 24 * CHECKED_NOTE_MS;
 
 /// How long a call waits for a backup before it answers `Pending`. This is shorter than the time
@@ -309,8 +311,10 @@ async fn change_keys(
     Ok(CallOutcome::Keyring(keys::carry_out(&pools, request).await))
 }
 
-/// Signs a note that lets the agent with this certificate act as a keeper and query other keepers.
-/// Returns `None` if this server knows no leader, or cannot sign with the active root.
+/// Signs a permit that lets the agent with this certificate serve cached service instances to other
+/// agents during an outage, and fetch instances from them.
+///
+/// Returns `None` if this server knows no leader, or cannot sign with the CA's active root.
 fn keeper_note(server: &Server, certificate: [u8; 32], is_checked: bool) -> Option<CallOutcome> {
     let life_ms = if is_checked {
         CHECKED_NOTE_MS
@@ -335,8 +339,8 @@ fn keeper_note(server: &Server, certificate: [u8; 32], is_checked: bool) -> Opti
 
 /// Replaces the active root of the built-in CA.
 async fn rotate_root(server: &Server) -> Result<CallOutcome, ClusterError> {
-    // Read the roots before checking the level. The read waits for a leader, and a new cluster has
-    // no level until it has one.
+    // Read the roots before checking `level`, the newest format that the cluster may write. The
+    // read waits for a leader, and a new cluster sets `level` only once it has a leader.
     let roots = <dyn Cluster>::read(server, query::ca_roots(), Read::of(&Caller::Server)).await?;
     if server.view().system().level >= LEVEL_MESH {
         return mesh::ca::rotate(server)
@@ -442,7 +446,8 @@ async fn issue(server: &Server, request: &CertificateRequest) -> Result<String, 
         .ok_or(AgentRefusal::NotReady("its built-in CA has no root"))?;
     let certificate = built_in::sign(root, request, server.profile.calls.lifetimes.leaf)
         .map_err(|error| error.to_string())?;
-    // After a rotation, the chain lets clients that know only the old root reach the agent.
+    // After a rotation of the CA's root, append the cross-signed certificates that link the new
+    // root to the old one. Clients that trust only the old root need them to verify the agent.
     let chain = Trust::of_own_roots(view.connect()).chain.concat();
     Ok(certificate + &chain)
 }
@@ -491,7 +496,8 @@ fn not_ready(server: &Server, error: &ClusterError) -> Option<AgentRefusal> {
     }))
 }
 
-/// The store in which the agent records the trends of the last hour.
+/// Returns the in-memory history of the last hour: cluster measurements such as the write rate, and
+/// the instance counts of services.
 pub fn trends_of(server: &Server) -> &Arc<Trends> {
     &server.profile.calls.trends
 }
@@ -507,8 +513,10 @@ fn refuse_server_name(server: &Server, node: &str) -> Result<(), AgentRefusal> {
     Ok(())
 }
 
-/// Creates a token for a new node, with the secret that its agent sent in the request. `token` must
-/// have the policy that allows adding nodes, and no other agent may have used the node's name.
+/// Creates the ACL token of a new node, with the secret that its agent sent in the request.
+///
+/// The parameter `token` authorises this, and must have the policy that allows adding nodes. No
+/// other agent may have used the node's name before.
 async fn add_node(
     server: &Server,
     CertificateRequest { node, caller, .. }: &CertificateRequest,
@@ -538,7 +546,7 @@ async fn add_node(
         )
         .await;
     // The leader registers every agent that joins the gossip pool, but only the agent itself adds
-    // metadata. So a node without metadata and services has not been claimed by an agent yet.
+    // metadata. So if the node has no metadata and no services, no agent has written to it yet.
     let is_new = match &*found.map_err(|error| error.to_string())? {
         None => return Err(AgentRefusal::NotRegistered),
         Some((row, services)) => row.id == node_id && row.meta.is_none() && services.is_empty(),
@@ -549,8 +557,9 @@ async fn add_node(
         datacenter: datacenter.clone(),
     };
     let mut accessor = node_accessor(node, None);
-    // Earlier versions used the primary datacenter's form of the accessor in every datacenter. A
-    // secondary keeps that form for a node that already has such a token.
+    // In a secondary datacenter, the token's accessor id is derived from the names of both the node
+    // and the datacenter. Older versions of Tribune used only the node's name, as the primary does.
+    // A node that already has a token with that older id keeps the id.
     let existing_token = server.view().acl().get(AclKind::Token, &accessor).cloned();
     let is_secondary = server.view().has_acl_copies() || !copies::is_primary(server);
     if is_secondary && !existing_token.is_some_and(|row| row.grants().contains(&node_grant)) {
@@ -598,8 +607,9 @@ async fn add_node(
     .into())
 }
 
-/// Derives the accessor of the token that a node gets when it is added. A secondary datacenter
-/// passes its own name, so that the accessor cannot collide with a token copied from the primary.
+/// Derives the accessor id of the ACL token that `add_node` creates for a new node. A secondary
+/// datacenter passes its own name, so that the id cannot collide with that of a token replicated
+/// from the primary.
 pub fn node_accessor(node: &str, secondary: Option<&str>) -> String {
     let datacenter = secondary.map(|name| format!("{name} ")).unwrap_or_default();
     let name = format!("tribune {datacenter}node {node}").to_lowercase();

@@ -29,13 +29,15 @@ use crate::{Server, access};
 /// Both Consul's and Tribune's agents retry their failed writes when they get this event.
 pub const NEW_LEADER_EVENT: &str = "consul:new-leader";
 
-/// The time limit for probing a Consul server. A stopped server refuses the connection at once. A
-/// machine that is switched off costs this whole time, during which neither cluster serves.
+/// The time limit for the connection attempt that checks whether a Consul server has stopped. It is
+/// short because during this step of a migration, neither Consul nor Tribune accepts writes. A
+/// stopped server refuses at once, but a machine that is switched off takes the whole time.
 const PROBE_TIME_MAX: Duration = Duration::from_millis(250);
-/// How long a change of the mode waits for the gossip tags of all servers to reflect it.
+/// After the cluster switches to serving or to withdrawn (hidden from Consul's agents), how long to
+/// wait for the gossip tags of all servers to show the switch.
 const TAGS_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Why a change of the mode is refused.
+/// Why a request to switch the cluster between serving, standby and withdrawn is refused.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum ModeRefusal {
     #[error(
@@ -64,7 +66,8 @@ enum ModeRefusal {
     NoData,
 }
 
-/// Whether a withdrawn cluster must have data before it serves.
+/// Whether a cluster that is taking over from Consul must have received data, by a migration or a
+/// restore, before it may start to accept writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NeedsData {
     Yes,
@@ -87,7 +90,8 @@ pub(super) async fn force(
     answer(server, Some(change), NeedsData::No, caller).await
 }
 
-/// Applies `change`, if there is one, and then reports the mode of the cluster.
+/// Reports the cluster's mode, which says whether it accepts writes (serving) or refuses them
+/// (standby or withdrawn). Applies `change` first, if there is one.
 fn answer(
     server: &Server,
     change: Option<ModeChange>,
@@ -119,7 +123,8 @@ fn answer(
 /// Returns once the state of this server has everything that was committed before the call.
 async fn catch_up(server: &Server) -> Result<(), ClusterError> {
     let info = <dyn Cluster>::read(server, query::system(), Read::of(&Caller::Server)).await?;
-    // If this server is far behind, the leader has answered the read in its place.
+    // A server that is far behind forwards reads to the leader. A successful read therefore does
+    // not prove that this server has caught up, so compare the log positions.
     if server.view().at() < info.shared().answer().at {
         Err(ClusterError::NoLeader)
     } else {
@@ -127,7 +132,8 @@ async fn catch_up(server: &Server) -> Result<(), ClusterError> {
     }
 }
 
-/// Waits until a leader has confirmed the state of this server, and so its mode.
+/// Waits until this server has caught up with a leader. Only then can it be sure whether the
+/// cluster is serving, on standby or withdrawn.
 pub async fn await_current(server: &Server) {
     while catch_up(server).await.is_err() {
         tokio::time::sleep(PROBE_TIME_MAX).await;
@@ -185,8 +191,9 @@ async fn carry_out(
     Ok(Ok(()))
 }
 
-/// Checks that the members of the gossip pool allow the change, and announces to the pool which of
-/// Consul's servers have stopped.
+/// Prepares the gossip pool for a change of the cluster's mode, such as taking over from Consul.
+/// Verifies that the Consul servers that must be stopped really are, and tells all agents so. Also
+/// fails if Consul's client agents would be left with a server that does not answer them.
 async fn prepare_pool(
     pool: &PoolHandle,
     datacenter: &str,
@@ -213,8 +220,9 @@ async fn prepare_pool(
     Ok(())
 }
 
-/// Returns the Consul servers that agents must stop using: all of them if the cluster is to start
-/// serving, and otherwise those that the operator has listed as stopped.
+/// Returns the Consul servers that agents must stop using. If `change` makes this cluster take over
+/// (`Mode::Serving`), these are all of them. Otherwise they are those that the operator has listed
+/// as stopped.
 fn stopped_servers<'a>(
     change: &ModeChange,
     census: &'a PoolCensus,
@@ -290,8 +298,9 @@ fn require_stopped(name: &str, error: ErrorKind, change: &ModeChange) -> Result<
     }
 }
 
-/// Waits until the gossip tags of all living servers show the new mode. A timeout is not an error,
-/// because the mode report lists the servers that have not switched yet.
+/// Waits until all living servers have updated their gossip tags, to show themselves to Consul's
+/// agents if `serves` is true, or else to hide. A timeout is not an error, because the response to
+/// the operator shows which servers have not switched yet.
 async fn await_tags(pool: &PoolHandle, serves: bool) {
     let have_all_switched = |members: &Members| {
         servers(members)
@@ -303,8 +312,9 @@ async fn await_tags(pool: &PoolHandle, serves: bool) {
     drop(timeout(TAGS_WAIT_MAX, members.wait_for(have_all_switched)).await);
 }
 
-/// True if a server's tags match the mode. It must offer itself to Consul's agents if the cluster
-/// `serves` and the server is configured to answer them, and must not if the cluster is withdrawn.
+/// True if a server's gossip tags are up to date. If the cluster `serves`, the tags must advertise
+/// it as a server to Consul's agents, unless it is not configured to answer them. Otherwise the
+/// tags must hide it from those agents.
 fn has_switched(server: &ModeServer, serves: bool) -> bool {
     if serves {
         server.offered || !server.serves_consul_agents
@@ -367,11 +377,12 @@ fn census(server: &Server) -> PoolCensus {
     }
 }
 
-/// Lists Tribune's servers for the mode report. `current` contains the names of the Raft members.
+/// Lists Tribune's servers for the response of `operator/mode`. `current` contains the names of the
+/// Raft members.
 ///
-/// A failed server is left out if this cluster has removed it, or if it never had a cluster. Such a
-/// server cannot compete with this cluster, but `migrate` would treat any listed server that is not
-/// a Raft member as a competitor.
+/// A failed server is left out if this cluster has removed it, or if it never joined any cluster.
+/// Otherwise `tribune migrate` would mistake it for a server of a second Tribune cluster, as it
+/// does with any listed server that is not a Raft member.
 fn reported_servers(members: &Members, own_name: &str, current: &[&str]) -> Vec<ModeServer> {
     let mut reported = servers(members);
     reported.retain(|server| {
@@ -417,8 +428,9 @@ fn mode_server(member: &Member) -> Option<ModeServer> {
         address: server_address(member)?.to_string(),
         name: member.name.to_string(),
         alive: member.status != MemberStatus::Failed,
-        // Servers in a pool with a gossip label lack the `TRIBUNE_ROLE` tag. They do not count as
-        // offered, because Consul's agents cannot join such a pool.
+        // `offered` means that Consul's agents treat this node as a server. It is false in a pool
+        // with a gossip label, which Consul's agents cannot join. Servers in such a pool lack the
+        // `TRIBUNE_ROLE` tag.
         offered: tags.get(ROLE) == Some(ROLE_SERVER) && tags.get(TRIBUNE_ROLE).is_some(),
         serves_consul_agents: tags.get(SERVES_CONSUL).is_some(),
     })

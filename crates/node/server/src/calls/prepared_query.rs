@@ -25,7 +25,7 @@ use tribune_state::{Body, Caller, Index, NodeName, Source, query};
 
 use crate::datacenters::LocalServer;
 
-/// Fails if a datacenter has not answered after this time, a failover also asks the next one. This
+/// If a datacenter has not answered after this time, a failover also asks the next datacenter. This
 /// is longer than a round trip between any two continents.
 const NEXT_AFTER: Duration = Duration::from_millis(800);
 /// The time limit for a whole failover. DNS resolvers give up after five seconds.
@@ -36,10 +36,10 @@ const FAILOVER_TIME_MAX: Duration = Duration::from_secs(4);
 enum Purpose {
     /// A single lookup. Instances that are equally near are returned in random order.
     Lookup,
-    /// A watch. Instances keep the order of the catalog, so that the watch sees only real changes.
+    /// A watch. Instances are not shuffled, because the watch would take a new order for a change.
     Watch,
-    /// The upstream of a proxy. Instances keep the order of the catalog, and the failover depends
-    /// on the health of the service behind the proxies.
+    /// A mesh proxy looks up the instances of an upstream. They are not shuffled. If they are
+    /// proxies themselves, the failover depends on the health of the service behind them.
     Upstream,
 }
 
@@ -55,8 +55,9 @@ impl Candidate {
         !self.found.instances.is_empty() && self.rank == FailoverRank::Normal
     }
 
-    /// True if this result is better than `earlier`. Among targets of equal rank the first one
-    /// wins, and among targets without instances the last one wins.
+    /// True if this result should be used instead of `earlier`, which comes before it in the
+    /// failover order. An empty `earlier` is always replaced. Otherwise this result must have
+    /// instances, and they must be in a better condition (a lower `FailoverRank`).
     fn replaces(&self, earlier: &Candidate) -> bool {
         if earlier.found.instances.is_empty() {
             return true;
@@ -113,8 +114,8 @@ async fn execute(
         Ok(rows) => rows.first().map(PreparedRow::query).unwrap_or_default(),
         Err(error) => return Ok(Err(error.clone())),
     };
-    // A query with a peer can only come from a Consul snapshot. RequestHandler with the local
-    // service instead would be wrong.
+    // A query with a peer can only come from a Consul snapshot. Refuse it, because answering with
+    // the local service of the same name would return the wrong instances.
     if !query.service.peer.is_empty() {
         let message = "Tribune has no cluster peering: remove Peer from the query";
         return Ok(Err(PreparedError::Invalid(message.to_owned())));
@@ -259,7 +260,8 @@ async fn near(
 }
 
 /// Asks the failover targets in order, until one has instances that can serve requests. If none
-/// has, returns the result of the best target or, if all are empty, of the last one that answered.
+/// has, returns the instances with the lowest `FailoverRank`, such as drained ones before failing
+/// ones. If no target has any instances, returns the last answer.
 async fn fail_over(
     server: &LocalServer<'_>,
     query: &ServiceQuery,

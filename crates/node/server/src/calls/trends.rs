@@ -28,8 +28,8 @@ pub(super) fn service(
     permissions: &Permissions,
 ) -> Result<CallOutcome, ClusterError> {
     permissions.require(Resource::Service.read(name))?;
-    // Trends do not record which nodes the instances ran on, so they cannot be filtered by node. A
-    // caller who may not read every node gets no points.
+    // The history of instance counts does not record the nodes of the instances, so it cannot be
+    // filtered by node. A caller who may not read every node gets an empty history.
     let is_filtered = !permissions.allows(Resource::Node.read("").and_below());
     let now = wall_ms() / 1000;
     let points = if is_filtered {

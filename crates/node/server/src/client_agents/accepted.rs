@@ -69,7 +69,7 @@ impl ClientConnections {
                         drop(counted);
                     }));
                 }
-                // The refusal is short enough for a new connection to accept it without waiting.
+                // The refusal fits into the send buffer of a new socket, so one poll writes it.
                 Err(refusal) => drop(agent.refuse(connection, refusal).now_or_never()),
             }
         }
@@ -129,7 +129,8 @@ impl NewAgent {
         session.while_allowed(Box::pin(serve)).await
     }
 
-    /// Returns the reason to refuse a greeting, if there is one.
+    /// Checks the first message of a connecting agent, which names its node and datacenter. Returns
+    /// the reason to refuse the agent, if there is one.
     fn refusal(
         &self,
         Greeting {
@@ -207,8 +208,10 @@ struct CountedConnection {
 }
 
 impl CountedConnection {
-    /// Counts a new connection, or refuses it at the limit. Agents of other datacenters all arrive
-    /// from the addresses of their servers, so they share one limit instead of one per address.
+    /// Counts a new connection, or refuses it if its IP address has too many.
+    ///
+    /// Agents of other datacenters connect through their own servers, so many of them have the same
+    /// address. One total limit applies to all of them instead.
     fn of(
         counts: &ConnectionCounts,
         first: &FirstMessage,

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use tribune_rpc::agent_message::PART_BYTES;
 use tribune_rpc::frame;
 
-/// The maximum number of frames that wait for a connection.
+/// The maximum number of frames in the send queue of one connection.
 const FRAMES_MAX: usize = 16;
 
 /// The time within which an agent must accept one batch of frames.

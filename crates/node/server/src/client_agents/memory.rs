@@ -16,11 +16,14 @@ const REQUESTS_BYTES_MAX: usize = 256 << 20;
 /// The memory for an incoming request is reserved in steps of this size, as its bytes arrive.
 const ARRIVAL_STEP_BYTES: usize = 16 << 10;
 
-/// The memory for requests that are still arriving. It allows one step per agent, so that no agent
-/// can block the others by announcing a long request and then not sending it.
+/// The memory for requests that are still arriving. Every agent can reserve `ARRIVAL_STEP_BYTES` at
+/// the same time, so no agent can block the others by announcing a long request and then not
+/// sending it.
 const ARRIVAL_BYTES_MAX: usize = AGENTS_MAX * ARRIVAL_STEP_BYTES;
 
-/// The maximum total size of long answers. An answer that several agents share counts once.
+/// The maximum memory for the encoded answers that this server holds for client agents. Only
+/// answers with more than about 64 KiB of rows count. An answer that several agents share counts
+/// once.
 const ANSWERS_BYTES_MAX: usize = 256 << 20;
 
 /// The maximum memory for the streams of all agents together.

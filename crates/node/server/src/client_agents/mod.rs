@@ -56,21 +56,22 @@ const AGENT_BYTES_MAX: usize = 16 << 20;
 /// requests.
 const REQUEST_FIXED_BYTES: usize = 1 << 10;
 
-/// The bytes charged for each blocking query on top of its encoded size. An agent sends identical
-/// blocking queries only once.
+/// The bytes that each blocking query takes from its agent's memory budget, on top of its encoded
+/// size. An agent merges identical blocking queries, so they are charged only once.
 const WAIT_FIXED_BYTES: usize = 4 << 10;
 
 /// The time within which a request must arrive completely, once its length has been read.
 const ARRIVAL_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// How often the status is sent along with the rows of a stream. This is less than half of the
-/// interval at which an agent would otherwise ask for the status.
+/// How often the cluster's status is attached to the changes that are streamed to an agent. This is
+/// less than half of the agent's polling interval, so the agent need not ask for the status.
 const REPORT_INTERVAL_S: u64 = 2;
 
 /// The state of one connected client agent, which the tasks of all its requests share.
 struct Agent {
     server: Server,
-    /// Identifies the agent's process. With a request's number, it forms the origin of a write.
+    /// A random id of the agent's process. Together with a request's number it identifies a write,
+    /// so that a retry is not applied twice.
     process: u64,
     address: IpAddr,
     memory: AgentsMemory,
@@ -85,7 +86,8 @@ struct Agent {
     knows_tokens: AtomicBool,
     /// Notified when the agent asks for the server's status.
     asked_status: Notify,
-    /// When the status was last sent along with rows, in seconds since the server started.
+    /// When the cluster's status was last attached to changes that were streamed to this agent, in
+    /// seconds since the server started.
     reported_s: AtomicU64,
     frames: Frames<WriteHalf<Stream>>,
     /// Cancelled when this server can no longer carry out requests. That closes the connection, so
@@ -121,7 +123,8 @@ impl Agent {
         Some((agent_permit, Some(shared_permit)))
     }
 
-    /// Refuses a request if the agent's budget is too full for its priority.
+    /// Refuses a request if the agent's unanswered requests already use too much memory. The lower
+    /// the `priority` of the request, the sooner it is refused.
     fn admit(&self, priority: Priority) -> Result<(), ClusterError> {
         let used = AGENT_BYTES_MAX - self.requests.available_permits();
         if priority.has_room(used, AGENT_BYTES_MAX) {
@@ -235,7 +238,9 @@ impl AgentConnection {
             _ => WriteSender::Client,
         };
 
-        // Convert the short forms of signals, exports and writes to the forms that `run` handles.
+        // Handle the simple requests here. `Signal`, `Export`, `Write` and `WriteIfOwner` may lack
+        // the caller or the id of the write, so convert them to the `...Of` variants that `run`
+        // handles.
         let work = match work {
             Err(_) => return handler.fail(ClusterError::UnknownRequest).await,
             Ok(AgentWork::Cancel) => {
@@ -303,7 +308,8 @@ impl RequestHandler {
         memory: RequestMemory,
     ) {
         match work {
-            // `AgentConnection::start` has already handled or converted these kinds of work.
+            // These variants never get here. `AgentConnection::start` handles the first four
+            // itself, and converts the rest to `WriteOf`, `SignalOf` or `ExportOf`.
             AgentWork::Cancel
             | AgentWork::Status
             | AgentWork::KnowsTokens
@@ -512,8 +518,10 @@ impl RequestHandler {
     }
 
     fn status_frame(&self) -> Vec<u8> {
-        // Read the head before the status. If the head reported a newer leader than the status, the
-        // agent would keep the outdated status and not ask again.
+        // The frame's header and the cluster's status both name the leader, which may change in
+        // between, so build the header first. The agent fetches the status again only when a later
+        // header names a different leader. With a header newer than the status, it would not notice
+        // that the status is outdated.
         let head = self.head(Content::Reply);
         let reply = Reply::Status(Box::new(self.agent.server.status()));
         frame::of_parts(&head, &agent_message::encode(&reply))
@@ -546,9 +554,9 @@ impl RequestHandler {
         self.agent.frames.send(self.frame(content, rest)).await;
     }
 
-    /// Sends rows if that is possible without waiting, and returns whether it did. From time to
-    /// time the status goes into the same packet, so that the agent need not ask for it, which
-    /// would cost two packets and a wake-up.
+    /// Sends encoded changes to a subscribed agent if that is possible without waiting, and returns
+    /// whether it did. From time to time the cluster's status goes into the same packet. This saves
+    /// the agent from asking for it, which would cost two packets and a wake-up.
     fn send_now(&self, rows: &[u8]) -> bool {
         if rows.len() > PART_BYTES {
             return false;

@@ -26,11 +26,13 @@ pub(super) const AGENT_STREAMS_BYTES_MAX: usize = 48 << 20;
 /// The bytes charged for each stream on top of its encoded query.
 const STREAM_FIXED_BYTES: usize = 2 << 10;
 
-/// How often a keeper gets a new seal even if nothing has changed. The seal proves how recent the
-/// keeper's list of instances is.
+/// How often the server signs a service's instance list again, even if nothing has changed, for an
+/// agent that stores the list for others during an outage. The signed time proves how recent the
+/// list is.
 const SEAL_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Serves one stream until it fails, and then returns the number of its request.
+/// Streams the changes that `query` selects to a client agent, until an error occurs. Returns the
+/// number of the request with which the agent subscribed.
 pub(super) async fn run(handler: RequestHandler, query: Bytes, wants_seals: bool) -> u64 {
     if let Err(error) = follow(&handler, query, wants_seals).await {
         handler.fail(error).await;
@@ -79,8 +81,9 @@ async fn follow(
     }
 }
 
-/// Sends the first batch, and returns a reader for the following ones. If the stream follows
-/// exactly one service, also returns that service and the caller, which are needed to make seals.
+/// Sends the first answer to an agent's subscription, and returns a reader for the later changes.
+/// If the subscription is for exactly one service, also returns that service and the caller. They
+/// are needed to send the agent signed lists of the service's instances.
 async fn begin(
     handler: &RequestHandler,
     query: Bytes,
@@ -113,8 +116,9 @@ async fn send_seal(handler: &RequestHandler, service: &ServiceName, caller: &Cal
     }
 }
 
-/// Seals the current instances of a service with the active root. Returns `None` if this server may
-/// be behind, or if the caller may not read the whole catalog.
+/// Signs the list of a service's current instances with the key of the CA's active root
+/// certificate. Returns `None` if this server may be behind, or if the caller may not read the
+/// whole catalog.
 fn signed_seal(server: &Server, service: &ServiceName, caller: &Caller) -> Option<(Bytes, Seal)> {
     let contact = server.contact();
     let role = server.shared.role();

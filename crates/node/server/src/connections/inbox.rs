@@ -13,11 +13,12 @@ use tribune_rpc::frame::{read_content, read_length};
 
 use crate::job_queue::{JobSender, ReceivedMessage, ReplicaJob};
 
-/// The maximum total size, per channel, of the received messages that wait for the replica. At this
-/// limit the server stops reading, so its peers have to wait.
+/// The maximum total size of the messages from other servers that wait to be processed. Raft
+/// messages and other requests each have a limit of this size. At the limit the server stops
+/// reading, so its peers have to wait.
 const INBOX_BYTES_MAX: usize = 32 << 20;
-/// The bytes charged for each received message on top of its encoded size. This limits the number
-/// of small messages.
+/// The bytes that each received message counts towards `INBOX_BYTES_MAX`, on top of its encoded
+/// size. This limits the number of small messages.
 pub(super) const MESSAGE_FIXED_BYTES: usize = 1 << 10;
 
 /// The kind of messages that a connection carries. The number is sent as the connection's purpose.
@@ -67,8 +68,9 @@ impl Inbox {
         received.map_err(|error| io::Error::new(ErrorKind::InvalidData, error.to_string()))
     }
 
-    /// Waits until the channel has room for `length` bytes, and then reads one message. The inner
-    /// error means that the message cannot be decoded; the connection remains usable.
+    /// Reads one message of `length` bytes, after waiting until the memory budget for messages of
+    /// the kind `channel` has room for it. The inner error means that the message cannot be
+    /// decoded; the connection remains usable.
     pub async fn read(
         &self,
         channel: Channel,
@@ -101,7 +103,8 @@ impl Inbox {
         self.delivered.notify_one();
     }
 
-    /// Runs the replica whenever messages were delivered, once for all that arrived together.
+    /// Processes the messages that `deliver` has queued, in an endless loop. Messages that arrive
+    /// together are processed in one batch.
     pub async fn process(&self) {
         loop {
             self.delivered.notified().await;

@@ -137,8 +137,8 @@ impl ServerPort {
         }
     }
 
-    /// Performs the handshake, and then serves the connection until it closes. The connection of a
-    /// client agent is handed on instead.
+    /// Performs the handshake, and then serves the connection until it closes. A client agent's
+    /// connection is instead queued for the task that serves client agents.
     async fn receive(
         &self,
         socket: TcpStream,
@@ -228,8 +228,9 @@ impl ServerPort {
         Ok(())
     }
 
-    /// Reads the first message of a connection to find out what it is for, and answers a server's
-    /// introduction. A connection for snapshots has no such message.
+    /// Reads the first message of a connection to find out what it is for. If the peer is a server,
+    /// it describes itself in that message, and this server replies with its own description. A
+    /// connection for snapshots has no such message.
     async fn greet(&self, open: &mut OpenConnection) -> io::Result<Work> {
         let stream = &mut open.stream;
         let channel = match open.purpose {

@@ -33,14 +33,16 @@ use super::{calls, probes};
 use crate::calls::mode;
 use crate::{Server, copies, mesh};
 
-/// How long a round waits for the leader's answer. Within this time, followers replace a leader
-/// that is silent.
+/// How long a diagnosis of the cluster waits for the leader's answer. Within this time, followers
+/// replace a leader that is silent.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(1);
-/// How long a round waits for an election. This allows for a second attempt after a split vote.
+/// How long a diagnosis of the cluster waits for a leader to be elected. This allows for a second
+/// attempt after a split vote.
 const ELECTION_WAIT_MAX: Duration = Duration::from_millis(1500);
 
-/// Gathers the facts that only the leader has. A normal election is not a problem, so the first
-/// round that finds no leader waits for one to be elected.
+/// Gathers the facts for a diagnosis that only the leader has. If there is no leader, waits briefly
+/// for one, so that a normal election is not reported as a problem. Does not wait if the previous
+/// diagnosis found no leader either (`was_leaderless`).
 pub(super) async fn leader_facts(server: &Server, was_leaderless: bool) -> LeaderFacts {
     let facts = current_leader_facts(server).await;
     if facts.absence.is_none() || was_leaderless {
@@ -99,7 +101,8 @@ fn compare_clocks(server: &Server, own_s: &RangeInclusive<i64>, leader_s: i64) {
 }
 
 async fn ask(server: &Server, signal: Signal) -> Result<SignalOutcome, UncheckedReason> {
-    // Use `signal_here` instead of `signal`, because the request metrics count only clients.
+    // Unlike `Server::signal`, `signal_here` does not count the request in the metrics. Those
+    // should count only the requests of clients.
     let outcome = Box::pin(server.signal_here(signal, Caller::Server));
     match timeout(LEADER_WAIT_MAX, outcome).await {
         Ok(Ok(outcome)) => Ok(outcome),
@@ -122,8 +125,8 @@ fn health_of(members: &[MemberStatus]) -> Vec<ServerHealth> {
         .collect()
 }
 
-/// Gathers all facts for a round. This may visit every check and every agent, so call it on a
-/// thread that may block.
+/// Gathers all the data from which the cluster's problems are diagnosed. This may visit every check
+/// and every agent, so call it on a thread that may block.
 pub(super) fn facts(server: &Server, leader: LeaderFacts, checks: &mut NotableChecks) -> Facts {
     let view = server.view();
     let role = server.shared.role();

@@ -26,16 +26,17 @@ use tribune_state::Permissions;
 use self::state::{Basis, DiagnosisState, Memory, Round, lock};
 use crate::Server;
 
-/// The longest time for which a round of facts is reused.
+/// The longest time for which the facts gathered for one diagnosis are reused for further requests.
 const ROUND_AGE_MAX: Duration = Duration::from_millis(500);
-/// After the cluster has changed, a round is reused only for this multiple of the time that it took
-/// to gather. So a small cluster shows a write at once, and a large one spends little time on
-/// rounds.
+/// Once the cluster has changed, the facts gathered for a diagnosis are reused only until their age
+/// is this multiple of the time that gathering them took. So a small cluster shows a write at once,
+/// and a large one spends little of its time on gathering.
 const OUTDATED_ROUND_FACTOR: u32 = 20;
-/// The interval between rounds when nobody asks for a diagnosis. These rounds track how long
-/// problems have lasted, and update the gauge.
+/// How often the server diagnoses the cluster when nobody asks it to. These background runs track
+/// how long problems have lasted, and update the `problems` metric.
 const IDLE_INTERVAL: Duration = Duration::from_secs(5);
-/// The maximum number of answers that a round caches, one for each set of permissions and audience.
+/// The maximum number of responses that are cached for one diagnosis. Callers who may see different
+/// parts of the diagnosis need separate responses.
 const ANSWERS_MAX: usize = 16;
 
 /// Returns the diagnosis that a caller with these permissions may see, as JSON.
@@ -67,7 +68,8 @@ pub(super) async fn answer(
         .map_err(|_| ClusterError::Stopping)
 }
 
-/// Returns the last round if it is still fresh, and otherwise gathers a new one.
+/// Returns the facts that were last gathered for a diagnosis if they are still fresh, and otherwise
+/// gathers them again.
 async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     let mut memory = diagnosis_state(server).memory.lock().await;
     if let Some(round) = &memory.round
@@ -121,7 +123,8 @@ async fn fresh_round(server: &Server) -> Result<Arc<Round>, ClusterError> {
     Ok(round)
 }
 
-/// Gathers rounds and probes other datacenters in the background, until the future is dropped.
+/// Periodically diagnoses the cluster's problems and probes other datacenters, until the future is
+/// dropped.
 pub async fn keep_diagnosing(server: &Server, registry: &Registry) {
     let state = server.profile.calls.diagnosis.clone();
     registry.compute(move |gauges| {
@@ -132,11 +135,12 @@ pub async fn keep_diagnosing(server: &Server, registry: &Registry) {
     let make_rounds = async {
         let mut leader_changes = server.watch_leader();
         loop {
-            // A round fails only if the server is stopping, so the error can be ignored.
+            // Gathering the facts fails only if the server is stopping, so ignore the error.
             drop(fresh_round(server).await);
             sleep(ROUND_AGE_MAX).await;
 
-            // Drop an outdated round, because its view of the state keeps deleted rows in memory.
+            // Drop the cached facts once they are outdated. They refer to an old version of the
+            // state, which keeps deleted rows in memory.
             let mut memory = diagnosis_state(server).memory.lock().await;
             drop(memory.round.take_if(|round| !is_fresh(round, server)));
             drop(memory);

@@ -23,17 +23,18 @@ type CertificateExpiry = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 #[derive(Default)]
 pub struct DiagnosisState {
-    /// Reports this server's expiring certificate when there is no gossip pool whose tags would.
+    /// Returns the expiry date of this server's certificate, if it is near. Used only without a
+    /// gossip pool, because the date is otherwise read from the server's gossip tags.
     pub(super) certificate_expiry: Option<CertificateExpiry>,
-    /// The data that carries over from one round to the next. It is locked while a round is
-    /// gathered.
+    /// The data that carries over from one diagnosis of the cluster to the next. It stays locked
+    /// while the facts for a new diagnosis are collected.
     pub(super) memory: tokio::sync::Mutex<Memory>,
     /// The result of the last probe of each other datacenter, by its name.
     pub(super) probes: Mutex<HashMap<String, Probe>>,
     /// How many seconds this server's clock was ahead of the leader's when the leader last
     /// answered; 0 if they agreed.
     pub(crate) clock_offset_s: watch::Sender<i64>,
-    /// The diagnosis of the last round, not filtered by any caller's permissions.
+    /// The latest report of the cluster's problems, not filtered by any caller's permissions.
     pub(super) unfiltered: ArcSwapOption<Diagnosis>,
 }
 
@@ -58,23 +59,25 @@ pub(super) struct Memory {
     pub history: Arc<History>,
     pub checks: NotableChecks,
     pub handover: Handover,
-    /// True if the last round found no leader.
+    /// True if the previous diagnosis of the cluster found no leader.
     pub was_leaderless: bool,
 }
 
-/// The facts that were gathered at one moment, and the answers that were computed from them.
+/// One run of the diagnosis: the facts about the cluster's health at one moment, and the API
+/// responses that were computed from them.
 pub(super) struct Round {
     pub made_at: Instant,
     pub took: Duration,
     pub basis: Basis,
     pub facts: Facts,
     pub history: Arc<History>,
-    /// The cached answers. Callers with the same permissions and audience share one.
+    /// The cached JSON responses to requests for this diagnosis. Callers share a response if they
+    /// have the same ACL permissions, and their agents add the same restrictions (`Audience`).
     pub answers: Mutex<SortedMap<(PermissionsId, Audience), Bytes>>,
 }
 
-/// The state on which a round is based. Callers can observe these values through other endpoints,
-/// so a change in them makes the round outdated.
+/// Key values of the cluster at the time of a diagnosis. Callers can also see these values through
+/// other endpoints, so a cached diagnosis is outdated once one of them changes.
 #[derive(PartialEq)]
 pub(super) struct Basis {
     pub leader: u64,
