@@ -14,7 +14,7 @@ use super::series::{Counter, Epoch, Id, Reading, Series};
 /// counted together as `other`. This is enough for the service names of a large catalog.
 const VALUES_MAX: usize = 1024;
 /// The maximum length of a label value that gets its own counter. The values are typically service
-/// names from DNS queries, and a DNS name cannot be longer than this.
+/// names, and a service with a longer name could not be looked up in DNS.
 const VALUE_BYTES_MAX: usize = 255;
 /// A counter is removed if it was not incremented for this many ten-second intervals (one hour).
 const IDLE_INTERVALS_MAX: usize = 360;
