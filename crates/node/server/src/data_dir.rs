@@ -70,7 +70,8 @@ pub enum DataDirError {
     /// A disk operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The identity cannot be read or written.
+    /// The file `identity.json`, which holds the node id and the Raft id, cannot be read or
+    /// written.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The directory belongs to Consul.
@@ -83,7 +84,7 @@ pub enum DataDirError {
     Consul {
         /// The data directory.
         path: PathBuf,
-        /// The file of Consul's that was found in the directory.
+        /// The name of a file in the directory that shows that Consul has used it.
         file: &'static str,
     },
     /// The directory contains `peers.json`, which only Consul reads to recover a cluster.
@@ -110,7 +111,8 @@ pub enum DataDirError {
         name: &'static str,
         /// The part of the message that describes the contents of the missing file.
         holds: &'static str,
-        /// The part of the message that says what the agent would do without the file.
+        /// The end of the error message, which says how the agent would continue without the
+        /// missing file.
         instead: &'static str,
     },
     /// The registrations file is shorter or longer than it was when the agent stopped.
@@ -259,7 +261,8 @@ pub struct DirMonitor {
     root: FileDisk,
     /// The directory of the log, or `None` on a client agent.
     log: Option<FileDisk>,
-    /// True once the monitor has seen the registrations file, which must exist from then on.
+    /// True once the file of registered services and checks has been seen on disk. If it is missing
+    /// after that, somebody has removed it.
     has_registrations: bool,
 }
 
@@ -302,8 +305,9 @@ fn refuse_consul(path: &Path) -> Result<(), DataDirError> {
     }
 }
 
-/// Checks a directory that has no identity file. Returns `None` if the directory is new. Otherwise
-/// returns the name of the identity file if the options accept its loss, and fails if they do not.
+/// Checks a data directory that has no `identity.json`. Returns `None` if the directory is new.
+/// Otherwise the file was lost, which is an error unless `-accept-missing` lists it. If it is
+/// listed, returns the file's name.
 fn missing_identity(
     path: &Path,
     options: &DataDirOptions,
@@ -326,8 +330,8 @@ fn missing_identity(
 
 const LOG_HOLDS: &str = "or has no wal- file: it contains all keys, sessions and services";
 
-/// Checks the files of a directory that has an identity file. Returns the name of the log directory
-/// if the log is missing and the options accept its loss.
+/// Checks that no file is missing from a data directory that has an `identity.json`. If the log is
+/// missing and `-accept-missing` allows that, returns the name of the log directory.
 fn missing_files(
     path: &Path,
     identity: &Identity,
@@ -366,7 +370,8 @@ fn missing_files(
     if !has_log(path) {
         return options.accepts(path, LOG_DIR, LOG_HOLDS, "to start without any");
     }
-    // A log with snapshots but no segment passes this check, because opening the log rejects it.
+    // Check that the newest log segment is still the one from the last clean stop. A log without
+    // any segment is not reported here, because opening it fails later anyway.
     let is_newest = |name: &str| newest_log(path).is_none_or(|found| found == name);
     match &identity.newest_log_file {
         Some(newest) if !is_newest(newest) && !options.has_accepted(LOG_DIR) => {

@@ -20,8 +20,8 @@ use super::calls::CallSettings;
 /// timeout, so that the agent learns why the connection failed.
 const CONNECT_TIME_MAX: Duration = Duration::from_millis(2_500);
 
-/// Relays bytes between `agent` and the server at `address` until the connection closes. The
-/// greeting says which datacenter that server belongs to.
+/// Relays bytes between `agent` and the server at `address` until the connection closes. `greeting`
+/// is the agent's first message, which names the datacenter of that server.
 pub(super) async fn pass_on(
     settings: &CallSettings,
     mut agent: Stream,
@@ -48,7 +48,8 @@ async fn open(
 ) -> io::Result<OpenConnection> {
     let unknown = || io::Error::other("it is not in the WAN pool");
     let (pool, access) = settings.wan.as_ref().ok_or_else(unknown)?;
-    // An older client agent does not check whether several clusters share the datacenter's name.
+    // Refuse the connection if several clusters share the datacenter's name. This server must check
+    // that, because older client agents do not.
     if let Some(conflict) = pool
         .name_conflicts()
         .iter()

@@ -19,7 +19,7 @@ pub(crate) enum DiskJob {
     Log(LogJob),
     /// The result of filling the next log segment in advance, which another thread does.
     Prefilled(Result<(), DiskError>),
-    /// Run the replica, which has new writes.
+    /// Clients have queued new writes, so run the consensus core on this thread to process them.
     Turn,
     /// Close the log and end the thread.
     Stop,
@@ -72,8 +72,9 @@ impl<D: Disk + Clone + 'static> DiskThread<D> {
         }
     }
 
-    /// Waits up to `wait` for a job for the log, and runs the replica whenever it is asked to in
-    /// the meantime. Those turns do not extend the wait, so they cannot postpone the log's timeout.
+    /// Waits up to `wait` for the next disk job. Meanwhile, each `DiskJob::Turn` is handled here,
+    /// by running the consensus core. That does not extend the wait, so it cannot delay the log
+    /// writer's timed work.
     fn next_job(&self, wait: Duration) -> Result<DiskJob, RecvTimeoutError> {
         let until = self.clock.now() + wait;
         while let Some(remaining) = until.checked_sub(self.clock.now()) {

@@ -25,8 +25,8 @@ pub enum ServerFailure {
 }
 
 impl ServerFailure {
-    /// The cluster that this server must join because its own cluster has given way to it. Returns
-    /// `None` for a real failure.
+    /// If the server stopped only to leave its new, empty cluster for an established one, returns
+    /// the id of the cluster to join. Returns `None` for a real failure.
     pub fn successor(&self) -> Option<ClusterId> {
         match self {
             ServerFailure::Replica(Fatal::GivesWay { cluster, .. }) => Some(*cluster),

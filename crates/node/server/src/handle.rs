@@ -43,11 +43,13 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 /// Source: Consul 2.1 documentation, "Leave a datacenter".
 const LEAVE_MAX: Duration = Duration::from_secs(5);
 
-/// Explains a "no leader" error in a cluster that does have a leader, but is in standby.
+/// Explains a "no leader" error in a cluster that does have a leader. During a migration, the
+/// cluster refuses all but stale reads while Consul's servers may be in charge.
 const SUPERSEDED: &str = "this cluster is in standby, and Consul's servers may have newer data, \
     so it answers only stale reads. Run `tribune status` to see why";
 
-/// Explains a "no leader" error on a server in standby when the leader really does not answer.
+/// Explains a "no leader" error when the leader does not answer. It replaces `SUPERSEDED`, which
+/// blames a migration from Consul, if a test read shows that the leader is unreachable.
 const LEADER_SILENT: &str =
     "no leader answers this server in time. Run `tribune status` on the other servers";
 
@@ -145,7 +147,8 @@ impl Server {
         }
     }
 
-    /// Counts a request that has failed before it became a command or a query.
+    /// Counts a request that was rejected before it could be executed, for example because it could
+    /// not be decoded.
     pub fn count_unreadable_request(&self) {
         self.metrics.request.incr();
         self.metrics.request_error.incr();
@@ -211,8 +214,9 @@ impl Server {
         let mut step = reading.request.begin(shared);
         loop {
             step = match step {
-                // A blocking query is registered by now, so it is woken if the cluster is
-                // superseded after this check.
+                // Refuse the read if Consul's servers may be in charge during a migration, because
+                // they may have newer data. A blocking query is already registered at this point,
+                // so it is woken if they take charge after this check.
                 ReadStep::Done(Ok(_)) | ReadStep::Wait(_)
                     if needs_current_data && self.is_superseded() =>
                 {
@@ -308,8 +312,8 @@ impl Server {
         })
     }
 
-    /// Sends a signal to this datacenter's leader, and filters the outcome by the caller's
-    /// permissions.
+    /// Sends the local leader a request for data that only it holds in memory, such as the renewal
+    /// of a session. Filters the outcome by the caller's permissions.
     pub(super) async fn signal_here(
         &self,
         signal: Signal,
@@ -481,7 +485,8 @@ impl ClusterStatus for Server {
             if cause.is_some() || !self.is_superseded() {
                 return cause;
             }
-            // Standby allows this read, so it fails only if there really is no leader.
+            // This read is allowed even while Consul's servers may be in charge, so it fails only
+            // if there really is no leader.
             let read = Box::pin(self.ask_here(Query::System, Read::of(&Caller::Server)));
             let cause = match tokio::time::timeout(LEADER_PROBE_MAX, read).await {
                 Ok(Err(ClusterError::NoLeader | ClusterError::LeadershipLost)) | Err(_) => {

@@ -9,17 +9,20 @@ use tribune_disk::FileDisk;
 use tribune_storage::{DiskError, read_file, replace_file};
 use uuid::Uuid;
 
-/// The identity of a data directory.
+/// The contents of `identity.json`: the ids of the agent that uses a data directory, and facts for
+/// detecting lost files at the next start.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Identity {
     /// The version of the format of `identity.json`.
     format: u32,
     /// The node id, which clients see.
     pub node_id: Uuid,
-    /// Identifies this directory's log. The upper 64 bits are the server's Raft id.
+    /// Identifies the Raft log in this data directory. A new log gets a new value. The upper 64
+    /// bits are the server's Raft id.
     pub incarnation: Uuid,
-    /// The incarnation that is planned for a recovery of the cluster from this directory. It
-    /// replaces `incarnation` only once the log contains the new Raft id.
+    /// The next value of `incarnation`, saved while `tribune recover` gives this server a new Raft
+    /// id. It takes effect only once the log contains the new id, so a crash cannot leave the two
+    /// inconsistent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovered: Option<Uuid>,
     /// How many times an agent has started with this directory.
@@ -27,7 +30,8 @@ pub struct Identity {
     /// True once all other files of the data directory exist. From then on none may be missing.
     #[serde(default)]
     pub is_complete: bool,
-    /// True if the last start was that of a client agent, and the directory had no log.
+    /// True if the agent last started as a client, and the data directory had no Raft log. If it
+    /// next starts as a server, the missing log is not reported as lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub had_no_log: bool,
     /// The length of the registrations file at the last clean stop.
@@ -48,7 +52,7 @@ const FORMAT: u32 = 1;
 /// The name of the identity file within the data directory.
 pub const IDENTITY_FILE: &str = "identity.json";
 
-/// Why an identity could not be read or written.
+/// Why the file `identity.json` in the data directory could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The file cannot be read or written.

@@ -35,13 +35,14 @@ pub(crate) type Responder<T> = oneshot::Sender<Result<T, ClusterError>>;
 
 /// A job for the replica.
 pub(crate) enum ReplicaJob {
-    /// A write. If a client agent sent it, its origin ensures that a repetition is applied only
-    /// once.
+    /// A write. If a client agent sent it, the `Origin` identifies it across retries, so that it is
+    /// applied only once.
     Write(Command, Write, Option<Origin>, Responder<Outcome>),
     /// A read that a quorum must confirm. It carries the encoded query, in case the leader has to
     /// answer it.
     Read(Bytes, Responder<ConfirmedRead>),
-    /// A change of the data that only the leader holds.
+    /// A request about data that the leader holds only in memory and not in the log, such as the
+    /// renewal of a session.
     Signal(Signal, Responder<SignalOutcome>),
     /// A message from another server.
     Received(ReceivedMessage),
@@ -138,8 +139,9 @@ impl JobSender {
         Ok(())
     }
 
-    /// Adds one of the server's own jobs, which is never refused. If the replica's thread has
-    /// ended, the job is dropped, because the server's other threads are then stopping too.
+    /// Adds an internal job. Unlike a client's request, it is never refused because the queue is
+    /// full. If the thread that processes the jobs has ended, the job is dropped, because the
+    /// server is then stopping.
     pub fn send(&self, job: ReplicaJob) {
         self.push(job);
         self.turns.wake();

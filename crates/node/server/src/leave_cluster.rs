@@ -16,11 +16,13 @@ use tribune_storage::{Disk as _, DiskError};
 use super::data_dir::{DataDirError, LOG_DIR};
 use super::identity::Identity;
 
-/// The prefix of the directory that holds a former log. The incarnation of that log follows it.
+/// The start of the name that the log directory gets when the server leaves its cluster. The rest
+/// of the name is the log's UUID.
 const FORMER_LOG: &str = "log.former-";
 
-/// Renames the log directory of a stopped server, and records `successor` as the cluster to join.
-/// The server keeps its services, its checks and its node id.
+/// Prepares a stopped server to leave its cluster and join `successor`. The log directory is
+/// renamed, so the server next starts with an empty log and the old data is preserved. The server
+/// keeps its services, its checks and its node id.
 ///
 /// # Errors
 /// Fails if the data directory is in use, or if a disk operation fails.
@@ -31,7 +33,8 @@ pub fn leave_log(path: &Path, successor: ClusterId) -> Result<(), DataDirError> 
         return Ok(());
     };
 
-    // The remembered cluster is ignored while a log exists, so it is safe to write it first.
+    // Record which cluster to join before renaming the log. A crash between the two steps is
+    // harmless, because the record is ignored while a log exists.
     let remembered = RememberedCluster {
         id: successor,
         earlier: None,

@@ -12,9 +12,9 @@ use tribune_state::View;
 
 const FILE: &str = "log-mark";
 
-/// Returns the Raft id and the applied position of the cluster's only server, or `None` unless
-/// there is exactly one. A single server applies only durable entries, so the position is a safe
-/// mark.
+/// Returns the Raft id and the last applied log position of the cluster's only server, or `None`
+/// unless there is exactly one. A single server applies only durable entries, so even after a crash
+/// its log must reach this position.
 pub fn of(view: &View) -> Option<(u64, u64)> {
     let mut servers = view.servers();
     let only = servers.next()?;
@@ -24,7 +24,8 @@ pub fn of(view: &View) -> Option<(u64, u64)> {
     Some((only.raft_id, view.at().0))
 }
 
-/// Overwrites the file in place, which also works on a full disk.
+/// Records the Raft id and the log position in the file `log-mark`. The file is overwritten in
+/// place, which also works on a full disk.
 pub fn write(data_dir: &Path, (raft_id, position): (u64, u64)) {
     let file = File::options()
         .create(true)
@@ -37,7 +38,8 @@ pub fn write(data_dir: &Path, (raft_id, position): (u64, u64)) {
     let _ = file.and_then(|file| file.write_all_at(line.as_bytes(), 0));
 }
 
-/// Reads the recorded position. Returns `None` if there is no valid mark for this Raft id.
+/// Reads from the file `log-mark` how far the log is known to have reached. Returns `None` if the
+/// file is missing, is damaged, or belongs to another Raft id.
 pub(super) fn read(data_dir: &Path, raft_id: u64) -> Option<u64> {
     let text = fs::read_to_string(data_dir.join(FILE)).ok()?;
     text.strip_prefix(&format!("{raft_id:016x} "))?

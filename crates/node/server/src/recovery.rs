@@ -17,7 +17,8 @@ use tribune_storage::{DiskError, OpenError, WalOptions, read_log};
 use super::data_dir::LOG_DIR;
 use super::identity::{IDENTITY_FILE, Identity, IdentityError, raft_id};
 
-/// The locked data directory of a server that survived.
+/// The locked data directory of a stopped server, from which a cluster is recovered after most of
+/// its other servers were lost.
 pub struct SurvivingServer {
     pub identity: Identity,
     pub data: Survivor,
@@ -60,7 +61,7 @@ pub enum RecoverError {
     /// The log cannot be loaded.
     #[error("the data of this server cannot be loaded: {0}. Use another server that survived")]
     Load(#[from] BootError),
-    /// The server cannot continue alone.
+    /// This server's data cannot be turned into a cluster with this server as its only member.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
 }
@@ -116,11 +117,12 @@ impl SurvivingServer {
     }
 }
 
-/// Resolves a recovery that is planned in the identity. If the log contains the planned Raft id,
-/// the identity adopts it. Otherwise the recovery never happened, and the plan is discarded.
+/// Completes or cancels a recovery whose new Raft id is noted in `identity.recovered`. If the log
+/// contains that id, it becomes the server's Raft id in `identity.json`. Otherwise the recovery
+/// stopped before it changed the log, and the note is discarded.
 ///
 /// # Errors
-/// Fails if the log cannot be read, or the identity cannot be written.
+/// Fails if the log cannot be read, or `identity.json` cannot be written.
 pub(super) fn finish(
     mut identity: Identity,
     root: &mut FileDisk,

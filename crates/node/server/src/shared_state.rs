@@ -28,8 +28,9 @@ pub(crate) struct Shared {
     acl: Arc<Resolver>,
     pub authenticator: OnceLock<Box<dyn Authenticator>>,
     pub leader_wait: Duration,
-    /// The newest state. Each write replaces it, which is slow with an `ArcSwap`, because that
-    /// visits a slot of every thread. The lock is held only to copy or replace the pointer.
+    /// The newest state. The lock is held only to copy or replace the pointer. An `ArcSwap` would
+    /// be slower here: every write replaces the state, and replacing the value of an `ArcSwap`
+    /// visits a slot of every thread.
     view: RwLock<Arc<View>>,
     pub role: watch::Sender<Role>,
     pub cluster: watch::Sender<ClusterTag>,
@@ -114,8 +115,8 @@ impl Shared {
             has_changed
         });
 
-        // The role changes with each write but is seldom watched, so notify only if it has
-        // receivers.
+        // `Role` includes the commit index, so it changes with each write. Usually nobody is
+        // waiting for a change, so send a notification only if there are receivers.
         let mut before = role;
         self.role.send_if_modified(|current| {
             std::mem::swap(current, &mut before);

@@ -43,7 +43,7 @@ use crate::shared_state::Shared;
 /// The configuration of a server.
 pub struct ServerConfig {
     pub calls: super::CallSettings,
-    /// The identity of the data directory.
+    /// The node id, the Raft id and the other contents of the data directory's `identity.json`.
     pub identity: Identity,
     /// The address at which other servers reach this one.
     pub rpc_address: String,
@@ -100,7 +100,8 @@ pub enum ServerError {
          -accept-missing=log to continue without the newest writes"
     )]
     OlderLog { last: u64, mark: u64 },
-    /// The identity cannot be read or written.
+    /// The file `identity.json`, which holds the node id and the Raft id, cannot be read or
+    /// written.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// A thread cannot be started.
@@ -373,9 +374,11 @@ fn own_replica_config(config: &ServerConfig, log: Option<&FileDisk>) -> ReplicaC
     }
 }
 
-/// Decides from the heartbeat file of the previous run whether the agent was down for a long time.
-/// A missing file counts as a short downtime, because earlier versions write none. A damaged file
-/// counts as a long one, because a power failure may have caused the damage.
+/// Decides whether the agent was down for a long time. A running agent regularly writes the time to
+/// the file `heartbeat`, and this function compares it with the current time.
+///
+/// A missing file counts as a short downtime, because older versions of Tribune write none. A
+/// damaged file counts as a long one, because a power failure may have caused the damage.
 fn was_down_long(data_dir: &Path) -> bool {
     let Ok(bytes) = std::fs::read(data_dir.join(HEARTBEAT_FILE)) else {
         return false;
@@ -410,8 +413,8 @@ fn check_end(log: &RecoveredLog, identity: &Identity) -> Result<(), ServerError>
     }
 }
 
-/// Restores a lost identity from the log. The log contains the Raft id, and the catalog the id of
-/// the node with the name `node`.
+/// Rebuilds the contents of a lost `identity.json` from the log. The Raft id is stored in the log
+/// itself. The node id is taken from the catalog's entry for `node`.
 ///
 /// # Errors
 /// Fails if the log cannot be opened, or does not contain the Raft id.

@@ -29,8 +29,9 @@ use crate::snapshot::Snapshot;
 
 /// The time limit of one attempt. If it is exceeded, a later attempt continues the same order.
 const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(180);
-/// How long to wait for all balancers to confirm a challenge. The session of a balancer that was
-/// killed expires within this time.
+/// How long to wait until every load balancer has confirmed that it can answer an ACME challenge. A
+/// balancer that was killed is waited for only until its session expires, which happens within this
+/// time.
 const ANSWERS_TIME_MAX: Duration = Duration::from_secs(25);
 
 /// Makes one attempt to get a certificate for `name`. If the order itself fails, the failure is
@@ -46,8 +47,8 @@ pub(crate) async fn run(
     session: &str,
 ) -> Result<(), AcmeError> {
     let keys = &shared.config.keys;
-    // This is checked before the attempt is counted, so that a setup error does not lengthen the
-    // back-off.
+    // The certificate's private key may be stored only where the KV history is off. Check that
+    // before counting this attempt, so that a wrong setting does not lengthen the back-off.
     shared.require_no_history(&keys.certificate(name)).await?;
     let current = Versioned {
         value: &record,
@@ -209,8 +210,9 @@ impl Attempt<'_> {
                 .is_some_and(|snapshot| snapshot.is_answered_by_all(&challenge.token))
         };
         let mut snapshots = self.shared.snapshot.subscribe();
-        // The order continues after the timeout, because one stuck balancer must not cause the
-        // certificates of all balancers to expire.
+        // Continue the order even if some balancer does not confirm in time that it can answer the
+        // challenge. Otherwise one stuck balancer would block every renewal, and the certificates
+        // would expire.
         let is_confirmed = timeout(ANSWERS_TIME_MAX, snapshots.wait_for(is_answered))
             .await
             .is_ok();
@@ -265,8 +267,9 @@ impl Attempt<'_> {
             };
             self.shared.change_ledger(&pause).await?;
         }
-        // A refused name stops counting against the weekly limit on new names. After any other
-        // failure the order may still succeed, so the name keeps counting.
+        // If the CA has refused a new host name, stop counting it against the weekly limit
+        // `acme.max_new_certificates`. After any other failure the order may still succeed, so the
+        // name keeps counting.
         let is_refused = matches!(error, AcmeError::Refusal(_) | AcmeError::Validation { .. });
         if is_refused && self.record.order_kind() != OrderKind::Renewal {
             self.shared.uncount_name(self.name).await?;
@@ -279,7 +282,8 @@ impl Attempt<'_> {
         self.finish(ops).await
     }
 
-    /// Commits `ops` together with the name's record, and releases the lock on the name.
+    /// Commits `ops` and saves the host name's `NameRecord` in one transaction, which also releases
+    /// the lock on the name.
     async fn finish(&self, mut ops: Vec<TxnOp>) -> Result<(), AcmeError> {
         let keys = &self.shared.config.keys;
         ops.push(txn::set(keys.name(self.name), to_json(&self.record)));

@@ -105,9 +105,9 @@ impl Cache {
     }
 
     fn save(&mut self, held: &Certificates) -> io::Result<()> {
-        // This machine's clock may be wrong, so a file stays until the start date of a newer
-        // certificate proves that it has expired by the CA's clock too. If a file cannot be
-        // removed, the next call tries again.
+        // Delete the files of unused certificates that have expired. This machine's clock may be
+        // wrong, so use the latest start date of the certificates in use instead: the CA's clock
+        // has reached at least that time. If a file cannot be removed, the next call tries again.
         let ca_time_s = held
             .values()
             .map(|held| held.info().not_before_s)

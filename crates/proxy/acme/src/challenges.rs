@@ -26,8 +26,9 @@ impl Responder {
         }
     }
 
-    /// Answers exactly the challenges in the snapshot from now on. Returns their tokens, which this
-    /// balancer publishes to confirm that it is ready.
+    /// Makes this balancer answer exactly the ACME challenges that are open in `snapshot`, the
+    /// state that all balancers share. Returns their tokens, which this balancer publishes to tell
+    /// the others that it can answer them.
     pub fn follow(&mut self, snapshot: &Snapshot) -> Presence {
         let locks = snapshot.orders.iter();
         let open: Vec<_> = locks

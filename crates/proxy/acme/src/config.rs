@@ -28,7 +28,8 @@ pub(crate) struct Config {
     pub ports: BTreeSet<u16>,
     pub keys: Keys,
     pub new_names_max: usize,
-    /// The files that the settings refer to, each with its stamp from just before it was read.
+    /// The files that the settings refer to. Each has its file system metadata from just before it
+    /// was read, so that a later change can be detected.
     files: Vec<(String, Option<FileStamp>)>,
 }
 

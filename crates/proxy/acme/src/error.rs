@@ -18,7 +18,8 @@ pub enum AcmeError {
          {reason}. Run `tribune kv limits -history=0 {prefix}`"
     )]
     History { prefix: String, reason: String },
-    /// A transaction failed, because another balancer wrote first or a session has expired.
+    /// A transaction on the KV keys that the load balancers share has failed, because another
+    /// balancer wrote first or a session has expired.
     #[error("the shared keys have changed: {0}")]
     Conflict(String),
     #[error("the key {0:?} is damaged: delete it")]
@@ -27,7 +28,8 @@ pub enum AcmeError {
     Outage(String),
     #[error("the CA no longer knows the account, so a new one is created")]
     NoAccount,
-    /// The CA refuses the account itself, so the failure is not counted as a refusal of any name.
+    /// The CA refuses the ACME account itself. Unlike `Refusal`, this says nothing about the host
+    /// name for which a certificate was being ordered.
     #[error("the CA refuses the account: {0}")]
     Account(String),
     #[error("the CA refuses: {0}")]

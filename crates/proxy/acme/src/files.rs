@@ -12,13 +12,15 @@ use crate::loader::FILES_POLL_INTERVAL;
 use crate::reporter::Reporter;
 use crate::status::{report, report_key};
 
-/// Reports certificate files that expire soon or cannot be read, until it is dropped. The reporter
-/// contacts the cluster only while there is something to report.
+/// A background task that reports to `tribune status` which certificate files expire soon or cannot
+/// be read. Dropping this value stops the task. It contacts the cluster only while there is
+/// something to report.
 pub struct FileReporter(Reporter);
 
 impl FileReporter {
-    /// Starts reporting on the current runtime. `owner` is a phrase like "the balancer at :443",
-    /// and `files` is called every few seconds.
+    /// Spawns the task that reports problems with certificate files. `owner` names their user, in a
+    /// phrase like "the balancer at :443". `files` is called every few seconds to get their current
+    /// state.
     pub fn start(
         cluster: Cluster,
         owner: String,
@@ -35,7 +37,7 @@ impl FileReporter {
         FileReporter(reporter)
     }
 
-    /// Withdraws the report.
+    /// Stops the task, and removes the problems that it has reported from `tribune status`.
     pub async fn stop(self) {
         self.0.stop().await;
     }

@@ -10,8 +10,9 @@ use crate::cluster::{Consistency, RETRY_PAUSE, to_json};
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 
-/// Watches the shared state forever. While the cluster is unreachable, the last snapshot stays in
-/// use.
+/// Watches the KV keys in which the load balancers share their ACME state, and keeps
+/// `shared.snapshot` equal to them. Never returns. While the cluster is unreachable, the values
+/// that were last read stay in use.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut responder = Responder::new(shared.store.clone());
     let presence = responder.follow(&Snapshot::default());
@@ -25,8 +26,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     loop {
         match shared.cluster.list(&folder, index, consistency).await {
             Ok((pairs, new_index)) => {
-                // The index of a stale read is not used for blocking, because a lagging server
-                // would keep the next query from seeing the newest state.
+                // A stale read may have returned outdated keys. Follow it with index 0, so that the
+                // next query does not block, and fetches the newest state at once.
                 index = if consistency == Consistency::Any {
                     0
                 } else {
@@ -39,8 +40,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 shared.snapshot.send_replace(Some(Arc::new(snapshot)));
             }
             Err(error) => {
-                // The task that writes the presence key fails for the same reason and logs a
-                // warning, so the debug level is enough here.
+                // The debug level is enough here. The task that announces this balancer in the KV
+                // store (`shared.presence`) runs into the same error, and logs a warning.
                 tracing::debug!(%error, "a load balancer cannot read the state of its orders");
                 index = 0;
                 sleep(RETRY_PAUSE).await;

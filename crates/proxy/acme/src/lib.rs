@@ -108,8 +108,8 @@ impl Acme {
         status::all_statuses(&self.shared)
     }
 
-    /// Stops the tasks and releases the locks, so that another balancer can continue an open order
-    /// immediately.
+    /// Stops the tasks, and releases this balancer's locks on the host names for which it is
+    /// ordering certificates. Another balancer can then continue those orders immediately.
     pub async fn stop(mut self) {
         self.tasks.shutdown().await;
         tokio::join!(self.shared.presence.release(), self.shared.report.release());

@@ -29,7 +29,8 @@ pub(crate) const FILES_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// handshakes wait for them.
 const READS_AT_ONCE_MAX: usize = 16;
 
-/// Describes a name whose record in the cluster and whose local certificate do not match.
+/// A mismatch, for one host name, between the certificate that the cluster lists and the one that
+/// this balancer holds.
 #[derive(PartialEq, Eq)]
 struct Difference {
     recorded_serial: Option<String>,
@@ -37,11 +38,12 @@ struct Difference {
     is_wanted: bool,
 }
 
-/// The differences that have been handled, by name. A name is handled again only if its
-/// difference changes.
+/// The certificate mismatches between this balancer and the cluster that have already been handled,
+/// by host name. A host name is handled again only if its mismatch changes.
 type HandledDifferences = SortedMap<String, Difference>;
 
-/// Reconciles the local store with the cluster whenever either may have changed. Never returns.
+/// Synchronises this balancer's certificates with those in the cluster, whenever either may have
+/// changed. Never returns.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut snapshots = shared.snapshot.subscribe();
     let mut names = shared.names.subscribe();
@@ -51,8 +53,9 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         let mut pause = FILES_POLL_INTERVAL;
         if let Some(snapshot) = snapshot {
             let outcome = reconcile_all(&shared, &snapshot, &mut handled).await;
-            // Handshakes keep waiting only while the cluster is unreachable. Any other error, such
-            // as a missing permission, is not solved by waiting.
+            // At startup, TLS handshakes wait for the certificates to be loaded. Keep them waiting
+            // only while the cluster is unreachable. Any other error, such as a missing permission,
+            // is not solved by waiting.
             if !matches!(outcome, Err(AcmeError::Cluster(_))) {
                 shared.store.end_loading();
             }
@@ -78,7 +81,9 @@ async fn reconcile_all(
     if let Some(wanted) = &wanted {
         drop_expired(shared, wanted);
     }
-    // A balancer without a session cannot write, so it only loads what the snapshot lists.
+    // This balancer writes to the KV store only while it has a working Consul session. Without one,
+    // treat no host name as wanted, so that it only loads the certificates that the cluster already
+    // lists.
     let can_write = shared.presence.status().borrow().session().is_some();
     let wanted = match wanted {
         Some(wanted) if can_write => wanted,
@@ -137,7 +142,8 @@ fn drop_expired(shared: &Shared, wanted: &BTreeSet<String>) {
     }
 }
 
-/// Finds the names whose local certificate may differ from the one in the cluster.
+/// Finds the host names for which this balancer's certificate may differ from the certificate that
+/// is stored in the cluster.
 fn differences(
     shared: &Shared,
     snapshot: &Snapshot,
@@ -160,8 +166,9 @@ fn differences(
             continue;
         }
 
-        // If a name's record was deleted to force a new order, the new record lists no certificate,
-        // although the old certificate is still stored under its own KV key.
+        // A certificate may be stored even though the host name's `NameRecord` lists none. That
+        // happens after an operator has deleted the record to force a new certificate. So look for
+        // a stored certificate whenever this balancer has none.
         let may_be_stored = record.is_some() && held.is_none();
         if recorded_serial != held_serial || may_be_stored {
             let difference = Difference {
@@ -175,8 +182,9 @@ fn differences(
     differences
 }
 
-/// Resolves the difference for one name: loads the cluster's certificate, writes back a newer local
-/// one, or records that the certificate is lost.
+/// Makes this balancer and the cluster agree on the certificate of one host name. Loads the
+/// cluster's certificate, or writes the local one to the cluster if it is newer. If neither has the
+/// certificate that the cluster lists, records that a new one must be ordered.
 async fn reconcile(
     shared: &Shared,
     name: &str,
@@ -232,9 +240,11 @@ async fn reconcile(
     Ok(())
 }
 
-/// Writes this balancer's certificate to the cluster if the cluster has an older one or none, as
-/// after a restore. Returns true if it wrote the certificate. If only the name's record was
-/// deleted, nothing is written, because that deletion is a request for a new order.
+/// Writes this balancer's certificate for `name` to the KV store, if the stored certificate is
+/// older or missing, as after a restore. Returns true if it wrote the certificate.
+///
+/// Nothing is written if the certificate is still stored and only its `NameRecord` was deleted.
+/// That is how an operator asks for a new certificate.
 pub(crate) async fn write_back(
     shared: &Shared,
     name: &str,

@@ -20,8 +20,9 @@ use crate::schedule::{EarlyRetry, NameRecord, Observations, PlanInput, Step, pla
 use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 
-/// Several steps run concurrently, so that a slow validation does not block other names. The limit
-/// is low, so that the CA gets only a few requests per second.
+/// The maximum number of host names whose certificates are worked on at once. It is above 1 so that
+/// one slow validation does not block the rest. It is low so that the CA gets only a few requests
+/// per second.
 const STEPS_AT_ONCE_MAX: usize = 4;
 
 /// Plans the next steps whenever something changes, and starts those that are due. Never returns.
@@ -90,7 +91,8 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// Returns the names for which a client's handshake can trigger an early retry.
+/// Returns the host names whose validation has failed, and may be retried before the back-off ends
+/// if a TLS client asks for the name.
 fn awaiting_visits(snapshot: &Snapshot) -> BTreeSet<&str> {
     let waiting = snapshot
         .names
@@ -99,14 +101,16 @@ fn awaiting_visits(snapshot: &Snapshot) -> BTreeSet<&str> {
     waiting.map(|(name, _)| name.as_str()).collect_set()
 }
 
-/// A planned step, with the snapshot on which the plan was based. The step's first write fails if
-/// the state has changed since that snapshot.
+/// An action for one host name, such as renewing its certificate. `snapshot` holds the shared KV
+/// keys from which the action was planned. The action's first write fails if the keys that it
+/// depends on have changed since then.
 struct Job {
     step: Step,
     name: String,
     snapshot: Arc<Snapshot>,
     session: String,
-    /// Set if the CA may reach the name now, although it could not in the last attempt.
+    /// Set if this is a retry before the end of the back-off. That happens when the CA could not
+    /// reach the host name in the last attempt, but there are signs that it can now.
     early: Option<EarlyRetry>,
 }
 
@@ -146,7 +150,8 @@ impl Job {
 
         match outcome {
             Ok(()) | Err(AcmeError::Conflict(_)) => {
-                // Wait for a newer snapshot, because the old one would plan the same step again.
+                // Wait until the shared KV keys have been read again. Planning from their old
+                // values would start this same action again.
                 let is_newer = |newest: &Option<Arc<Snapshot>>| {
                     newest
                         .as_ref()
@@ -162,8 +167,9 @@ impl Job {
         self.name
     }
 
-    /// Asks the CA when to renew the certificate. The time of the next request is written first,
-    /// with a check-and-set, so that only one balancer asks.
+    /// Asks the CA when to renew the certificate. All balancers would ask at the same time, so each
+    /// first tries to store the date for asking again, with a check-and-set in the KV store. Only
+    /// the one that succeeds asks.
     async fn ask(&self, shared: &Shared, record: Versioned<NameRecord>) -> Result<(), AcmeError> {
         let key = shared.config.keys.name(&self.name);
         let Versioned {
@@ -196,7 +202,8 @@ impl Job {
             return Ok(());
         };
         if issued.renewal_id != Some(id) {
-            // The certificate was replaced while the CA was being asked.
+            // The certificate was replaced during the request, so the CA's renewal window does not
+            // apply to the current one.
             return Ok(());
         }
         issued.follow_window(window_ms);

@@ -149,7 +149,8 @@ pub(crate) struct CertificateSecret {
     pub key: String,
 }
 
-/// An order that any balancer can complete.
+/// The URL and the private key of an unfinished ACME order. They are stored in the cluster, so that
+/// any load balancer can complete the order.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct OrderSecret {

@@ -13,16 +13,17 @@ use crate::status::held_report;
 
 const ROUTING_PAUSE: Duration = Duration::from_secs(3);
 
-/// Keeps a report for `tribune status` up to date until it is dropped. The reporter contacts the
-/// cluster only while there is something to report.
+/// A background task that publishes a load balancer's problems in a KV key, where `tribune status`
+/// finds them. Dropping this value stops the task. It contacts the cluster only while there is
+/// something to report.
 pub struct Reporter {
     key: Arc<HeldKey>,
     task: JoinSet<()>,
 }
 
 impl Reporter {
-    /// Starts reporting routing problems on the current runtime. `examine` is called every few
-    /// seconds, and returns `None` if there are no problems.
+    /// Spawns a task that reports the problems with a load balancer's routes to `tribune status`.
+    /// `examine` is called every few seconds, and returns `None` if there are no problems.
     pub fn of_routing(
         cluster: Cluster,
         mut examine: impl FnMut() -> Option<RoutingReport> + Send + 'static,
@@ -53,7 +54,7 @@ impl Reporter {
         Reporter { key, task }
     }
 
-    /// Withdraws the report.
+    /// Stops the task, and removes the problems that it has reported from `tribune status`.
     pub async fn stop(mut self) {
         self.task.shutdown().await;
         self.key.release().await;

@@ -58,7 +58,8 @@ impl Outbox {
     pub fn flush(&self) {
         let mut queue = self.queue();
         let written = queue.write();
-        // After an error, wake the task too: its own write then fails, and it reports the error.
+        // After an error, also wake the task that runs `send`. Its own write then fails, and it
+        // reports the error.
         if written.is_err() || !queue.is_empty() {
             drop(queue);
             self.rest.notify_one();

@@ -84,8 +84,8 @@ impl Peers {
         self.introduction.send_replace(Some(message.encode()));
     }
 
-    /// Returns the encoded introduction of this server, and waits until the replica has supplied
-    /// one.
+    /// Returns the encoded message with which this server identifies itself on a new connection.
+    /// Waits until `set_introduction` has supplied that message.
     pub async fn introduction(&self) -> Vec<u8> {
         let mut introduction = self.introduction.subscribe();
         // The wait cannot fail, because `self` holds the sender.
@@ -96,7 +96,8 @@ impl Peers {
             .unwrap_or_default()
     }
 
-    /// Connects and exchanges introductions. Returns the Raft id of the other server.
+    /// Connects to the server at `address`. Each side then sends a first message that identifies
+    /// it. Returns the Raft id of the remote server, and the connection.
     pub async fn introduce(
         &self,
         address: &str,
@@ -117,8 +118,8 @@ impl Peers {
         timeout(HANDSHAKE_TIME_MAX, exchange).await?
     }
 
-    /// Keeps connections to the servers that the replica lists, and to those found in the gossip
-    /// pool. Closes all others.
+    /// Keeps connections to `servers`, which are pairs of a Raft id and an address, and to the
+    /// servers that were found in the gossip pool. Closes all other connections.
     pub fn keep_listed(self: &Arc<Self>, servers: &[(u64, String)]) {
         let mut peers = self.by_id();
         let mut earlier = std::mem::take(&mut *peers);
@@ -136,8 +137,9 @@ impl Peers {
             .retain(|id| peers.contains_key(id));
         for (id, mut peer) in earlier.into_iter().filter(|(_, peer)| peer.is_found) {
             if peer.is_listed {
-                // The replica no longer lists this server and has forgotten it. Reconnect, so that
-                // the two servers introduce themselves again.
+                // The consensus core has dropped this peer from its list and has forgotten it, but
+                // the peer is still in the gossip pool. Reconnect, because servers identify
+                // themselves to each other at the start of a connection.
                 peer = Peer::dial(self, id, &peer.address);
                 peer.is_found = true;
             }
@@ -145,8 +147,9 @@ impl Peers {
         }
     }
 
-    /// Closes the connections to the servers that are no longer at one of these addresses from the
-    /// gossip pool, unless the replica lists them.
+    /// Takes the current addresses of the servers in the gossip pool, and disconnects from every
+    /// peer whose address is not among them. Peers that were requested through `keep_listed` stay
+    /// connected.
     pub fn keep_found(&self, addresses: &BTreeSet<SocketAddr>) {
         let mut peers = self.by_id();
         for peer in peers.values_mut().filter(|peer| peer.is_found) {
@@ -156,8 +159,9 @@ impl Peers {
         peers.retain(|_, peer| peer.is_listed || peer.is_found);
     }
 
-    /// Adds a server that has answered at an address. Any other server that answered there before
-    /// is removed, unless the replica still lists it.
+    /// Records that the server with Raft id `id` was reached at `address`, and keeps connections to
+    /// it. A different server that was known at that address is removed, unless it was requested
+    /// through `keep_listed`.
     pub fn add_found(self: &Arc<Self>, id: u64, address: &str) {
         let mut peers = self.by_id();
         for (known_id, peer) in peers.iter_mut() {
@@ -183,9 +187,9 @@ impl Peers {
 /// Another server, with one connection for each channel. Dropping the `Peer` closes both.
 struct Peer {
     address: String,
-    /// True if the replica has asked for connections to this server.
+    /// True if the peer was among the servers in the last call to `keep_listed`.
     is_listed: bool,
-    /// True if this server answered at the address of a server in the gossip pool.
+    /// True if the peer was reached at an address that the gossip pool lists for a server.
     is_found: bool,
     consensus: Arc<Outbox>,
     requests: Arc<Outbox>,
@@ -219,7 +223,8 @@ impl Peer {
     }
 }
 
-/// Keeps the connection for one channel of one server open, and redials it after a failure.
+/// Keeps one connection to another server open, and redials it after a failure. Each peer has two
+/// diallers: one for Raft's messages and one for other requests.
 struct Dialler {
     peers: Arc<Peers>,
     id: u64,
@@ -248,7 +253,8 @@ impl Dialler {
 
     async fn run(self) {
         let address = self.address.as_str();
-        // Only one of the two channels is logged, so that each event appears once.
+        // Each peer has two connections. Only the one for Raft's messages is logged, so that each
+        // event appears once.
         let is_reported = self.channel == Channel::Consensus;
         let mut retry = Retry::new(RETRY_DELAY_MAX);
         loop {

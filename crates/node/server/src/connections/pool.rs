@@ -18,7 +18,8 @@ use super::inbox::Channel;
 use super::peers::Peers;
 use crate::job_queue::ReplicaJob;
 
-/// The shortest time between two updates. In a large pool, many members may change at a time.
+/// The shortest time between two reads of the gossip pool's member list. In a large pool many
+/// members may change at once, and the pause lets one read cover all those changes.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reacts to each change of the gossip pool, until this agent has left the pool.
@@ -57,14 +58,15 @@ pub(super) async fn follow_pool(
         sleep(UPDATE_INTERVAL).await;
         tokio::select! {
             changed = members.changed() => if changed.is_err() { return },
-            // Ignore a closed channel: an agent without gossip never learns of other members.
+            // Keep waiting if the sender of `knows_pool` is gone. That is normal for an agent
+            // without gossip, which never learns of other members.
             Ok(()) = knows_pool.changed() => {}
         }
     }
 }
 
-/// Introduces this server at an address until a server there answers. From then on this server
-/// keeps connections to that server, as it does to the servers that the replica lists.
+/// Dials `address` until a server there answers and identifies itself. Then adds that server to
+/// `peers`, which keeps connections to it open.
 async fn meet(peers: Arc<Peers>, address: SocketAddr) {
     let address = address.to_string();
     let mut retry = Retry::new(RETRY_DELAY_MAX);

@@ -27,9 +27,10 @@ use tribune_storage::{Disk, SnapshotDownload, SnapshotError, SnapshotPart, Snaps
 pub(super) const SNAPSHOTS: u8 = 3;
 /// The maximum number of bytes of the snapshot file in one answer.
 const PART_BYTES_MAX: usize = 1 << 20;
-/// The time within which each part of the snapshot must arrive.
+/// The time limit for receiving each part of a snapshot file that is downloaded from another
+/// server.
 const PART_TIME_MAX: Duration = Duration::from_secs(30);
-/// A copy fails after this many consecutive attempts that bring no new part.
+/// The download of a snapshot fails after this many consecutive retries that bring no new data.
 const ATTEMPTS_MAX: u32 = 20;
 /// The length of a request, which consists of four 64-bit numbers.
 const REQUEST_BYTES: usize = 32;
@@ -123,7 +124,8 @@ impl SnapshotTransfers {
             let offset = request.try_get_u64_le()?;
             let may_copy = match request.try_get_u64_le() {
                 Ok(reader) => self.access.snapshot_readers().contains(&reader),
-                // The first version does not say who asks, so any offer of a snapshot must do.
+                // A request in the first version of the protocol has no Raft id. Allow it if this
+                // server has offered a snapshot to any server.
                 Err(_) => !self.access.snapshot_readers().is_empty(),
             };
             let read = move |disk: &mut dyn Disk| {
@@ -157,7 +159,8 @@ impl SnapshotTransfers {
             .disk
             .as_ref()
             .ok_or_else(|| io::Error::from(ErrorKind::Unsupported))?;
-        // The disk can hold only one partial copy at a time.
+        // Download one snapshot at a time, because the storage layer supports only one unfinished
+        // download.
         let _guard = self.fetches.lock().await;
         let mut download = None;
         let mut connection = None;
@@ -188,7 +191,8 @@ impl SnapshotTransfers {
                 }
                 Err(error) => {
                     if let Some(download) = download {
-                        // If removing the partial file fails here, the next copy removes it.
+                        // If the partial file cannot be removed here, the next snapshot download
+                        // removes it.
                         let _ = with_disk(disk, move |disk| download.cancel(disk)).await?;
                     }
                     return Err(error);
@@ -219,7 +223,8 @@ impl SnapshotTransfers {
         for number in [index, term, offset, self.id] {
             request.put_u64_le(number);
         }
-        // A server of the first version does not expect the Raft id at the end of the request.
+        // A server that speaks the first version of the protocol does not expect the Raft id at the
+        // end of the request.
         request.truncate(request_bytes(*is_proven));
         let exchange = async {
             frame::write_frame(stream, &request).await?;
@@ -237,7 +242,9 @@ impl SnapshotTransfers {
     }
 }
 
-/// The length of a request. A connection without proofs uses the first version of the protocol.
+/// Returns the length of a request for a part of a snapshot. `is_proven` says whether the peer has
+/// proved that it knows the gossip key. Only Tribune's first version cannot do that, and it uses
+/// shorter requests.
 fn request_bytes(is_proven: bool) -> usize {
     if is_proven {
         REQUEST_BYTES

@@ -116,8 +116,9 @@ pub async fn replication_tokens(server: &Server, caller: &Caller) -> Vec<u64> {
     all.into_iter().flatten().collect()
 }
 
-/// Checks whether this datacenter can become the primary, and starts the promotion. In a planned
-/// promotion the old primary hands over, and the reconciler completes the move later.
+/// Checks whether this datacenter can become the primary datacenter, and starts making it the
+/// primary. If the old primary is reachable, it is asked to give up its role. Unless the promotion
+/// is forced, a background task then completes the change.
 async fn promote(
     server: &Server,
     caller: &Caller,
@@ -129,7 +130,8 @@ async fn promote(
         return Err(format!("{name} has servers before version 0.5: see `tribune members`").into());
     }
 
-    // Before a planned promotion, give the copies a moment to find out which rows differ.
+    // If the current primary datacenter is reachable, give replication a moment to finish comparing
+    // the local rows with the primary's. The checks below need to know which rows differ.
     let peers = reconcile::survey(server).await;
     wait_briefly_while(|| {
         let current = CurrentContext::of(server);
@@ -157,8 +159,9 @@ async fn promote(
                 return follow_claim(server, &claim).await.map(|()| report);
             }
             Ok(()) => {
-                // A broken replication token may be the reason for forcing the promotion, so fall
-                // back to the operator's token.
+                // The operator may have forced this promotion because the replication token is
+                // broken. If fetching the old primary's last changes fails with that token, try the
+                // operator's token.
                 let has_caught_up =
                     reconcile::catch_up(server, previous, &current.context().token()).await;
                 if !has_caught_up {
@@ -184,7 +187,8 @@ async fn promote(
     Err(PRIMARY_CHANGED.into())
 }
 
-/// Reports what a promotion of this datacenter would lose, and what stands in its way.
+/// Reports which data would be lost if this datacenter became the primary, and what prevents it
+/// from becoming the primary.
 async fn check(
     server: &Server,
     caller: &Caller,
@@ -249,7 +253,8 @@ struct HandOverError {
     reason: String,
 }
 
-/// Asks the current primary to give up its rows in favour of the datacenter in `claim`.
+/// Asks the current primary datacenter to step down, and to accept the datacenter named in `claim`
+/// as the new primary.
 async fn hand_over(
     server: &Server,
     primary: &str,

@@ -19,9 +19,11 @@ use super::{
 };
 use crate::Server;
 
-/// The longest time that a blocking query to the source waits for a change before it is repeated.
+/// The longest time that a blocking query to the replicated datacenter waits for a change before it
+/// is repeated.
 pub(super) const QUIET_TIME_MAX: Duration = Duration::from_secs(60);
-/// How often a paused follower checks the local state, as when it waits for its leader's write.
+/// How often a paused replication task checks whether the local state has changed, which ends the
+/// pause. For example, a Raft follower pauses until its leader has stored the replicated rows.
 const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Copies the rows of `scope` from the datacenter `source`, until the future is dropped.
@@ -44,8 +46,9 @@ pub(super) async fn run(server: Server, scope: CopyScope, source: String) {
                 return;
             };
             follower = returned;
-            // Pause after a full comparison, so that a source that changes all the time uses at
-            // most about half of a thread.
+            // This step has compared all local rows with the other datacenter's. Pause afterwards,
+            // so that these comparisons use at most about half of a thread even if the rows there
+            // change all the time.
             sleep(began.elapsed().min(POLL_INTERVAL)).await;
             step
         } else {
@@ -67,7 +70,7 @@ fn has_all_rows(input: &FollowInput) -> bool {
     }
 }
 
-/// One copy that this server maintains: a scope of rows, and the datacenter that they come from.
+/// The replication of one set of rows (`scope`) from another datacenter (`source`) to this one.
 struct ScopeCopy<'a> {
     server: &'a Server,
     scope: &'a CopyScope,
@@ -146,7 +149,8 @@ impl ScopeCopy<'_> {
     }
 }
 
-/// Asks the source to delete tokens.
+/// Sends `deletions` to the primary datacenter `source`, so that it also deletes the ACL tokens
+/// that were revoked in this datacenter.
 async fn revoke(
     server: &Server,
     source: &str,
@@ -167,8 +171,9 @@ async fn revoke(
     Ok(())
 }
 
-/// Asks a datacenter for the changes that `query` selects. With `wait`, blocks until its index
-/// passes that value. Returns `None` if the datacenter runs a version that records no lineage.
+/// Asks a datacenter for the changes that `query` selects. With `wait`, this is a blocking query
+/// that waits for a higher index. Returns `None` if the datacenter runs an older version of
+/// Tribune, which does not track changes for replication.
 pub(super) fn changes<'a>(
     server: &'a Server,
     datacenter: &'a str,
@@ -193,7 +198,8 @@ pub(super) fn changes<'a>(
     })
 }
 
-/// What was last logged about a copy, so that only changes are logged.
+/// What was last logged about the replication of one set of rows, so that the same message is not
+/// repeated.
 #[derive(Default)]
 struct ChangeLogger {
     error: Option<CopyError>,

@@ -41,14 +41,15 @@ use super::Server;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How often this server's state is checked while a request is waiting for it to change.
 const REQUEST_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// How long a write waits for a move of the primary to finish. A client agent waits slightly longer
-/// for the write.
+/// How long a write waits while the role of primary passes from one datacenter to another. A client
+/// agent waits slightly longer for the write.
 pub(super) const MOVE_WAIT_MAX: Duration = Duration::from_secs(6);
 /// How long a request waits for the primary to confirm its token, and how long a write that was
 /// sent to the primary waits for its result to be copied back.
 pub(super) const COPY_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Why a call about copies has failed. `Failed` carries a message for the operator.
+/// Why a call about replication between datacenters has failed. `Failed` carries a message for the
+/// operator.
 #[derive(Debug)]
 enum CallError {
     Cluster(ClusterError),
@@ -83,13 +84,15 @@ pub fn state(server: &Server) -> &CopiesState {
     &server.profile.calls.copies
 }
 
-/// True if this server's datacenter owns the tokens and the mesh's entries.
+/// True if this server is in the primary datacenter, from which the others replicate ACL data and
+/// configuration entries.
 pub fn is_primary(server: &Server) -> bool {
     CurrentContext::of(server).context().is_primary()
 }
 
-/// True if this datacenter is a primary that others may copy from, and its format level allows it
-/// to record deletions for them.
+/// True if this datacenter must record deletions for the datacenters that replicate from it, even
+/// of rows that it does not have. This applies to a primary datacenter that is not alone, once all
+/// its servers support those records.
 pub fn is_source(server: &Server) -> bool {
     let current = CurrentContext::of(server);
     current.context().is_primary()
@@ -97,7 +100,8 @@ pub fn is_source(server: &Server) -> bool {
         && !reconcile::is_alone(server, current.context())
 }
 
-/// Returns the task that keeps this server's copies up to date. The task runs until it is dropped.
+/// Returns the task that replicates data from other datacenters to this one. The task runs until it
+/// is dropped.
 pub fn run(server: Server, registry: &Registry) -> Task {
     status::register_gauges(&server, registry);
     boxed(reconcile::run(server))
@@ -171,7 +175,7 @@ async fn wait_while(condition: impl Fn() -> bool) {
     }
 }
 
-/// True if this datacenter's copies include every change that the primary has made so far.
+/// True if this datacenter has replicated every change that the primary datacenter has made so far.
 pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
     let current = CurrentContext::of(server);
     let context = current.context();
@@ -194,7 +198,8 @@ pub(super) async fn is_current(server: &Server) -> Result<bool, ClusterError> {
                     follow::changes(server, context.primary(), query, &token, None).await?;
                 answer.is_some_and(|answer| !answer.has_news)
             }
-            // The mesh need not wait for the first copy of the tokens.
+            // ACL replication has not completed its first pass yet. That counts as current, because
+            // the mesh, which calls this function, can start without the tokens.
             None if scope == CopyScope::Access => true,
             None => state(server)
                 .status(&scope)

@@ -18,7 +18,8 @@ use crate::Server;
 const ASK_TIME_MAX: Duration = DIAL_LONGEST.saturating_add(COPY_WAIT_MAX);
 const EARLIER_VERSION: &str = "a server runs an earlier version. Repeat the command there";
 
-/// Lists the datacenters that may still have old values of the keys under the prefix `keys`.
+/// After a purge of the KV history under the prefix `keys`, lists the other datacenters that may
+/// still have the purged values.
 pub(super) async fn unreached(server: &Server, keys: &Key, caller: &Caller) -> Vec<Unreached> {
     let check = |datacenter: String| async {
         let reason = match timeout(ASK_TIME_MAX, ask(server, &datacenter, keys, caller)).await {
@@ -34,7 +35,8 @@ pub(super) async fn unreached(server: &Server, keys: &Key, caller: &Caller) -> V
     all.into_iter().flatten().collect()
 }
 
-/// Returns the reason why a datacenter may still have the purged values, or `None` if it has none.
+/// Returns the reason why the datacenter `name` may still have the purged values. Returns `None` if
+/// it does not have them.
 async fn ask(
     server: &Server,
     name: &str,
@@ -61,8 +63,8 @@ async fn ask(
         }
     }
 
-    // A server in one of the two datacenters records no lineage. All that can be found out is
-    // whether the other datacenter copies these keys at all.
+    // A server here or in the remote datacenter is too old to track which writes were replicated.
+    // So only ask whether the remote datacenter replicates the purged keys at all.
     let report = remote
         .call(ServerCall::Report(keys.to_string()), caller.clone())
         .await?;
@@ -71,10 +73,11 @@ async fn ask(
     Ok(may_copy.then(|| EARLIER_VERSION.to_owned()))
 }
 
-/// Waits until this datacenter's copies of the keys under `keys` have seen `write` of `source`.
+/// Waits until this datacenter has replicated `write`, which the datacenter `source` made to keys
+/// under the prefix `keys`.
 ///
 /// # Errors
-/// Returns the reason, for the operator, if the copies have not seen the write in time.
+/// Returns the reason, for the operator, if the write does not arrive in time.
 pub(super) async fn await_write(
     server: &Server,
     source: &str,
@@ -94,7 +97,8 @@ pub(super) async fn await_write(
     })
 }
 
-/// True if a copy that overlaps the keys in `wanted` may not have seen `write` of `source` yet.
+/// True if this datacenter replicates some of the keys in `wanted`, and may not yet have received
+/// `write` from the datacenter `source`.
 fn is_any_copy_behind(
     server: &Server,
     source: &str,
@@ -110,8 +114,9 @@ fn is_any_copy_behind(
         let is_behind = if direct_source == source {
             !copies.seen(&scope).knows(&RowId::Key(shared), write)
         } else {
-            // This copy gets the purge through another datacenter's copy, so it counts as behind
-            // only while it is not running properly.
+            // These keys do not come directly from `source`, so the arrival of the write cannot be
+            // checked. If they come from it through a third datacenter, assume that the write is
+            // missing only while their replication fails or has not started.
             let stream = copies.streams().get(&scope);
             stream.is_some_and(|stream| stream.upstream.iter().any(|name| name == source))
                 && state(server)

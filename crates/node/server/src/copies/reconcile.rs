@@ -22,9 +22,11 @@ use tribune_state::copies::CopyScope;
 use super::{Announcement, CurrentContext, POLL_INTERVAL, follow, link, lock, state, store};
 use crate::Server;
 
-/// A server without other datacenters sleeps this long, unless its settings or the pool change.
+/// The pause between two rounds of `run` while there are no other datacenters. A change of the
+/// settings or of the WAN gossip pool ends the pause early.
 const ALONE_INTERVAL: Duration = Duration::from_secs(5);
-/// How many times a write is planned again when another write has invalidated the plan.
+/// The maximum number of attempts at a conditional write. The write is rebuilt from the current
+/// state and tried again whenever a concurrent write has broken its precondition.
 pub(super) const ATTEMPTS_MAX: usize = 8;
 
 pub(super) async fn run(server: Server) {
@@ -74,8 +76,8 @@ pub(super) async fn run(server: Server) {
     }
 }
 
-/// Carries out the reconciler's steps until it is idle or writes. Returns true if a write
-/// succeeded.
+/// Performs `step`, and then each further action that the `OwnershipReconciler` asks for. Stops
+/// when it has nothing left to do, or after the first write. Returns true if that write succeeded.
 async fn carry_out(server: &Server, mut step: ReconcileStep) -> bool {
     let reconciler = &state(server).reconciler;
     loop {
@@ -104,8 +106,8 @@ async fn carry_out(server: &Server, mut step: ReconcileStep) -> bool {
     }
 }
 
-/// Fetches and stores the tokens and entries that `peer` has and this datacenter lacks, before this
-/// datacenter takes over as the primary. Returns false if that fails.
+/// Fetches and stores the ACL data and configuration entries that the datacenter `peer` has and
+/// this one lacks. This runs before this datacenter becomes the primary. Returns false if it fails.
 pub(super) async fn catch_up(server: &Server, peer: &str, token: &Caller) -> bool {
     let scopes = CurrentContext::of(server).context().owned_scopes();
     let results = join_all(scopes.map(|scope| catch_up_scope(server, peer, scope, token))).await;
@@ -118,7 +120,8 @@ pub(super) async fn catch_up(server: &Server, peer: &str, token: &Caller) -> boo
         );
     }
 
-    // If this datacenter took over without the mesh's roots, it would start a new trust domain.
+    // If this datacenter became the primary without the mesh's CA roots, it would start a new trust
+    // domain.
     let current = CurrentContext::of(server);
     let context = current.context();
     let has_roots = !context.settings.has_mesh
@@ -269,7 +272,8 @@ fn announce(server: &Server, context: ServerContext<'_>) {
     });
 }
 
-/// The follower task of each scope, with the name of the datacenter that it copies from.
+/// The running replication tasks, one for each set of rows. Each is stored with the name of the
+/// datacenter that it replicates from.
 #[derive(Default)]
 struct Followers(HashMap<CopyScope, (String, AbortOnDropHandle<()>)>);
 

@@ -13,10 +13,12 @@ use tribune_state::{Caller, Index, Key, query};
 
 use super::source_error;
 
-/// After this time without a change, the follower checks whether the upgrade is over.
+/// The time limit of a blocking query to the replicated datacenter. When it expires, the
+/// replication task checks whether the rolling upgrade has finished.
 const QUIET_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Waits until the index of the source's rows passes `index`, for at most `QUIET_TIME_MAX`.
+/// Waits for a change to the rows of `scope` in the datacenter `source`, with a blocking query at
+/// `index`. Waits for at most `QUIET_TIME_MAX`.
 pub(super) async fn change(
     source: &dyn Cluster,
     scope: &CopyScope,
@@ -41,7 +43,7 @@ pub(super) async fn change(
     Ok(())
 }
 
-/// Reads all rows of `scope` from the source.
+/// Reads all rows that `scope` selects from `source`, the datacenter that is being replicated.
 pub(super) async fn rows(
     source: &dyn Cluster,
     scope: &CopyScope,
@@ -67,8 +69,9 @@ async fn access(source: &dyn Cluster, token: &Caller) -> Result<EarlierRows, Clu
         index,
         ..EarlierRows::default()
     };
-    // Read tokens before roles, and roles before policies, so that every row that another one links
-    // to already exists when its own list is read.
+    // Tokens refer to roles and policies, and roles refer to policies. Reading them in this order
+    // means that a policy or role that is created meanwhile cannot be missed while a row that
+    // refers to it is included.
     for kind in [AclKind::Token, AclKind::Role, AclKind::Policy] {
         let rows = source
             .read(query::acl(AclQuery::List(kind)), Read::of(token))
@@ -105,8 +108,8 @@ async fn keys(
         .read(query::kv_list(prefix.clone()), Read::of(token))
         .await;
     let rows = rows.map_err(source_error)?;
-    // Unlike the list, which silently omits unreadable keys, this query fails unless the token may
-    // read the whole prefix.
+    // The `kv_list` query above silently omits keys that the token may not read. This query fails
+    // unless the token may read the whole prefix, so an incomplete list is never replicated.
     let origin = source
         .read(query::keys_origin(prefix.clone()), Read::of(token))
         .await;

@@ -31,7 +31,9 @@ pub(super) fn list(
     }
 }
 
-/// Keeps the chosen side of each chosen difference, and returns the differences that were settled.
+/// Resolves the conflicts that `settlement` selects between this datacenter's rows and those of the
+/// datacenter that it replicates. `settlement.keep` says whose rows win. Returns the conflicts that
+/// were resolved.
 pub(super) async fn settle(
     server: &Server,
     caller: &Caller,
@@ -43,8 +45,8 @@ pub(super) async fn settle(
         let mut heads = Vec::new();
         let is_for_all_rows = settlement.names.is_empty();
         for (scope, stream) in current.view.copies().streams() {
-            // If no difference is known, a copy may not have compared its rows yet, so every copy
-            // is checked.
+            // Skip the sets of replicated rows that have no selected conflict. If no conflict is
+            // selected at all, skip none, because replication may not have compared the rows yet.
             if !chosen.is_empty() && !has_any(scope, &chosen) {
                 continue;
             }
@@ -58,7 +60,7 @@ pub(super) async fn settle(
             heads.push((scope.clone(), source, source_head, peer_heads));
         }
 
-        // The differences may have changed while the copies caught up, so choose again.
+        // The conflicts may have changed while replication caught up, so select them again.
         (current, chosen) = choose(server, permissions, settlement)?;
         heads.retain(|(scope, ..)| is_for_all_rows && has_any(scope, &chosen));
         for (scope, source, source_head, peer_heads) in heads {
@@ -129,8 +131,9 @@ impl From<SettleError> for CallError {
     }
 }
 
-/// Waits until a copy has all current changes of its source, and returns the source's head. Keeping
-/// the rows of a copy that is behind would undo the source's later changes, such as a revocation.
+/// Waits until this datacenter has replicated all changes to `scope` from the datacenter `source`,
+/// and returns the log position and history that `source` reports. Otherwise, resolving a conflict
+/// in favour of the local rows could undo a later change there, such as the revocation of a token.
 async fn await_changes(
     server: &Server,
     scope: &CopyScope,
@@ -177,8 +180,9 @@ fn outdated_copy(source: &str, reason: &dyn Display) -> String {
     )
 }
 
-/// Asks every datacenter other than the source which writes of `scope` it has seen. A datacenter
-/// that records no lineage, or has access control disabled, is left out.
+/// Asks every other known datacenter except `source` which writes it has seen to the rows in
+/// `scope`. A datacenter is left out if it is too old to track that, or has access control
+/// disabled.
 async fn heads_of_other_copies(
     server: &Server,
     scope: &CopyScope,
@@ -205,7 +209,8 @@ async fn heads_of_other_copies(
     answers.into_iter().filter_map(Result::transpose).collect()
 }
 
-/// Makes the source adopt this copy's rows, by sending it `commands` with the operator's token.
+/// Overwrites rows in the datacenter `source` with this datacenter's versions of them, by sending
+/// it `commands` with the operator's token.
 async fn adopt(
     server: &Server,
     source: &str,

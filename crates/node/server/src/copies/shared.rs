@@ -16,7 +16,8 @@ const LOOKUPS_MAX: usize = 256;
 #[derive(Debug)]
 pub struct CopiesState {
     pub(super) settings: ArcSwap<Settings>,
-    /// Wakes the task that reconciles the copies, after the settings or the primary have changed.
+    /// Wakes the task that starts and stops replication, after the settings have changed or another
+    /// datacenter has become the primary.
     pub(super) changed: Notify,
     pub(super) reconciler: Mutex<OwnershipReconciler>,
     pub(super) statuses: Mutex<HashMap<CopyScope, CopyStatus>>,
@@ -24,12 +25,15 @@ pub struct CopiesState {
     pub(super) lookups: Semaphore,
 }
 
-/// What a server tells the WAN pool about the primary and its copies.
+/// What a server announces in its WAN gossip tags about the primary datacenter and about
+/// replication.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Announcement {
-    /// The name of the primary datacenter, or `None` if no rows are shared with a primary.
+    /// The name of the primary datacenter. It is `None` if neither ACL data nor configuration
+    /// entries are replicated between datacenters.
     pub primary: Option<String>,
-    /// The last promotion, in the form `TERM/DATACENTER`, or `None` before the first one.
+    /// The last promotion of a datacenter to primary, in the form `TERM/DATACENTER`, or `None`
+    /// before the first one.
     pub promotion: Option<String>,
     /// True if this server's replication token does not work. Each server has its own token.
     pub has_bad_token: bool,
@@ -64,7 +68,8 @@ impl CopiesState {
         lock(&self.statuses).get(scope).cloned()
     }
 
-    /// True if this row exists only in this datacenter, and its source never had it.
+    /// True if this row exists only in this datacenter, and never existed in the datacenter that
+    /// this one replicates.
     pub(crate) fn is_own(&self, view: &View, id: &RowId) -> bool {
         if view.copies().is_only_here(id) {
             return true;

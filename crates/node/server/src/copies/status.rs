@@ -19,11 +19,13 @@ use tribune_state::copies::CopyScope;
 use super::{CurrentContext, lock, reconcile, state};
 use crate::Server;
 
-/// The health of one copy, as this server sees it.
+/// The health of the replication of one set of rows from another datacenter, as this server sees
+/// it.
 struct Condition {
-    /// How long the copy has been behind its source, or `None` while it is up to date.
+    /// How long replication has been lagging behind the other datacenter, or `None` while it is up
+    /// to date.
     lag: Option<Duration>,
-    /// Why the copy does not follow its source, or `None` if it does.
+    /// Why replication fails, or `None` if it works.
     failure: Option<String>,
 }
 
@@ -37,7 +39,8 @@ fn condition(
     let status = state(server)
         .status(scope)
         .filter(|status| status.source == source);
-    // A follower that has not started yet has checked nothing, so it counts as behind from now.
+    // If the replication task has not started yet, nothing shows that the rows are up to date.
+    // Treat them as lagging from this moment on.
     let since = status
         .as_ref()
         .map_or(Some(current.now), |status| status.behind_since);
@@ -50,8 +53,8 @@ fn condition(
         }
     });
 
-    // An obstacle to a promotion takes precedence, then the copy's own error, then that of the
-    // roots.
+    // Report only one failure, the first of these: why this datacenter cannot become the primary as
+    // configured, why replication fails, or why the primary's CA roots are missing.
     let mut failure = None;
     if follows_primary {
         failure = lock(&state(server).reconciler)
@@ -70,7 +73,8 @@ fn condition(
     }
 }
 
-/// Summarises the rows in which a copy differs, and names them only if the caller may read them.
+/// Summarises the replicated rows in `scope` that differ from those in the original datacenter.
+/// Names the rows only if the caller may read them.
 fn summary(
     current: &CurrentContext,
     scope: &CopyScope,
@@ -81,7 +85,8 @@ fn summary(
     differences::summary(&current.view, scope, may_name)
 }
 
-/// The value that identifies a copy in the `Prefix` field of a datacenter report.
+/// Returns the value of the `Prefix` field that identifies this set of rows in a datacenter's
+/// replication status.
 fn prefix(scope: &CopyScope) -> String {
     match scope {
         CopyScope::Access | CopyScope::Policies => String::new(),
@@ -90,7 +95,7 @@ fn prefix(scope: &CopyScope) -> String {
     }
 }
 
-/// Describes in words which rows a copy contains, for logs and metrics.
+/// Describes a set of replicated rows in words, for logs and metrics.
 pub(super) fn subject(scope: &CopyScope) -> String {
     Replication {
         prefix: prefix(scope),
@@ -100,8 +105,9 @@ pub(super) fn subject(scope: &CopyScope) -> String {
     .to_owned()
 }
 
-/// Reports the state of this datacenter, and of its copies that overlap the key prefix `wanted`. A
-/// caller without permissions sees only what `/v1/acl/replication` shows to everybody.
+/// Reports the state of this datacenter, and of its replication from other datacenters. Replicated
+/// key prefixes are included only if they overlap `wanted`. A caller without permissions sees only
+/// what `/v1/acl/replication` shows to everybody.
 pub fn report(
     server: &Server,
     wanted: &str,
@@ -121,7 +127,8 @@ pub fn report(
                 continue;
             }
             CopyScope::Keys(_) => {
-                // If one prefix extends the other, their overlap is the longer, which sorts last.
+                // The caller must be allowed to read the keys that are under both `prefix` and
+                // `wanted`. One of the two starts with the other, so `max` returns the longer one.
                 let permission = Resource::Key.read(prefix.as_str().max(wanted));
                 if !is_operator
                     && !permissions.is_some_and(|permissions| permissions.allows(permission))
@@ -134,7 +141,8 @@ pub fn report(
         }
 
         let Condition { lag, failure } = condition(server, &current, &scope, &source, permissions);
-        // The bad tokens of other servers are reported once, on the first copy without a failure.
+        // If the replication token of another server does not work, report that only once: in the
+        // first item that has no failure of its own.
         let failure = failure.or_else(|| others_failure.take());
         let problems: Vec<String> = failure
             .into_iter()
@@ -160,7 +168,8 @@ pub fn report(
     }
 }
 
-/// Returns the state of every copy, for the diagnosis. The messages do not name individual rows.
+/// Returns the replication status of every set of rows, for diagnosing the cluster. The error
+/// messages in the result do not name individual rows.
 pub(crate) fn states(server: &Server) -> Vec<CopyState> {
     let current = CurrentContext::of(server);
     let now_ms = wall_ms();
@@ -186,7 +195,8 @@ pub(crate) fn is_primary_disputed(server: &Server) -> bool {
 }
 
 /// Reports the other servers of this datacenter whose replication token does not work. Only the
-/// leader fetches rows, so the copies fall behind while one of those servers leads.
+/// leader fetches rows from other datacenters, so replication falls behind while one of those
+/// servers leads.
 fn other_servers_failure(server: &Server, may_name: bool) -> Option<String> {
     let names = reconcile::servers_with_bad_token(server);
     if names.is_empty() {
@@ -202,9 +212,10 @@ fn other_servers_failure(server: &Server, may_name: bool) -> Option<String> {
     ))
 }
 
-/// Decides whether a report states the primary. Without access control, each datacenter may be its
-/// own primary. The primary then matters only to a mesh, after a move or if datacenters disagree
-/// about it.
+/// Decides whether this datacenter's status names the primary datacenter. With access control, it
+/// always does. Without it, each datacenter may be its own primary, so the name matters only if the
+/// mesh is enabled. Even then it is shown only if the primary has changed, or if the datacenters
+/// disagree about it.
 fn should_report_primary(server: &Server, current: &CurrentContext) -> bool {
     if current.settings.has_acl {
         return true;
@@ -277,12 +288,13 @@ pub fn of_tokens(server: &Server, permissions: Option<&Permissions>) -> Replicat
         .get(&scope)
         .is_some_and(|stream| stream.is_foreign);
     let mut failure = condition(server, &current, &scope, &status.source, permissions).failure;
-    // Differences count as a failure only if the source shares no history with this copy.
+    // Rows that differ from the primary's count as a failure only if the primary is an unrelated
+    // cluster, which shares no history with the local rows.
     if failure.is_none() && is_foreign {
         failure = differences.clone();
     }
-    // Order the two timestamps so that the last error precedes the last success unless the copy
-    // fails.
+    // Adjust the time of the last error, so that it is before the last success exactly when
+    // replication works. A client can then tell the status by comparing the two times.
     match failure {
         Some(reason) => {
             shown.last_error_ms = shown.last_error_ms.max(shown.last_success_ms);

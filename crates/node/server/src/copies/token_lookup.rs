@@ -22,13 +22,17 @@ pub fn is_needed(server: &Server, caller: &Caller) -> bool {
         && token_lookup::is_needed(CurrentContext::of(server).context(), caller)
 }
 
-/// True if a read must go through [`prepare`] before it is answered.
+/// True if a read may need a token that only the primary datacenter has, either as the caller's
+/// token or as its result. The read must then go through [`prepare`] before it is answered.
 pub fn concerns(server: &Server, query: &Query, caller: &Caller) -> bool {
     matches!(query, Query::Acl(AclQuery::Get(AclKind::Token, _))) || is_needed(server, caller)
 }
 
-/// Looks up the caller's token if necessary. If the read asks for a token that only the primary
-/// datacenter has, returns the primary instead, so that the read can be sent there.
+/// Prepares a read that may need a token that has not been replicated to this datacenter.
+///
+/// If the query asks for a token that only the primary datacenter has, returns a handle to the
+/// primary, to which the read must be forwarded. Otherwise fetches the caller's own token if it is
+/// unknown here, and returns `None`.
 pub async fn prepare(
     server: &Server,
     query: &Query,
@@ -43,7 +47,8 @@ pub async fn prepare(
         && *caller != Caller::Server
         && context.view.has_acl_copies()
         && context.view.acl().get(AclKind::Token, id).is_none()
-        // A read from an agent may already have been forwarded by another datacenter.
+        // A read that another datacenter has forwarded is marked as `Source::Agent`. Do not forward
+        // it again, because it could travel in a loop.
         && read.source != Source::Agent
     {
         return Ok(Some(link(server, context.primary()).await?));
@@ -55,8 +60,8 @@ pub async fn prepare(
 /// Copies the caller's token from the primary, if the primary has it. Otherwise the token stays
 /// unknown.
 pub async fn look_up(server: &Server, caller: &Caller) {
-    // Skip the lookup while copying fails, because the primary may be down or be a different
-    // cluster.
+    // Do not ask the primary datacenter for the token while ACL replication fails. The primary may
+    // be down, or may have been replaced by an unrelated cluster.
     if is_needed(server, caller)
         && is_following(server)
         && let Ok(_permit) = state(server).lookups.try_acquire()
@@ -88,7 +93,8 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
         } else {
             None
         };
-        // Without lineage on both sides, fall back to the query that earlier versions understand.
+        // If either datacenter is too old to track which writes were replicated, fall back to the
+        // query that older versions of Tribune understand.
         let mut earlier = None;
         if answer.is_none() {
             let remote: Arc<dyn Cluster> = link(server, &primary).await.ok()?;

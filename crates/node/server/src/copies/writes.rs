@@ -23,11 +23,14 @@ pub enum WriteSender {
     Client,
     /// A server of another datacenter that believes this datacenter to be the primary.
     Secondary,
-    /// A server of another datacenter whose version cannot decode [`Refusal::NotOwner`].
+    /// Like `Secondary`, but the sender runs an older version of Tribune that cannot decode
+    /// [`Refusal::NotOwner`].
     EarlierSecondary,
 }
 
-/// Returns false if a write certainly belongs to this datacenter, and can be queued at once.
+/// Returns false if a write can be queued in this datacenter at once. Returns true if it may have
+/// to be forwarded or refused, or if the caller's token must first be fetched from the primary
+/// datacenter.
 pub fn needs_route(server: &Server, command: &Command, caller: &Caller) -> bool {
     if matches!(command, Command::Acl(_)) {
         return true;
@@ -39,8 +42,9 @@ pub fn needs_route(server: &Server, command: &Command, caller: &Caller) -> bool 
     token_lookup::is_needed(server, caller)
 }
 
-/// Applies a write in the datacenter that owns its rows. While the primary is moving, a client's
-/// write is retried for up to `MOVE_WAIT_MAX`.
+/// Applies a write in this datacenter, or forwards it to the primary datacenter if it changes rows
+/// that are replicated from there. While the role of primary passes to another datacenter, a
+/// client's write is retried for up to `MOVE_WAIT_MAX`.
 pub async fn write(
     server: &Server,
     mut command: Command,
@@ -59,8 +63,8 @@ pub async fn write(
             && outcome == Outcome::Flag(true)
             && let Some(remaining) = await_token_deletion(server, method, until).await
         {
-            // The auth method was deleted. The refusal only tells the caller that some of its
-            // tokens still work.
+            // The auth method was deleted, but some of the tokens that it issued still work. Return
+            // an error so that the caller learns this.
             return Ok(refused(remaining.to_string()));
         }
         let Outcome::Refused(Refusal::NotOwner(primary)) = &outcome else {
@@ -68,8 +72,9 @@ pub async fn write(
         };
         match sender {
             WriteSender::Secondary => return Ok(outcome),
-            // A write of configuration entries was planned against this datacenter's entries, so it
-            // cannot be retried as it is. Its author must plan it again.
+            // This datacenter cannot apply the write, because it is not the primary. A command for
+            // configuration entries was computed from the local entries, so it cannot be retried
+            // unchanged. The caller must compute it again.
             _ if matches!(command, Command::Entries(_)) => return Ok(outcome),
             WriteSender::Client if Instant::now() < until => sleep(POLL_INTERVAL).await,
             _ => {
@@ -82,7 +87,8 @@ pub async fn write(
     }
 }
 
-/// Decides where a write belongs, and makes one attempt to apply it there.
+/// Decides whether a write must be applied in this datacenter, in the primary or in both, and makes
+/// one attempt to apply it.
 async fn attempt(
     server: &Server,
     command: &mut Command,
@@ -105,8 +111,8 @@ async fn attempt(
             .await
     };
 
-    // A repeated write may have been applied here before the primary moved, and must not be applied
-    // again by the new primary.
+    // This may be a retry of a write that was applied here while this datacenter was still the
+    // primary. Return its stored outcome, so that the new primary does not apply it a second time.
     if route == Route::Primary
         && let Some(origin) = &origin
         && let Some(outcome) = earlier_outcome(&server.view(), origin)
@@ -187,8 +193,9 @@ async fn await_copy(server: &Server, command: &Command, outcome: &Outcome) {
     wait_briefly_while(|| !is_copied(server.view().acl(), change, outcome, lacks_tokens)).await;
 }
 
-/// True if the local `tables` reflect the outcome of `change`. With `lacks_tokens`, this datacenter
-/// keeps only the tokens that were used here, so a missing token is not waited for.
+/// True if `change`, which the primary datacenter has applied with `outcome`, has been replicated
+/// to the local `tables`. With `lacks_tokens`, this datacenter stores only the tokens that were
+/// used here, so a missing token counts as replicated.
 fn is_copied(
     tables: &AclTables,
     change: &AclCommand,
@@ -205,8 +212,9 @@ fn is_copied(
     }
 }
 
-/// Waits until the primary has deleted the tokens of an auth method that was deleted here. If some
-/// still work at the deadline, returns how many and why.
+/// After an auth method was deleted in this datacenter, waits until the primary datacenter has
+/// deleted the tokens that the method issued. If some tokens still work when the wait ends, returns
+/// their number and the reason.
 async fn await_token_deletion(
     server: &Server,
     method: &str,

@@ -23,15 +23,16 @@ use tribune_state::Caller;
 
 use super::LocalServer;
 
-/// The time limit for opening a connection, including TLS and the proofs of the gossip key. It
-/// equals the limit for requests, so that a slow link that works is not reported as broken.
+/// The time limit for opening a connection, including the TLS handshake and the check that both
+/// sides know the gossip key. It equals the limit for requests, so that a slow link that works is
+/// not reported as broken.
 const DIAL_TIME_MAX: Duration = DIAL_LONGEST;
-/// The time limit for having another server run its tests. It covers the connection to that server,
-/// the tests themselves, and the messages in between.
+/// The time limit for having another server test its own connections between the datacenters. It
+/// covers connecting to that server, the tests themselves, and the messages in between.
 const ASK_TIME_MAX: Duration = DIAL_TIME_MAX
     .saturating_mul(2)
     .saturating_add(Duration::from_secs(1));
-/// A copy that lags by more than this many seconds is reported as broken.
+/// Replication between datacenters is reported as broken if it lags by more than this many seconds.
 const LAG_S_MAX: u64 = 15;
 /// The stages of opening a connection to a server, in the order in which they happen.
 const STAGES: [Link; 3] = [Link::Port, Link::Tls, Link::Key];
@@ -62,8 +63,8 @@ impl Direction<'_> {
     }
 }
 
-/// Has every server of both datacenters test its links to the other datacenter, and collects the
-/// results.
+/// Tests whether this datacenter and `other` can work together. Every server on each side tests
+/// gossip, the server port, TLS and the gossip key towards the other side. Returns all results.
 pub async fn test_all(server: &LocalServer<'_>, other: &str, caller: &Caller) -> Vec<LinkTest> {
     let home = server.datacenter;
     let out = Direction {
@@ -113,7 +114,8 @@ pub async fn test_all(server: &LocalServer<'_>, other: &str, caller: &Caller) ->
     .concat()
 }
 
-/// Reports a broken link if several clusters use the name of the destination datacenter.
+/// Returns a failed test result if several clusters in the WAN pool use the datacenter name
+/// `direction.to`.
 fn test_names(server: &LocalServer<'_>, direction: Direction<'_>) -> Vec<LinkTest> {
     let conflicts = server
         .wan
@@ -126,7 +128,8 @@ fn test_names(server: &LocalServer<'_>, direction: Direction<'_>) -> Vec<LinkTes
         .collect()
 }
 
-/// Tests this server's links to each server of another datacenter.
+/// Tests whether this server can reach each server of the datacenter `other`, by gossip and on the
+/// server port.
 pub async fn test_own(server: &LocalServer<'_>, other: &str) -> Vec<LinkTest> {
     let direction = Direction {
         from: server.datacenter,
@@ -147,8 +150,8 @@ pub async fn test_own(server: &LocalServer<'_>, other: &str) -> Vec<LinkTest> {
     }
 }
 
-/// Finds the destination datacenter in the WAN pool. The error is a failed test that explains why
-/// gossip does not know it.
+/// Finds the datacenter `direction.to` in the WAN gossip pool. If it is not there, returns a failed
+/// test result that explains why.
 async fn find<'a>(
     server: &LocalServer<'a>,
     direction: Direction<'_>,
@@ -278,7 +281,8 @@ fn node(server: &LocalServer<'_>) -> String {
         .map_or("this server".to_owned(), |row| row.name.to_string())
 }
 
-/// Asks the server at `address` to test its own links, and returns its results.
+/// Asks the server at `address` to test its connections to the datacenter `direction.to`, and
+/// returns its results.
 async fn ask_server(
     access: &PortAccess,
     direction: Direction<'_>,
@@ -306,8 +310,8 @@ async fn ask_server(
     }
 }
 
-/// Checks that both datacenters agree on the primary, tries the caller's token in the other
-/// datacenter, and reads the state of the copies in both directions.
+/// Checks that the local and the remote datacenter agree on the primary, and that the remote one
+/// accepts the caller's token. Also reports the state of replication in both directions.
 async fn test_data(server: &LocalServer<'_>, out: Direction<'_>, caller: &Caller) -> Vec<LinkTest> {
     let ask = async {
         let federation = server.federation.as_ref().ok_or(ClusterError::Stopping)?;
@@ -359,7 +363,8 @@ async fn test_data(server: &LocalServer<'_>, out: Direction<'_>, caller: &Caller
         .unwrap_or_default();
     let has_acl_here = server.primary.is_some();
     let has_acl_there = members.iter().any(has_acl);
-    // Without access control, the primaries are compared only if both datacenters report one.
+    // Each side reports which datacenter it regards as the primary. If neither has access control,
+    // the two names are compared only if both are set.
     let are_named = !local_report.primary.is_empty() && !report.primary.is_empty();
     let are_compared = are_named && !has_acl_here && !has_acl_there;
     let primary_here = if has_acl_here || are_compared {
@@ -409,8 +414,8 @@ fn compare_primaries(out: Direction<'_>, local: &str, remote: &str) -> LinkTest 
     out.result(Link::Primary, LinkState::Broken, detail)
 }
 
-/// Turns a datacenter's report into one result for each copy that it makes from the other
-/// datacenter.
+/// Converts the status `report` of the datacenter `direction.from` into test results: one for each
+/// set of rows that it replicates from `direction.to`.
 fn copy_results(direction: Direction<'_>, report: &DatacenterReport) -> Vec<LinkTest> {
     let result = |state, detail| direction.result(Link::Replication, state, detail);
     let mut tests = Vec::new();

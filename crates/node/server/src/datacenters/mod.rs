@@ -14,8 +14,8 @@ use tribune_mesh_ca_core::datacenters::WanDatacenters;
 use tribune_rpc::PortAccess;
 use tribune_state::View;
 
-/// The maximum number of link tests that run at once. A limit is needed because any agent may ask
-/// for a test.
+/// The maximum number of connectivity tests to other datacenters that run at once. A limit is
+/// needed because any agent may ask for a test.
 const LINK_TESTS_MAX: usize = 32;
 
 /// The parts of this server that are needed for work that involves other datacenters.

@@ -46,8 +46,9 @@ fn parse_config(json: Option<&Secret<String>>) -> Result<Option<RawConfig>, Mesh
         .map_err(|_| "the CA's Config is not a JSON object".into())
 }
 
-/// Parses the stored configuration, and takes what it does not set from the configuration files. It
-/// can be invalid, because the one in a Consul snapshot is stored unchecked.
+/// Parses the CA configuration that is stored in the cluster. Lifetimes that it omits come from the
+/// server's configuration files. Parsing can fail, because a configuration from a Consul snapshot
+/// is stored without validation.
 fn parse_stored(ca: &MeshCa, file_lifetimes: Lifetimes) -> Result<CaSettings, MeshError> {
     let config = parse_config(ca.config.as_ref())?.unwrap_or_default();
     CaSettings::parse(&config, file_lifetimes).map_err(|error| {
@@ -64,9 +65,9 @@ pub(super) fn check_stored(server: &dyn MeshHost, view: &View) -> Result<(), Mes
     Ok(())
 }
 
-/// The settings with which the CA signs. If the stored configuration is invalid, the server's
-/// configuration files apply, because all services would lose their certificates if signing
-/// stopped. The leader logs a warning in that case.
+/// Returns the settings with which the CA signs. If the stored configuration is invalid, this falls
+/// back to the server's configuration files, and the leader logs a warning. Failing instead would
+/// stop all signing, and every service's certificate would expire.
 pub(super) fn settings(server: &dyn MeshHost, view: &View) -> CaSettings {
     let file_lifetimes = server.mesh().settings.lifetimes;
     parse_stored(view.mesh_ca(), file_lifetimes)
@@ -166,8 +167,9 @@ pub(crate) async fn rotate(server: &dyn MeshHost) -> Result<(), MeshError> {
     change(server, &view, view.mesh_ca().clone(), Some(root)).await
 }
 
-/// Returns the settings for a root with a newly generated key. An invalid configuration is an error
-/// here, because it may contain the operator's own root, which must not be replaced.
+/// Returns the settings for a root with a newly generated key. Fails if the stored configuration is
+/// invalid, because it may contain a root that the operator has supplied. Falling back to the
+/// defaults would replace that root with a generated one.
 fn rotation_settings(ca: &MeshCa, file_lifetimes: Lifetimes) -> Result<CaSettings, MeshError> {
     let settings = CaSettings {
         private_key: String::new(),
@@ -216,8 +218,9 @@ async fn change(
     Ok(())
 }
 
-/// In a secondary, checks that the primary can sign a new key. Until the primary has done so, the
-/// secondary cannot sign for services with that key.
+/// Before a secondary datacenter changes its CA key, checks that the primary datacenter can sign
+/// the new key. Without that signature, the secondary could not issue service certificates with the
+/// key.
 async fn check_primary_can_sign(server: &dyn MeshHost, view: &View) -> Result<(), MeshError> {
     let current = server.context();
     let has_joined = view.mesh_ca().primary.is_some() || current.context().was_primary();
@@ -250,7 +253,8 @@ async fn cross_sign(
 ) -> Result<String, MeshError> {
     let signer = signing::authority(old, &old.root_cert).ok();
     let Some(signature) = signer.and_then(|signer| signer.cross_sign(&new.root_cert)) else {
-        // The old root cannot sign, as when it has expired, so the new root gets no chain.
+        // The old root cannot cross-sign the new one, for example because it has expired. Continue
+        // with an empty chain.
         return Ok(String::new());
     };
     let planned = plan_rotation(server, &server.state(), &signature);
@@ -258,7 +262,8 @@ async fn cross_sign(
         Ok(chain) => return Ok(chain),
         Err(lagging) => lagging,
     };
-    // The lagging datacenters may have learned the active root since the leader last asked them.
+    // Some datacenters are not known to have the active root, which blocks the rotation. They may
+    // have received it since the leader last asked, so ask them again and retry.
     ledger::survey(server, lagging.0).await?;
     Ok(plan_rotation(
         server,
@@ -299,9 +304,9 @@ pub(super) async fn store(
     }
 }
 
-/// Returns the newest state, for signing. A datacenter that has become the primary first creates
-/// its own root. Until all its servers are able to store that root, it keeps signing as a
-/// secondary.
+/// Returns the newest state, for signing a certificate. If this datacenter has just become the
+/// primary, it first creates its own CA root. It can do so only once all its servers support
+/// storing that root, and until then it keeps signing as a secondary.
 pub(super) async fn signing_view(server: &dyn MeshHost) -> Result<View, MeshError> {
     let view = newest_view(server).await?;
     let can_inherit =
@@ -331,8 +336,8 @@ fn signing_time(settings: &CaSettings) -> Duration {
         .min(10 * BURST)
 }
 
-/// Counts one signature against `CSRMaxPerSecond`. Returns false if the limit allows none right
-/// now.
+/// Applies the rate limit `CSRMaxPerSecond` to one request to sign a certificate. Returns false if
+/// the request would exceed the limit.
 pub(crate) fn may_sign_now(server: &dyn MeshHost) -> bool {
     let interval = signing_time(&settings(server, &server.state()));
     let mut until = server
@@ -405,8 +410,9 @@ pub(super) async fn sign_leaf(
         service: service.clone(),
     };
     let short_name = service.replace(|character: char| !character.is_ascii_alphanumeric(), "");
-    // Leave out host names that would identify a server. The agent cannot be relied on for this: it
-    // knows only its own datacenter, and an agent of an earlier version checks no names.
+    // Leave out of the certificate any host name with which the service could impersonate a server.
+    // The requesting agent cannot be relied on for this: it knows only its own datacenter, and
+    // older agents check no names.
     let domain = &server.mesh().settings.domain;
     let datacenters = server.datacenter_names();
     let is_server_name = |name: &str| gateway::is_name_of_server(name, domain, &datacenters);

@@ -16,15 +16,16 @@ use tribune_state::{Caller, Command, View, query};
 
 use super::{MeshError, MeshHost, ask_datacenter, ca, promotion};
 
-/// How long signing a certificate waits for the write that extends the hold on its root.
+/// Before signing a certificate, the server records that its CA root must stay trusted for longer.
+/// This is how long it waits for that write.
 const HOLD_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Extends the hold on the signing root, so that the root outlives the certificate about to be
+/// Records that the CA root must stay trusted for longer than the certificate that is about to be
 /// signed.
 ///
-/// A failure is only logged, because a cluster that cannot write, as in standby or with full disks,
-/// must still sign. Such a cluster cannot retire a root either, and its leader renews the hold once
-/// it can write again.
+/// A failure is only logged, because a cluster must still sign when it cannot write, as during a
+/// migration or with full disks. That cluster cannot retire a root either, and its leader extends
+/// the time once it can write again.
 pub(crate) async fn hold_root(server: &dyn MeshHost, view: &View, kind: LeafKind) {
     let Some(command) = holds::before_signing(ca::context(server, view), kind) else {
         return;
@@ -40,7 +41,8 @@ pub(crate) async fn hold_root(server: &dyn MeshHost, view: &View, kind: LeafKind
     );
 }
 
-/// Asks these datacenters for their reports, and records which of them have the active root.
+/// Asks these datacenters which CA roots they trust and need, and records which of them have the
+/// active root. Returns their answers.
 pub(super) async fn survey(
     server: &dyn MeshHost,
     names: Vec<String>,
@@ -59,11 +61,13 @@ pub(super) async fn survey(
     Ok(reports)
 }
 
-/// Asks a datacenter which roots it has and needs. Returns `None` if it does not answer.
+/// Asks a datacenter which CA roots its proxies trust, and on which roots its certificates still
+/// depend. Returns `None` if it does not answer.
 pub(super) async fn ask_for_report(server: &dyn MeshHost, name: &str) -> Option<RootReport> {
     match ask_datacenter(server, name, MeshCall::RootReport, Caller::Anonymous).await {
         Ok(MeshOutcome::RootReport(report)) => Some(*report),
-        // An earlier version has no such report, so one is derived from the roots that it trusts.
+        // Older versions of Tribune do not know `MeshCall::RootReport`. Build the report from the
+        // list of roots that the datacenter trusts.
         Err(MeshError::Cluster(ClusterError::UnknownRequest)) => {
             let read = async {
                 server
@@ -79,8 +83,9 @@ pub(super) async fn ask_for_report(server: &dyn MeshHost, name: &str) -> Option<
     }
 }
 
-/// Stores what a secondary needs if it is promoted: the primary's settings, and its list of
-/// datacenters. Returns the primary's report, if it has answered.
+/// Stores the primary datacenter's CA settings and its list of datacenters, which this datacenter
+/// needs if it ever becomes the primary. Returns the primary's report on the CA roots, or `None` if
+/// the primary does not answer.
 pub(super) async fn copy_from_primary(
     server: &dyn MeshHost,
     primary: &str,
@@ -111,8 +116,8 @@ pub(super) async fn copy_from_primary(
     Some(report)
 }
 
-/// Removes a datacenter from the ledger, here and in the primary, so that old roots are no longer
-/// kept for it.
+/// Makes the CA forget a removed datacenter, both here and in the primary. Otherwise the CA would
+/// keep trusting old roots, because that datacenter's certificates might still depend on them.
 pub(crate) async fn forget(
     server: &dyn MeshHost,
     name: &str,

@@ -35,9 +35,11 @@ use super::copies::{CurrentContext, MOVE_WAIT_MAX};
 
 /// How long a write of configuration entries waits for other such writes to finish.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
-/// The pause before a write is sent again because it reached a datacenter that is not the primary.
+/// The pause before retrying a call that a datacenter refused because it is not the primary. That
+/// happens briefly while the role of primary passes to another datacenter.
 const MOVE_PAUSE: Duration = Duration::from_millis(100);
-/// The upper bound of the random pause before a write is retried after losing to another server's.
+/// The upper bound of the random pause before retrying a write of configuration entries that
+/// conflicted with a concurrent write.
 const CONFLICT_PAUSE_MS_MAX: u64 = 20;
 /// The text after the datacenter's name in the error with which a secondary refuses a call that is
 /// meant for the primary. Other servers match this text, so it must not change.
@@ -54,7 +56,8 @@ pub(super) trait MeshHost: Cluster {
     /// The names of this datacenter and of all others that this server knows of.
     fn datacenter_names(&self) -> BTreeSet<String>;
     fn wan_datacenters(&self) -> WanDatacenters;
-    /// True if this row exists only in this datacenter, and the primary never had it.
+    /// True if the configuration entry `id` exists only in this datacenter, and the primary
+    /// datacenter never had it.
     fn is_own(&self, id: &RowId) -> bool;
     /// True if other datacenters may copy this datacenter's configuration entries.
     fn is_source(&self) -> bool;
@@ -137,7 +140,7 @@ pub(super) fn call(
                     .into_outcome();
             }
             match carry_out(server, call.clone(), caller.clone()).await {
-                // The primary is moving to another datacenter, so try again shortly.
+                // Another datacenter is just taking over the role of primary, so try again shortly.
                 Err(MeshError::NotPrimary(_)) if Instant::now() < until => sleep(MOVE_PAUSE).await,
                 result => {
                     return result
@@ -172,7 +175,8 @@ async fn carry_out(
         return Err(tribune_api::messages::CONNECT_DISABLED.into());
     }
     if !server.await_upgrade().await {
-        // A cluster without a leader has no level either. This read then reports the real cause.
+        // The check above also fails in a cluster that has not elected a leader yet. This read then
+        // returns "no leader", instead of the misleading error about versions.
         newest_view(server).await?;
         return Err("the service mesh needs this version on all servers".into());
     }
@@ -230,9 +234,9 @@ fn require_secondary(permissions: &tribune_state::Permissions) -> Result<(), Den
         .or_else(|_| require_operator(permissions))
 }
 
-/// Stores a write, and fails with `NotPrimary` if it changed nothing and this datacenter is no
-/// longer the primary. Such a write may still change something in the datacenter that has just
-/// taken over.
+/// Stores a write of configuration entries. If the write changed nothing and another datacenter has
+/// become the primary meanwhile, fails with `NotPrimary` so that it is retried there. The new
+/// primary may have different entries, which the write would change.
 async fn store_as_primary(
     server: &dyn MeshHost,
     permissions: &tribune_state::Permissions,
@@ -250,16 +254,16 @@ async fn store_as_primary(
     }
 }
 
-/// Checks a write against the newest entries and proposes it. Repeats both if another write got in
-/// between.
+/// Validates a write against the current configuration entries, and proposes it. Starts again if a
+/// concurrent write has changed the entries between those two steps.
 fn store<'a>(
     server: &'a dyn MeshHost,
     permissions: &'a tribune_state::Permissions,
     write: Arc<EntryWrite>,
 ) -> BoxFuture<'a, Result<MeshOutcome, MeshError>> {
     Box::pin(async move {
-        // The deadline limits only the wait for other writes. A write that has the lock is always
-        // checked and proposed once, however long a busy machine needs for that.
+        // The deadline limits only the wait for the lock and the retries. A write that has the lock
+        // always gets at least one attempt, however long that takes on a busy machine.
         let until = Instant::now() + LOCK_WAIT_MAX;
         let guard = timeout_at(until, server.mesh().writing.lock()).await;
         let _guard = guard.or(Err(ClusterError::Overloaded))?;
@@ -271,8 +275,8 @@ fn store<'a>(
             let command = if !keys.is_empty() {
                 Some(Command::Entries(command.into()))
             } else if server.is_source() {
-                // Nothing changes here, but a copy may still have the entry that this write
-                // deletes.
+                // The write changes nothing in this datacenter. If it is a deletion, record it
+                // anyway, because a secondary datacenter may still have the entry.
                 absent_deletion(&write, &command)
             } else {
                 None
@@ -307,8 +311,8 @@ async fn dry_run(
     }
 }
 
-/// Validates a write against the newest entries, and returns the changes that it would make.
-/// Returns `None` if its `cas` index does not match.
+/// Validates a write against the current configuration entries, and returns the changes that it
+/// would make. Returns `None` if its `cas` index does not match.
 async fn check(
     server: &dyn MeshHost,
     permissions: &tribune_state::Permissions,
@@ -394,7 +398,8 @@ async fn newest_view(server: &dyn MeshHost) -> Result<View, ClusterError> {
         .answer()
         .at;
     let view = server.state();
-    // If this follower is far behind, the leader has answered the read in its place.
+    // If this server is a follower that lags far behind, the leader has answered the read for it.
+    // The local state is then too old to return.
     if view.at() < at {
         return Err(ClusterError::Overloaded);
     }
@@ -402,7 +407,7 @@ async fn newest_view(server: &dyn MeshHost) -> Result<View, ClusterError> {
 }
 
 /// Proposes a command with the priority of a client's write, so that the limits for clients apply.
-/// Returns false if another write has come first.
+/// Returns false if a concurrent write has broken the command's precondition.
 async fn propose(server: &dyn MeshHost, command: Command) -> Result<bool, MeshError> {
     let write = Write {
         source: Source::Http,

@@ -27,7 +27,9 @@ pub(super) async fn write(
     let route = || entry_route(server.context().context(), write, &|id| server.is_own(id));
     let at_primary = send(server, write, caller.clone());
     match route() {
-        // This datacenter became the primary a moment ago. The error makes the caller start again.
+        // This datacenter became the primary after the caller chose to forward the write. Despite
+        // its name, `NotPrimary` is the error that makes the caller retry, and the retry stores the
+        // write here.
         EntryRoute::Here => {
             return Err(MeshError::NotPrimary(
                 server.mesh().settings.datacenter.clone(),
@@ -42,7 +44,8 @@ pub(super) async fn write(
         },
     }
 
-    // If the primary's deletion has been copied in the meantime, nothing is left to delete here.
+    // The primary has been asked to delete the entry. If replication has removed the local entry in
+    // the meantime, nothing is left to delete here.
     if route() == EntryRoute::Primary {
         return Ok(MeshOutcome::Written(Vec::new()));
     }

@@ -14,12 +14,14 @@ use tribune_state::{Caller, Command, Secret, View};
 
 use super::{MeshError, MeshHost, ask_datacenter, ca, ledger, propose};
 
-/// The CA settings that result if this datacenter takes over the primary's settings.
+/// The CA settings that this datacenter would have after becoming the primary, when it inherits the
+/// settings of the current primary.
 struct SettingsAfterPromotion {
-    /// The CA's `Config` after the promotion, or `None` if it does not change.
+    /// The CA's `Config` once this datacenter is the primary, or `None` if it does not change.
     config: Option<RawConfig>,
     settings: CaSettings,
-    /// The settings that would be lost, described for the operator.
+    /// Messages for the operator about the CA settings that would be lost if this datacenter became
+    /// the primary.
     conflicts: Vec<String>,
 }
 
@@ -31,8 +33,8 @@ pub(super) fn own_settings(
     Ok(ca::settings(server, view).shared(&config, rotation::active_root(view)?))
 }
 
-/// Fetches the primary's CA settings, and stores them if all servers of this datacenter support the
-/// ledger.
+/// Fetches the primary datacenter's CA settings. Also stores them, unless a server of this
+/// datacenter is too old to support that.
 pub(super) async fn fetch_and_store_settings(
     server: &dyn MeshHost,
     primary: &str,
@@ -52,8 +54,8 @@ pub(super) async fn fetch_and_store_settings(
     Ok(*shared)
 }
 
-/// Lists the operator's CA settings that a promotion of this datacenter would lose. If the primary
-/// does not answer, the last stored copy of its settings is used.
+/// Lists the operator's CA settings that would be lost if this datacenter became the primary. If
+/// the current primary does not answer, the last stored copy of its settings is used.
 pub(crate) async fn obstacles(
     server: &dyn MeshHost,
     caller: &Caller,
@@ -80,7 +82,9 @@ pub(crate) async fn obstacles(
         Ok(after) => after,
         Err(error) => return vec![error.to_string()],
     };
-    // The settings were fetched but not stored if a server of either datacenter is too old.
+    // A new primary inherits only the stored copy of the old primary's CA settings. That copy
+    // differs from the settings just fetched if a server here or in the primary is too old to
+    // replicate them.
     let cannot_be_inherited = primary_settings != copied;
     if cannot_be_inherited && !settings.has_values_of(&ca::settings(server, &view)) {
         conflicts.push(format!(
@@ -92,8 +96,9 @@ pub(crate) async fn obstacles(
     conflicts
 }
 
-/// Fetches and stores the primary's CA settings. A primary of an earlier version offers them only
-/// in the form of the HTTP API, and settings in that form are returned without being stored.
+/// Fetches and stores the primary datacenter's CA settings. If the primary runs an older version of
+/// Tribune, this derives the settings from the JSON that its HTTP API shows, and returns them
+/// without storing them.
 async fn settings_of_primary(
     server: &dyn MeshHost,
     primary: &str,

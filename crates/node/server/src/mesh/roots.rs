@@ -24,12 +24,14 @@ use super::{MeshError, MeshHost, ask_primary, ca, ledger};
 use crate::copies::CurrentContext;
 use crate::{Server, copies};
 
-/// The pause after an error, and how often the task checks this server's state for changes.
+/// How often the task that updates the CA roots checks this server's state for changes. It also
+/// pauses this long after an error.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// Without a change, the roots are compared at least this often.
+/// A secondary datacenter compares its CA roots with the primary's at least this often, even if it
+/// has noticed no change.
 const QUIET_TIME_MAX: Duration = Duration::from_secs(60);
-/// The minimum number of times that the roots are compared during the lifetime of a leaf
-/// certificate.
+/// A secondary datacenter compares its CA roots with the primary's at least this many times during
+/// the lifetime of a leaf certificate.
 const COMPARISONS_PER_LIFE: u32 = 4;
 /// The pause between two requests to the primary while this datacenter's intermediate certificate
 /// is not valid yet, as when the primary's clock was ahead.
@@ -75,11 +77,12 @@ pub fn run(server: Server) -> Task {
     })
 }
 
-/// Brings the stored roots up to date once. In a secondary, this then waits for the next change in
-/// either datacenter.
+/// Updates this datacenter's stored CA roots once. In a secondary datacenter, this then waits until
+/// the CA changes here or in the primary.
 async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     if is_primary {
-        // A primary that still has another primary's roots was promoted, and must create its own.
+        // If this datacenter still stores the CA roots of a former primary, it has just become the
+        // primary. It must then create its own root, which `signing_view` does.
         let was_promoted = server.view().mesh_ca().primary.is_some();
         if was_promoted {
             ca::signing_view(server).await?;
@@ -97,13 +100,15 @@ async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     let token = context.token();
     let primary = server.link(&source).await?;
     let trust = primary.read(query::trust(), Read::of(&token)).await?;
-    // Only the leader changes the chain, so the other servers need no report.
+    // Ask the primary which datacenters have its active CA root. That only matters for changing
+    // this datacenter's certificate chain, which only the leader does.
     let report = if context.is_leader {
         ledger::copy_from_primary(server, &source, &token).await
     } else {
         None
     };
-    // Without a report, any datacenter may lack the primary's active root.
+    // If the primary has not said which datacenters have its active root, assume that some still
+    // lack it.
     let may_be_lagging = report.is_none_or(|report| {
         !report
             .lagging_except(&server.mesh().settings.datacenter)
@@ -150,7 +155,8 @@ async fn round(server: &Server, is_primary: bool) -> Result<(), MeshError> {
     Ok(())
 }
 
-/// The local state on which a round depends. A change in it starts the next round.
+/// The local state on which an update of the CA roots depends. When it changes, `round` stops
+/// waiting, so that the roots are updated again.
 #[derive(PartialEq)]
 struct RoundInputs {
     ca_index: Index,
@@ -230,8 +236,9 @@ async fn wanted_trust(
             }))
         }
         Ok(_) => Err(ClusterError::UnknownRequest.into()),
-        // This datacenter was promoted but has lost its data, so no datacenter can sign its key.
-        // Storing the roots without a chain still preserves the trust domain.
+        // This datacenter is becoming the primary, but has lost its data. The old primary has
+        // already stepped down, so no datacenter can sign this one's CA key. Store the old roots
+        // without a certificate chain, which still preserves the trust domain.
         Err(MeshError::NotPrimary(_)) if is_new_primary => Ok(Some(Trust {
             chain: Vec::new(),
             roots: primary_trust.roots.clone(),
@@ -240,11 +247,14 @@ async fn wanted_trust(
     }
 }
 
-/// Checks that this datacenter may adopt the primary's roots now.
+/// Checks that this datacenter may adopt the primary's CA roots now.
 ///
-/// The intentions must be copied first, because proxies start serving once they have certificates.
-/// A change of trust domain breaks all calls between datacenters, so it is accepted only if the
-/// copies have no conflicts, which shows that the change is intended.
+/// The intentions must be replicated first, because proxies start serving once they have
+/// certificates.
+///
+/// A change of trust domain breaks all calls between datacenters. It is refused while any ACL data
+/// or configuration entries here conflict with the primary's, because the primary may then have
+/// been replaced by mistake.
 async fn check_origin(
     server: &Server,
     view: &View,

@@ -57,8 +57,8 @@ impl MeshState {
             .clone()
     }
 
-    /// Sets or clears the error about the roots. Returns when the current run of errors started, or
-    /// `None` if the error was cleared.
+    /// Records why the CA roots cannot be updated, or clears that error. Returns the time since
+    /// which the updates have been failing, or `None` if the error was cleared.
     pub(super) fn set_root_error(&self, reason: Option<String>) -> Option<Instant> {
         let mut error = self
             .root_error

@@ -16,13 +16,15 @@ use tribune_state::{Caller, View};
 use super::{MeshHost as _, ca, ledger};
 use crate::Server;
 
-/// The state of the task, which is reset whenever this server is not the leader.
+/// The state of the leader's task that renews and retires CA roots. It is reset whenever this
+/// server is not the leader.
 #[derive(Default)]
 struct RootMaintenance {
     enrollment: Enrollment,
     countdown: Countdown,
     renewal: RootRenewal,
-    /// The silent datacenters that the last warning listed, so that the warning is not repeated.
+    /// The datacenters that the last warning listed as not answering. The warning is repeated only
+    /// if this list changes.
     reported_silent: Vec<String>,
     /// True if a warning has reported that the stored configuration is invalid.
     has_reported_config: bool,
@@ -91,8 +93,9 @@ impl RootMaintenance {
         let surveyed = retirement::datacenters_to_ask(ca::context(server, &server.view()), &wan);
         let reports = ledger::survey(server, surveyed.clone()).await?;
         let mut decided = retirement::decide(ca::context(server, &server.view()), &wan, &reports);
-        // The state may have changed during the survey, so the decision may list a datacenter that
-        // was never asked. Do not report such a datacenter as silent.
+        // `decided.silent` lists the datacenters whose answer is missing. If the state changed
+        // while they were being asked, it may include one that was never asked. Do not warn about
+        // that one.
         decided.silent.retain(|name| surveyed.contains(name));
         if !decided.silent.is_empty() && decided.silent != self.reported_silent {
             tracing::warn!(

@@ -16,11 +16,11 @@ pub(crate) struct Meter {
     metrics: ServerMetrics,
     /// The number of entries in the current batch, and when it was sent to the log.
     dispatched: Option<(usize, Duration)>,
-    /// The duration of the last step.
+    /// The duration of the last call to `Replica::step`.
     step: Duration,
     window_start: Duration,
     busy: Duration,
-    /// The total duration of the steps that applied entries.
+    /// The total duration of the calls to `Replica::step` that applied log entries.
     applying: Duration,
 }
 
@@ -56,7 +56,7 @@ impl Meter {
         }
     }
 
-    /// Records the duration of a step.
+    /// Records the duration of one call to `Replica::step`.
     pub fn stepped(&mut self, took: Duration) {
         self.step = took;
     }
@@ -90,9 +90,10 @@ impl Meter {
         }
     }
 
-    /// Records that a state was published.
+    /// Records that log entries were applied, and the resulting state became visible to readers.
     pub fn published(&mut self, now: Duration) {
-        // Count a step that publishes several states only once.
+        // One call to `Replica::step` may lead to several calls of this method. Reset its duration,
+        // so that it is counted only once.
         let step = std::mem::take(&mut self.step);
         self.applying += step;
         if let Some((entries, since)) = self.dispatched.take() {

@@ -31,7 +31,8 @@ use crate::replica_driver::meter::Meter;
 use crate::replica_driver::turns::TurnRunner;
 use crate::shared_state::Shared;
 
-/// The number of inputs for which the driver keeps memory between turns. Most turns have fewer.
+/// The capacity to which `Driver::inputs` shrinks after each use. It is usually enough, so the
+/// vector seldom has to grow again.
 const INPUTS_KEPT: usize = 64;
 
 /// Owns the replica, and everything that is needed to carry out its effects.
@@ -44,16 +45,16 @@ pub(crate) struct Driver<D> {
     pub clock: Clock,
     pub shared: Arc<Shared>,
     pub jobs: JobQueue,
-    /// The inputs for the replica's next step. This is empty between turns.
+    /// A buffer that collects the inputs for the next call to `Replica::step`. It is empty while no
+    /// thread is running the replica.
     pub inputs: Vec<Input>,
-    /// Lets the threads that write or fetch snapshots report back. It also keeps the job queue
-    /// open.
+    /// Lets the threads that write or fetch snapshots send their results to the `jobs` queue.
     pub sender: JobSender,
     /// Wakes the thread that notifies waiting queries of changes.
     pub notifier: Sender<()>,
     pub requests: Requests,
     pub meter: Meter,
-    /// The runtime on which the clients of writes wait for their answers.
+    /// The Tokio runtime of the tasks that wait for the outcomes of their writes.
     pub runtime: Handle,
 }
 
@@ -219,8 +220,9 @@ impl<D: Disk + Clone + 'static> Driver<D> {
             Effect::ReadReady { request, result } => {
                 respond(&mut self.requests.reads, request, result);
             }
-            // An overloaded server drops the query. The other server then asks again, or answers it
-            // itself once it has caught up.
+            // Another server has forwarded a query, which this server drops if it is overloaded.
+            // The sender then retries, or answers the query from its own state once that has caught
+            // up.
             Effect::AnswerQuery(_) if self.sender.admit(Priority::Read).is_err() => {}
             Effect::AnswerQuery(query) => {
                 let shared = self.shared.clone();

@@ -11,15 +11,17 @@ use std::time::{Duration, Instant};
 
 use crate::fatal_errors::ServerFailure;
 
-/// Once a disk job has run this long, new writes also wake the replica's thread, so that a stalled
-/// disk does not keep them from the other servers. Writes queued before that are handled with the
-/// next message or tick.
+/// New writes normally wake only the disk thread, which processes them. If it has been busy with
+/// one disk job for this long, they also wake the replica's own thread, so that a stalled disk does
+/// not delay replication. Writes that arrived earlier during the stall are processed with the next
+/// message or tick.
 const DISK_WAIT_MAX: Duration = Duration::from_millis(5);
 
 pub(crate) const REPLICA_THREAD: &str = "replica";
 
 pub(crate) trait TurnRunner: Send {
-    /// Processes the queued jobs. Returns the time until the next turn is due, or `None` to stop.
+    /// Processes the queued jobs. Returns the time until this method must be called again, or
+    /// `None` to stop.
     fn turn(&mut self) -> Result<Option<Duration>, ServerFailure>;
 }
 
@@ -33,7 +35,8 @@ pub(crate) struct Turns {
 
 #[derive(Default)]
 struct DiskActivity {
-    /// True if the disk thread was asked to take a turn and has not started it yet.
+    /// True if the disk thread was asked to process the replica's queued jobs, and has not started
+    /// yet.
     is_asked: bool,
     busy_since: Option<Instant>,
 }
@@ -41,7 +44,8 @@ struct DiskActivity {
 #[derive(Default)]
 struct State {
     driver: Option<Box<dyn TurnRunner>>,
-    /// The result with which the replica has stopped. Once this is set, no thread takes a turn.
+    /// The result with which the replica has stopped. Once this is set, no thread runs the replica
+    /// again.
     end: Option<Result<(), ServerFailure>>,
 }
 
@@ -66,8 +70,9 @@ impl Turns {
         self.wake_disk.get_or_init(|| Box::new(wake));
     }
 
-    /// Processes the queued jobs on the calling thread. If another thread is taking a turn, this
-    /// does not wait, but wakes the replica's thread to process the jobs afterwards.
+    /// Processes the replica's queued jobs on the calling thread. If another thread is already
+    /// doing so, this does not wait. It wakes the replica's own thread instead, which processes the
+    /// jobs afterwards.
     pub fn take(&self) {
         let wait = self
             .state

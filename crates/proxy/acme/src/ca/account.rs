@@ -55,7 +55,8 @@ pub(crate) async fn open(
             Ok(()) => {
                 secret.email.clone_from(&config.email);
                 shared.require_no_history(&key).await?;
-                // The result is ignored, since another order may have stored the new address first.
+                // Store the changed email address. A failure is ignored, because a concurrent
+                // certificate order may have stored it first.
                 let ops = [txn::cas(&key, to_json(&secret), index)];
                 drop(shared.cluster.commit(&ops).await);
             }

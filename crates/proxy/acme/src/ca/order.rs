@@ -135,8 +135,9 @@ pub(crate) async fn request_validation(
         return Ok(());
     }
     match challenge.set_ready().await {
-        // An error inside a successful response means that the CA has validated immediately. The
-        // caller learns the result from the status of the order.
+        // The CA may validate the challenge immediately, and include a validation error in a
+        // successful HTTP response. Ignore that error, because the caller learns the result from
+        // the status of the order.
         Err(Error::Api(_)) if transport.last_response().status.is_success() => Ok(()),
         outcome => outcome.map_err(|error| transport.explain(error)),
     }

@@ -24,7 +24,8 @@ const LIMITS: Limits = Limits {
     time: Duration::from_secs(30),
     bytes: 64 << 10,
 };
-/// Error messages from the CA are cut to this length, because they go into shared keys and logs.
+/// Error messages from the CA are cut to this length, because they are logged and stored in the KV
+/// store.
 const DETAIL_CHARS_MAX: usize = 500;
 
 #[derive(Clone)]
@@ -110,7 +111,9 @@ impl HttpClient for Transport {
     }
 }
 
-/// Decides whether an error is a refusal, an outage of the CA, or a lost account.
+/// Decides whether an error means that the CA refuses the request, that the CA is unavailable, or
+/// that the ACME account is unknown or deactivated.
+///
 /// Source: RFC 8555, section 6.7.
 fn classify(error: &Error, status: StatusCode) -> AcmeError {
     let is_refusal = status.is_client_error();

@@ -35,18 +35,20 @@ pub(crate) struct HeldKey {
     task: JoinHandle<()>,
 }
 
-/// The result of the last attempt to keep a `HeldKey` in the cluster.
+/// The result of the last attempt to renew the session of a `HeldKey`, and to make sure that its KV
+/// key exists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyStatus {
     session: Option<String>,
     is_current: bool,
-    /// The reason why the key may be missing or outdated. The error is set only once it has
-    /// persisted, or if it needs an operator.
+    /// Why the KV key may be missing or outdated. This is set only after several failures in a row,
+    /// or at once if an operator must fix the error.
     pub error: Option<AcmeError>,
 }
 
 impl KeyStatus {
-    /// Returns the session id, but only if the last attempt to renew the key has succeeded.
+    /// Returns the id of the session that holds the KV key. Returns `None` unless the last attempt
+    /// to renew the session and check the key has succeeded.
     pub fn session(&self) -> Option<&str> {
         if self.is_current {
             self.session.as_deref()
@@ -57,8 +59,9 @@ impl KeyStatus {
 }
 
 impl HeldKey {
-    /// Starts the task that maintains the key. `purpose` completes the log message "a load balancer
-    /// cannot …". While the task fails, the pauses between retries double up to `retry_pause_max`.
+    /// Starts the task that writes a KV key under `folder`, and keeps renewing the session that
+    /// holds it. `purpose` completes the log message "a load balancer cannot …". While the task
+    /// fails, the pauses between retries double up to `retry_pause_max`.
     pub fn start(
         cluster: Cluster,
         folder: String,
@@ -256,8 +259,9 @@ impl Holder {
     }
 }
 
-/// Returns true if both errors are of the same kind. Errors about different missing permissions
-/// count as different, so that each permission is logged.
+/// Returns true if `error` is of the same kind as `previous`, and so need not be logged again.
+/// Errors about different missing permissions do not count as repeats, so that the log names each
+/// permission.
 fn repeats(error: &AcmeError, previous: Option<&AcmeError>) -> bool {
     let Some(previous) = previous else {
         return false;

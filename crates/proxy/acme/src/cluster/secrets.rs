@@ -59,9 +59,9 @@ pub(crate) async fn require_no_history(
     })
 }
 
-/// Finds out whether the history is off by requesting an old version of the key, because reading
-/// the limits directly needs operator permission. Matching the refusal's text is safe, since the
-/// servers never reword it.
+/// Finds out whether the servers keep no old values of `key`, by requesting an old version of it.
+/// Reading the history settings directly would need operator permission. Matching the text of the
+/// error is safe, since the servers never reword it.
 async fn is_history_off(cluster: &Cluster, key: &str) -> Result<bool, AcmeError> {
     let answer = cluster
         .get(format!("/v1/kv/{key}?at=1&consistent"), Duration::ZERO)

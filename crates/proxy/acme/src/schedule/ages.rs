@@ -11,14 +11,15 @@ pub(crate) struct Ages {
     elapsed_ms: u64,
 }
 
-/// When this balancer first saw a record with this index.
+/// When this balancer first saw a host name's `NameRecord` with the KV modify index `index`.
 struct FirstSeen {
     index: u64,
     at_ms: u64,
 }
 
 impl Ages {
-    /// `elapsed_ms` is the time on a monotonic clock.
+    /// Notes the time for each host name whose record in `snapshot` is new or has changed.
+    /// `elapsed_ms` is the current time on a monotonic clock.
     pub fn observe(&mut self, snapshot: &Snapshot, elapsed_ms: u64) {
         self.elapsed_ms = elapsed_ms;
         self.first_seen.retain(|name, seen| {
