@@ -14,11 +14,12 @@ fn main() {
             println!("cargo::rustc-env={variable}={}", value.trim());
         }
     }
-    // A commit alone must not rebuild the program and its tests, so a debug build names the commit
-    // that was current when its sources last changed.
+    // In a debug build, rerun this script only when source files change, so that `git commit` does
+    // not force a rebuild of the program and its tests. The embedded revision may therefore be
+    // older than `HEAD`.
     if std::env::var("PROFILE").is_ok_and(|profile| profile == "debug") {
         for folder in children(Path::new("..")).filter(|folder| !folder.ends_with("tools")) {
-            // A folder is a crate, or a layer of crates.
+            // Each folder either is a crate, or contains several crates.
             let sources = children(&folder)
                 .chain([folder.clone()])
                 .map(|path| path.join("src"));
@@ -28,7 +29,7 @@ fn main() {
         }
         return;
     }
-    // Of each commit and each change of the branch.
+    // In other builds, rerun this script after each commit and each switch of the branch.
     for file in ["HEAD", "logs/HEAD"] {
         let path = read(&["rev-parse", "--git-path", file]);
         if let Some(path) = path.filter(|path| Path::new(path).exists()) {

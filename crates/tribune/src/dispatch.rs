@@ -124,8 +124,9 @@ pub fn run(console: &mut Console, words: &[String]) -> u8 {
         return EXIT_UNSUPPORTED;
     }
     if let Some(mut help) = help_words(words) {
-        // Surplus words after a parent command are kept, so that they are reported as an unknown
-        // subcommand.
+        // In `help COMMAND EXTRA`, the extra words are ignored with a warning. If the command only
+        // groups subcommands, as `kv` does, they are passed on instead, so that they are reported
+        // as an unknown subcommand.
         if let Some((command, surplus)) = find(&help)
             && !matches!(command.run, Run::Parent)
         {
@@ -268,7 +269,8 @@ fn report(console: &mut Console, command: &Command, arguments: &[String], failur
     if let Some(text) = &failure.text {
         console.error_lines(text);
     }
-    // The reason for an ACL denial is omitted under the name `consul`, to match Consul's output.
+    // Explain an ACL denial, unless the program was invoked as `consul` and so must match Consul's
+    // output.
     if let Some(reason) = console
         .last_client
         .as_ref()
@@ -298,7 +300,8 @@ fn nearest_flag(command: &Command, arguments: &[String]) -> Option<&'static str>
     }
 }
 
-/// Parses the flags as the command does, to get the error that a `Failure` carries only as text.
+/// Parses the flags again in the same way as the command, to get a typed `FlagError`. The `Failure`
+/// that the command returns holds only the error's text.
 fn check_flags(command: &Command, arguments: &[String]) -> Result<(), FlagError> {
     match command.run {
         Run::Parent => Ok(()),

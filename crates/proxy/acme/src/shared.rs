@@ -15,21 +15,24 @@ use crate::schedule::Ledger;
 use crate::snapshot::Snapshot;
 use crate::store::Store;
 
-/// How often an update of the ledger is tried. Each conflict means that another order has changed
-/// the ledger, and only a few orders run at once.
+/// The most check-and-set attempts for one update of the `Ledger`, the KV value that tracks the use
+/// of the CA's rate limits. Each conflict means that another certificate order has updated it, and
+/// only a few orders run at once.
 const LEDGER_ATTEMPTS_MAX: usize = 16;
 
 pub(crate) struct Shared {
     pub config: Config,
     pub cluster: Cluster,
     pub store: Arc<Store>,
-    /// The key that tells other balancers which challenges this one answers. The key's session is
-    /// also used for the locks on orders and on the account.
+    /// The KV key that tells other load balancers which ACME challenges this load balancer answers.
+    /// The session that holds this key also holds the locks on certificate orders and on the ACME
+    /// account.
     pub presence: HeldKey,
     pub report: HeldKey,
     /// The host names that need a certificate, or `None` until they have been set.
     pub names: watch::Sender<Option<Arc<BTreeSet<String>>>>,
-    /// The latest shared state, or `None` until it has been read from the cluster.
+    /// The latest copy of the ACME state that all load balancers share in the KV store, or `None`
+    /// until it has first been read.
     pub snapshot: watch::Sender<Option<Arc<Snapshot>>>,
     /// The error that stopped the last order, if only an operator can resolve it.
     pub blocking_error: watch::Sender<Option<AcmeError>>,
@@ -80,7 +83,8 @@ impl Shared {
         .await
     }
 
-    /// Applies `change` to the shared ledger with a check-and-set, and retries after a conflict.
+    /// Applies `change` to the `Ledger`, the KV value in which all load balancers track their use
+    /// of the CA's rate limits. The write is a check-and-set, and is retried after a conflict.
     pub async fn change_ledger(
         &self,
         change: &(dyn Fn(&mut Ledger) -> Result<(), AcmeError> + Sync),

@@ -6,7 +6,8 @@ use tribune_sorted::SortedMap;
 use crate::records::{OpenChallenge, Presence, Versioned};
 use crate::schedule::{Ledger, NameRecord};
 
-/// The decoded contents of all shared keys under `state/`, as read at one index.
+/// The ACME state that all load balancers share, decoded from the KV keys under `state/` as they
+/// were at one index.
 #[derive(Debug, Default)]
 pub(crate) struct Snapshot {
     pub names: SortedMap<String, Versioned<NameRecord>>,

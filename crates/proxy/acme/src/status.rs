@@ -17,8 +17,9 @@ use crate::shared::Shared;
 use crate::snapshot::Snapshot;
 
 const REPORT_PAUSE: Duration = Duration::from_secs(2);
-/// The longest pause between attempts to write a report. The pause is long because a token may
-/// permanently lack the permissions, and the agent logs each refusal.
+/// The longest pause between attempts to write this load balancer's problem report to the KV store.
+/// The pause is long because the ACL token may never be allowed to write it, and the agent logs
+/// each refusal.
 const REPORT_RETRY_PAUSE_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,8 +43,9 @@ pub(crate) fn all_statuses(shared: &Shared) -> Vec<CertificateStatus> {
     let now_ms = wall_ms();
     let mut statuses = Vec::new();
     for name in shared.wanted().unwrap_or_default() {
-        // Prefer the expiry of the certificate in use, because the name's record may have been
-        // deleted, or the token may be unable to read it.
+        // Prefer the expiry of the certificate that is being served to the expiry recorded in the
+        // KV store. The KV record may have been deleted, or the ACL token may not be allowed to
+        // read it.
         let held = shared.store.held(&name, &shared.config.directory);
         let served_until = held.map(|held| GoTime::from_unix_secs(held.info().not_after_s));
         let status = name_status(name, &snapshot, blocking_error.as_ref(), names_max, now_ms);
@@ -137,8 +139,11 @@ pub(crate) fn held_report(cluster: Cluster, purpose: &'static str) -> HeldKey {
     )
 }
 
-/// Publishes the problems of the certificates that expire first. If there are no problems, the
-/// report is withdrawn, so a healthy balancer needs no session for it.
+/// Writes certificate problems to the KV key from which `tribune status` learns of them. If there
+/// are too many, only the certificates that expire first are included.
+///
+/// Without problems, the key is deleted. It is held by a session, which a healthy load balancer
+/// therefore does not need.
 pub(crate) fn report(key: &HeldKey, mut troubles: Vec<CertificateTrouble>) {
     troubles.order_by_key(|trouble| (trouble.expires.is_none(), trouble.expires));
     troubles.truncate(TROUBLES_MAX);

@@ -24,8 +24,8 @@ use tribune_routes::table::FixedHashMap;
 use crate::records::CertificateSecret;
 use crate::visits::Visits;
 
-/// How long after the start a handshake may wait for its certificate to be loaded. An agent needs
-/// a few seconds to find its servers.
+/// For this long after the ACME tasks have started, a TLS handshake may wait for its certificate to
+/// be loaded from the cluster. An agent needs a few seconds to find its servers.
 const LOADING_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Holds the ACME certificates and challenge responses of one balancer. The store survives
@@ -52,8 +52,8 @@ pub(crate) struct Answers {
 }
 
 impl Store {
-    /// Creates a store, and registers it as the issuer of `certificates`. Call this only once for
-    /// each certificate store.
+    /// Creates an empty store for ACME certificates, and registers it with `certificates`, which
+    /// then consults it during TLS handshakes. Call this only once for each `CertificateStore`.
     pub fn attach(certificates: &Arc<CertificateStore>) -> Arc<Store> {
         let store = Arc::new(Store {
             files: Arc::downgrade(certificates),
@@ -144,7 +144,8 @@ impl Issuer for Store {
     }
 }
 
-/// A certificate in use, with all that is needed to store it again.
+/// A certificate that is being served. It keeps its stored form, so that it can be written back if
+/// the KV store loses it, for example in a restore.
 pub(crate) struct HeldCertificate {
     pub certificate: Certificate,
     pub secret: CertificateSecret,
@@ -169,8 +170,10 @@ impl HeldCertificate {
     }
 
     /// Returns true if this certificate's validity both starts and ends later than that of `other`.
-    /// Both are required, because otherwise each renewal would be undone once a CA starts to
-    /// backdate its certificates.
+    ///
+    /// Comparing only the start is not enough. If a CA begins to backdate its certificates, a
+    /// renewed certificate can start before the old one, which would then look newer and replace
+    /// it.
     pub fn is_newer_than(&self, other: &HeldCertificate) -> bool {
         let this = self.info();
         let other = other.info();

@@ -33,20 +33,23 @@ impl Visits {
         }
     }
 
-    /// The watched names that a client has asked for.
+    /// Returns the host names, among those passed to `set_watched`, that a client has requested in
+    /// a TLS handshake.
     pub fn visited(&self) -> BTreeSet<String> {
         let watched = self.watched();
         let visited = watched.iter().filter(|(_, is_visited)| **is_visited);
         visited.map(|(name, _)| name.clone()).collect_set()
     }
 
-    /// Forgets the client handshakes for a name. An attempt calls this when it starts, so that only
-    /// later handshakes can trigger another retry.
+    /// Forgets that clients have requested `name` in TLS handshakes. Such a handshake triggers a
+    /// retry of a failed certificate order. This is called when an order starts, so that the same
+    /// handshake cannot trigger a second retry.
     pub fn forget(&self, name: &str) {
         self.watched().remove(name);
     }
 
-    /// Waits until a client asks for any watched name for the first time. Only one task may wait.
+    /// Waits until a client's TLS handshake requests one of the names passed to `set_watched`. Only
+    /// the first handshake for each name counts. Only one task may wait.
     pub async fn first_visit(&self) {
         self.first_visit.notified().await;
     }

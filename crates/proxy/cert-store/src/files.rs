@@ -68,9 +68,11 @@ struct WatchedPair {
     pair: FilePair,
     certificate: Option<Arc<Certificate>>,
     error: Option<String>,
-    /// The stamps of both files at the last check.
+    /// The metadata of the certificate file and the key file when they were last checked for
+    /// changes.
     seen: Stamps,
-    /// The stamps of both files just before they were last read, or `None` if they never were.
+    /// The metadata of the certificate file and the key file just before they were last read, or
+    /// `None` if they never were.
     read: Option<Stamps>,
 }
 
@@ -115,7 +117,9 @@ impl LoadedFiles {
         !self.named.is_empty() || self.directory.is_some()
     }
 
-    /// Keeps the earlier certificates of files that cannot be used, and warns of new faults.
+    /// Carries state over from `earlier`, the files that were loaded before a reload. If a file in
+    /// the directory has become unreadable or invalid, its previous certificate stays in use. Only
+    /// errors that `earlier` did not have are logged.
     pub(crate) fn take_over(&mut self, earlier: &LoadedFiles) {
         for (path, watched) in self.found.iter_mut().filter(|(_, new)| new.error.is_some()) {
             let before = earlier.found.get(path);
@@ -207,8 +211,9 @@ impl LoadedFiles {
         };
 
         self.found.retain(|path, watched| {
-            // A deleted file is dropped only if the previous check has missed it too. A file that
-            // still exists but is no longer listed as a certificate is dropped immediately.
+            // Stop serving the certificate of a deleted file only if the file was already missing
+            // at the previous check. If the file still exists but the directory scan does not count
+            // it as a certificate, stop at once.
             let is_unlisted = !listed.contains_key(path) && !is_in_any(path, &self.unreadable);
             if !is_unlisted {
                 return true;
@@ -255,8 +260,8 @@ impl WatchedPair {
         Ok(())
     }
 
-    /// Reloads the pair once its files have stopped changing. Returns true if the certificate or
-    /// the error has changed.
+    /// Reloads the certificate and its key once their files have stopped changing. Returns true if
+    /// `self.certificate` or `self.error` has changed.
     fn check(&mut self) -> bool {
         let earlier = self.seen;
         self.seen = Stamps::of(&self.pair);
@@ -292,7 +297,7 @@ impl WatchedPair {
 
     /// Returns the status of the certificate file, or `None` if it has not been read yet.
     fn status(&self) -> Option<FileStatus> {
-        // The stamps in `read` are set by the first attempt to read the files.
+        // There is no status to report before the first attempt to read the files.
         self.read?;
         let in_use = self.certificate.as_deref();
         Some(FileStatus {

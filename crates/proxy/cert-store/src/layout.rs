@@ -70,7 +70,8 @@ fn add_pairs(
     Ok(directories)
 }
 
-/// Turns each byte into a character, so that names in any encoding can be paired.
+/// Turns each byte of a file name into one character, so that certificate and key files can be
+/// matched by name even if the names are not valid UTF-8.
 fn to_latin1(name: &OsStr) -> String {
     name.as_bytes().iter().copied().map(char::from).collect()
 }

@@ -107,7 +107,9 @@ impl CertificateStore {
         self.find(hello.server_name()?, hello.signature_schemes())
     }
 
-    /// Delays a handshake while an issuer that has just started may still load its certificate.
+    /// Delays a TLS handshake for the host name `name` if it has no valid certificate yet, but one
+    /// may be about to arrive. This happens just after startup, while the `Issuer` (the ACME
+    /// client) is still loading its stored certificates.
     pub async fn wait_for_issuer(&self, name: &str) {
         let Some(issuer) = self.issuer.get() else {
             return;
@@ -257,8 +259,8 @@ const NEAR_END_S_MAX: i64 = 30 * 24 * 3600;
 /// A short-lived certificate is close to expiry when a quarter of its lifetime is left, because
 /// other programs renew it when a third is left.
 const NEAR_END_LIFE_PARTS: i64 = 4;
-/// The shortest pause between checks of the files. Tests use a shorter pause, since a new file is
-/// loaded only after two checks.
+/// The shortest pause between checks of the certificate files. A new file is loaded only after two
+/// checks, so tests use a shorter pause to run quickly.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 1000 });
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// The pause after checking the files is this many times as long as the check took, so that even

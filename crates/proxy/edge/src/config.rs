@@ -30,13 +30,14 @@ pub struct Config {
     /// The content of `instance_ca_file`, which is kept so that a reload can detect a change.
     instance_ca: Vec<u8>,
     /// The TLS settings that have yet to be activated. This is `None` if no certificates are
-    /// configured, and after the edge has taken the settings into use.
+    /// configured, or once `Edge` has taken them out to activate them.
     pub(crate) tls: Option<PreparedTls>,
     pub(crate) mesh: Option<MeshTls>,
     pub(crate) mesh_lifetimes: Option<LifetimeSource>,
     pub(crate) mesh_refusal: Option<MeshRefusal>,
     pub(crate) recorder: Option<Arc<Recorder>>,
-    /// The stamp of `tracing.ca_file` from just before the file was read.
+    /// The metadata of `tracing.ca_file` from just before the file was read, with which a reload
+    /// detects a change.
     tracing_ca: Option<FileStamp>,
 }
 
@@ -130,8 +131,9 @@ impl Config {
         })
     }
 
-    /// Sets the TLS identity of `mesh_service`. The caller must pass the same identity for as long
-    /// as that setting is unchanged, because existing backends are then kept across a reload.
+    /// Sets the TLS identity with which the load balancer calls services in the mesh. As long as
+    /// the setting `mesh_service` is unchanged, every reload must pass the same identity. The
+    /// existing backends can survive such a reload, and would go on using the old one.
     pub fn with_mesh(self, mesh: MeshTls) -> Config {
         Config {
             mesh: Some(mesh),
@@ -139,8 +141,8 @@ impl Config {
         }
     }
 
-    /// Limits the lifetime of each connection into the mesh, based on the certificates that
-    /// [`Config::with_mesh`] uses.
+    /// Sets the function that decides how long each connection into the mesh may be used, so that
+    /// no connection outlives the certificates from [`Config::with_mesh`].
     pub fn with_mesh_lifetimes(self, lifetimes: LifetimeSource) -> Config {
         Config {
             mesh_lifetimes: Some(lifetimes),
@@ -159,8 +161,9 @@ impl Config {
         }
     }
 
-    /// Reuses the earlier recorder if its settings are unchanged. Open connections keep their
-    /// recorder alive, so each reload would otherwise leave a set of threads behind.
+    /// Reuses the `Recorder` (the access log and the tracer) of the previous configuration if its
+    /// settings are unchanged. Open connections keep their `Recorder` alive, so each reload would
+    /// otherwise leave a set of threads behind.
     pub(crate) fn keep_recorder_of(&mut self, earlier: &Config) {
         let old = &earlier.settings;
         let new = &self.settings;

@@ -96,8 +96,8 @@ impl Edge {
         }
     }
 
-    /// Returns the rules for the proxy of one listener. Call this when the listener starts, and
-    /// after each [change](Edge::change).
+    /// Returns the configuration for the proxy that serves `listener`. Call this when the listener
+    /// starts, and after each [change](Edge::change).
     pub fn rules(&self, listener: &Listener) -> Rules {
         Port {
             shared: self.shared.clone(),
@@ -106,11 +106,13 @@ impl Edge {
         .rules()
     }
 
-    /// Reads the routes in the tags of a service. `rows` are all its instances, whatever their
-    /// health, and `left` the nodes that have left the cluster.
+    /// Updates the routes that a service defines in its service tags. `rows` holds all instances of
+    /// the service, whatever their health. `left` holds the names of the nodes that have left the
+    /// cluster.
     ///
-    /// If the last instances have disappeared but their agent may only be restarting, the routes
-    /// stay. In that case, the result is the time after which to call this method again.
+    /// If the last instances have disappeared but their agent may only be restarting, the service's
+    /// routes are kept for a while. The method then returns the time after which it must be called
+    /// again.
     pub fn set_service(
         &self,
         service: &str,
@@ -134,8 +136,9 @@ impl Edge {
         away_time
     }
 
-    /// Handles a refusal of the ACL token. The routes from tags stay, but they have no instances
-    /// until `set_service` is called for their service again.
+    /// Removes the instances from all routes that are defined in service tags. Call this when the
+    /// cluster refuses the load balancer's ACL token. The routes themselves remain, and get
+    /// instances again with the next `set_service` for their service.
     pub fn hide_services(&self) {
         let mut state = lock(&self.state);
         for service in state.backends.declaring_services() {
@@ -144,15 +147,18 @@ impl Edge {
         state.fill_backends();
     }
 
-    /// Signals that the tags of all services have been read. Until then, only the routes from the
-    /// settings work, since another route might take requests that belong to a better protected
-    /// route that is not known yet.
+    /// Signals that the route tags of all services have been read. Until then, only the routes from
+    /// the configuration file are served. A route from tags could otherwise match requests that
+    /// belong to a route which is still unread and has stricter access rules.
     pub fn set_complete(&self) {
         self.shared.set_complete();
     }
 
-    /// Waits until a backend needs instances that [`Edge::set_service`] does not supply, and
-    /// returns the catalog query that the caller must run. Only one task may wait.
+    /// Waits until a backend needs its own catalog query, and returns that query for the caller to
+    /// run. Only one task may wait.
+    ///
+    /// For example, the backends of routes from the configuration file need a query, because
+    /// [`Edge::set_service`] supplies instances only to routes that are defined in service tags.
     pub async fn next_catalog_watch(&self) -> CatalogWatch {
         let request =
             poll_fn(|context| lock(&self.state).backends.poll_watch_request(context)).await;
@@ -257,7 +263,8 @@ impl State {
         self.backends.fill(&self.routing.table);
     }
 
-    /// Prepares the routes and backends that have changed, and then makes them visible to requests.
+    /// Sets up the added routes, drops the removed backends and updates the instance lists. Then
+    /// makes the new route table visible to requests.
     fn publish(&mut self, changes: &Changes, shared: &Shared) {
         for entry in &changes.routes_added {
             entry.attach(Plan::new(

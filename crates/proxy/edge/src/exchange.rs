@@ -21,7 +21,9 @@ use crate::sticky::Affinity;
 #[derive(Default)]
 pub(crate) struct OpenExchange {
     entry: OnceCell<Arc<Entry>>,
-    /// How many of the route's first steps apply to the response. They run in reverse order.
+    /// How many of the route's steps (middleware such as authentication or header edits) may change
+    /// the response, counted from the first. Steps that the request never reached are excluded. On
+    /// the response, the steps run in reverse order.
     response_steps: Cell<usize>,
     /// True if the client uses TLS, either to this balancer or to a proxy in front of it.
     is_secure: Cell<bool>,
@@ -34,7 +36,7 @@ pub(crate) struct OpenExchange {
 
 #[derive(Clone, Copy)]
 struct Stickiness {
-    /// The split and the instance that the client's sticky cookie asks for.
+    /// The backend and the instance that the client's sticky cookie asks for.
     sent: Option<Affinity>,
     split: usize,
     /// Identifies the last instance that was tried. `None` if that instance has failed.
@@ -56,8 +58,9 @@ impl OpenExchange {
         self.entry.get_or_init(|| entry.clone());
     }
 
-    /// Records that the request has passed the step at `position`, which changes the response. If
-    /// a later step refuses the request, only the steps up to this one apply to the refusal.
+    /// Records that the request has passed the route's step at index `position`, and that this step
+    /// edits response headers. If a later step refuses the request, the error response gets only
+    /// the edits of the steps up to this one.
     pub fn apply_response_steps_from(&self, position: usize, is_secure: bool) {
         self.response_steps.set(position + 1);
         self.is_secure.set(is_secure);
@@ -67,8 +70,9 @@ impl OpenExchange {
         self.permits.borrow_mut().push(permit);
     }
 
-    /// Enables the sticky cookie. The response sets the cookie if `split` or the chosen instance
-    /// differs from what the client has `sent`.
+    /// Enables the sticky cookie for this request. `split` is the index of the chosen backend among
+    /// the route's backends, and `sent` is the client's cookie. The response sets a new cookie if
+    /// the chosen backend or instance differs from `sent`.
     pub fn stick(&self, split: usize, sent: Option<Affinity>) {
         self.stickiness.set(Some(Stickiness {
             sent,

@@ -33,9 +33,11 @@ pub(crate) struct RequestHandler<'a> {
     origin: IpAddr,
     dispatch: Dispatch<'a>,
     exchange: Option<Rc<OpenExchange>>,
-    /// The index of the next step.
+    /// The index of the next of the route's steps (middleware such as authentication or a rate
+    /// limit) to run on the request.
     position: usize,
-    /// The hash of the request as the client sent it, if the balancing policy is `Hash`.
+    /// The hash that selects an instance if the balancing policy is `Hash`. It is computed from the
+    /// client's address or a header, before the route has edited the request.
     key: Option<u64>,
     body_bytes_max: Option<u64>,
 }
@@ -53,7 +55,7 @@ enum Lookup {
 enum Stop<'e> {
     /// The request has passed all steps.
     Finished,
-    /// The next step may have to wait, and has not run yet.
+    /// The route requires authentication next. That check is asynchronous, so it has not run yet.
     Authenticate(&'e Authentication),
     Redirect(Reply),
 }
@@ -350,8 +352,9 @@ impl<'a> RequestHandler<'a> {
         Ok(Decision::Forward(forward))
     }
 
-    /// Chooses one of the route's splits. Returns its index, and the pin that identifies the
-    /// instance in the client's sticky cookie.
+    /// Chooses one of the backends among which the route splits its traffic. Returns the backend's
+    /// index and, if the client has sent a sticky cookie, the hash of the instance that the cookie
+    /// names.
     fn choose_split(
         &mut self,
         entry: &Arc<Entry>,
@@ -423,7 +426,8 @@ impl<'a> RequestHandler<'a> {
         })
     }
 
-    /// Returns the request's exchange, which is created when it is first needed.
+    /// Returns the state that is kept until the request ends, such as its permits and its log
+    /// record. The state is created on first use.
     fn exchange(&mut self, entry: &Arc<Entry>) -> &OpenExchange {
         self.exchange.get_or_insert_with(|| {
             let exchange = Rc::new(OpenExchange::default());

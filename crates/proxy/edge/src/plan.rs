@@ -77,10 +77,11 @@ impl Plan {
         }
     }
 
-    /// Returns the plan that is attached to an entry of the route table.
+    /// Returns the executable form of the route in `entry`. It is attached to the entry before the
+    /// route table becomes visible to requests.
     ///
     /// # Errors
-    /// Fails if the entry is not from a published table.
+    /// Fails if nothing has been attached to the entry yet.
     pub fn of(entry: &Entry) -> Result<&Plan, Refusal> {
         entry.attached().ok_or_else(closed)
     }

@@ -50,7 +50,8 @@ impl HttpSession {
         }))
     }
 
-    /// Starts the record of a request, if the settings ask for one.
+    /// Starts to collect the data for a request's access log line and tracing span. Returns `None`
+    /// if the access log, tracing and request ids are all turned off.
     pub fn record(
         &self,
         config: &Config,
@@ -104,7 +105,8 @@ impl Handler for HttpSession {
     }
 }
 
-/// Runs the steps of a TCP route for a whole connection, and chooses its backend.
+/// Applies the checks of a TCP route, such as its address lists and limits, to a new connection,
+/// and chooses the connection's backend.
 ///
 /// # Errors
 /// Fails if the route refuses the connection.

@@ -64,8 +64,9 @@ impl Shared {
         }
     }
 
-    /// Returns true once the tags of all services have been read. Call this before loading the
-    /// route table, so that a true result also applies to the table that was loaded.
+    /// Returns true once the routes in the service tags of all services have been read. Call this
+    /// before loading the route table. In the opposite order, the result could be true although the
+    /// loaded table is an older one that still lacks routes.
     pub fn is_complete(&self) -> bool {
         self.is_complete.load(Acquire)
     }
@@ -75,9 +76,9 @@ impl Shared {
         self.completed.notify_waiters();
     }
 
-    /// Waits a limited time for the route table to be complete, and returns whether it is. After
-    /// the first timeout nobody waits anymore, so that a request does not wait a second time after
-    /// its handshake has already waited.
+    /// Waits a limited time until the routes in all service tags have been read, and returns
+    /// whether they have. Once one call has timed out, later calls return immediately. Otherwise a
+    /// client could wait twice, first in its TLS handshake and then in its request.
     pub async fn completion(&self) -> bool {
         let completed = self.completed.notified();
         if self.is_complete() || self.is_late.load(Acquire) {

@@ -10,7 +10,8 @@ use tribune_routes::model::Forward;
 
 use crate::plan::PlannedSplit;
 
-/// Counts the usable instances of a split, given its selection and the time since it was planned.
+/// Counts the usable instances of one of a route's backends. The arguments are the backend's
+/// instances and the time since the route was set up.
 type InstanceCount<'a> = &'a dyn Fn(&Selection, Duration) -> usize;
 
 /// Returns the index of the split that `random`, a random number or a hash, selects. The
@@ -25,9 +26,9 @@ pub(crate) fn choose(
     let working = |selection: &Selection, age| working(selection, age, now);
     let possible =
         |selection: &Selection, _| selection.targets().count() + usize::from(!selection.is_known);
-    // Count only the working instances first, and then all that might work. If there are none at
-    // all, choose by the shares alone, so that the client gets its error from a split that should
-    // have had an instance.
+    // Weight the route's backends by their working instances. If there are none, weight them by all
+    // instances that might work. If there are none of those either, use the configured shares of
+    // traffic alone, so that the client's error comes from a backend that is meant to get traffic.
     let counters: [InstanceCount<'_>; 3] = [&working, &possible, &|_, _| 1];
     for counter in counters {
         let count = |split: &PlannedSplit| {
@@ -54,10 +55,12 @@ pub(crate) fn choose(
     0
 }
 
-/// Counts the working instances of a split. A new split counts as having one while the catalog is
-/// being read, because clients would otherwise stick to whichever split was read first.
+/// Counts the working instances of one of a route's backends. While the instances of a new backend
+/// are still being fetched from the catalog, the count is 1. Otherwise the backend that was fetched
+/// first would get all clients, and sticky cookies would keep them there.
 fn working(selection: &Selection, age: Duration, now: Duration) -> usize {
-    // While the agents of all instances are away, nobody checks the instances, which may be gone.
+    // The instances are kept only because their agents may be restarting. No health checks run
+    // meanwhile, so none of the instances counts as working.
     if selection.is_away() {
         return 0;
     }
@@ -66,8 +69,9 @@ fn working(selection: &Selection, age: Duration, now: Duration) -> usize {
     selection.targets().filter(works).count() + usize::from(is_awaited)
 }
 
-/// How long a new split keeps its share while its instances are unknown. Reading the catalog takes
-/// longer only if no server can be reached, and the other splits then take over.
+/// How long a new backend of a route gets its share of the traffic while its instances are still
+/// being fetched from the catalog. Fetching takes longer than this only if no server is reachable,
+/// and the traffic then goes to the route's other backends.
 const UNREAD_TIME_MAX: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -10,14 +10,15 @@ pub(crate) struct Sticky {
     name: String,
     /// The cookie attributes, such as `; Path=/`, that follow the value in `Set-Cookie`.
     attributes: String,
-    /// The hash that represents each split in the cookie, in the order of the route's splits.
+    /// One hash for each of the route's backends, in the same order. The cookie names a backend by
+    /// its hash.
     split_hashes: Vec<u64>,
 }
 
 /// The split and the instance to which a sticky cookie ties a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Affinity {
-    /// The index of the split among the route's splits.
+    /// The index of the client's backend, among those over which the route splits its traffic.
     pub split: usize,
     /// The hash that identifies the instance.
     pub pin: u64,
@@ -38,8 +39,9 @@ impl Sticky {
         })
     }
 
-    /// Returns the affinity from the first cookie that refers to one of this route's splits. A
-    /// client may also send cookies with the same name that belong to other routes.
+    /// Returns the backend and the instance that the request's sticky cookie names. A client may
+    /// send several cookies with the same name for different routes, so this uses the first that
+    /// names one of this route's backends.
     pub fn read(&self, headers: &HeaderMap) -> Option<Affinity> {
         let pairs = headers.get(COOKIE)?.as_bytes().split(|byte| *byte == b';');
         let mut values = pairs.filter_map(|pair| {

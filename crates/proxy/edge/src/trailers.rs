@@ -54,6 +54,6 @@ fn controls_header(step: &PlannedStep, name: &str) -> bool {
     }
 }
 
-/// The trailers that are removed on every route. The balancer itself already removes
-/// `Authorization`, `X-Forwarded-For` and similar ones.
+/// The trailers that this module removes on every route. `Authorization`, `X-Forwarded-For` and
+/// similar ones are not listed, because the `tribune_balancer` crate already removes them.
 const RESERVED: [&str; 2] = ["x-client-subject", "x-replaced-path"];

@@ -26,8 +26,11 @@ pub use self::trace::{
     Collector, Sampling, SpanKind, TraceSettings, Tracer, traces_of_environment,
 };
 
-/// Blocks until the lines and spans of one proxy have left the process, for at most three seconds.
-/// This also waits for logs and tracers that were dropped, but not for other running proxies.
+/// Blocks until the access log lines and spans queued in `recorder` and `lines` have been written
+/// or sent, for at most three seconds.
+///
+/// It also waits for any access log or tracer that has been dropped but is still emptying its
+/// queue. It does not wait for those that other proxies in this process are using.
 pub fn flush(recorder: Option<&Recorder>, lines: Option<&LineWriter>) {
     let log = recorder.and_then(|recorder| recorder.access_log.as_ref());
     let writers = log.map(|log| &log.writer).into_iter().chain(lines);

@@ -27,7 +27,8 @@ pub(crate) fn redact(url: &[u8], write: &mut dyn FnMut(&[u8])) {
         write(b"REDACTED");
         match parameter.last() {
             Some(b'&') => write(b"&"),
-            // The `?` may be part of the secret value, so the rest of the URL is left out.
+            // The `?` that ends this redacted parameter may really be part of its value. What
+            // follows could then be secret too, so the rest of the URL is left out.
             Some(b'?') => return,
             _ => {}
         }
@@ -49,8 +50,9 @@ pub(crate) fn without_login(url: &[u8]) -> Cow<'_, [u8]> {
     let mut shown = Vec::new();
     redact(url, &mut |piece| shown.extend_from_slice(piece));
     let shown = String::from_utf8_lossy(&shown);
-    // If redacting the query has removed the `@`, the remaining text may still contain the start of
-    // a password, so the whole value is hidden.
+    // The URL contained an `@`, which may end a `user:password@` part. If that `@` was redacted
+    // along with a query parameter, the end of the password cannot be found anymore, so the whole
+    // URL is hidden.
     let hidden = if shown.contains('@') {
         replace_login(&shown, "REDACTED@")
     } else {

@@ -43,8 +43,9 @@ impl Queue {
         }
     }
 
-    /// Queues an item, or returns false if the queue is full. Only the first item of a batch and
-    /// the item that fills it wake the worker, which costs a system call.
+    /// Queues an item, or returns false if the queue is full. Waking the worker thread costs a
+    /// system call, so this happens only for the first item of a batch and when the batch reaches
+    /// `BATCH_BYTES`.
     pub fn push(&self, item: &[u8], worker: &Worker) -> bool {
         static THREADS: AtomicUsize = AtomicUsize::new(0);
         thread_local!(static THREAD: usize = THREADS.fetch_add(1, Relaxed));
@@ -94,8 +95,8 @@ impl Losses {
         }
     }
 
-    /// Returns the number of lost items and the last reason if it is time to log them, and then
-    /// resets the count.
+    /// If a warning about dropped log lines or spans is due, returns how many were dropped and why
+    /// the most recent ones were. The count is then reset.
     pub fn take_report(&mut self, priority: WakePriority) -> Option<(u64, &str)> {
         let is_due = self
             .last_report

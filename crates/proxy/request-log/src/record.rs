@@ -60,8 +60,8 @@ pub(crate) struct RequestHead {
     pub span: Option<SpanContext>,
 }
 
-/// The facts about a request that the proxy supplies at its end. Empty strings are left out of log
-/// lines and spans.
+/// The facts about a request that the proxy supplies when the request ends. Empty strings are left
+/// out of log lines and spans.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Labels<'a> {
     pub kind: SpanKind,
@@ -91,7 +91,9 @@ pub(crate) struct Summary<'a> {
 }
 
 impl Recorder {
-    /// Returns the request headers that the recorder writes, which an instance may therefore trust.
+    /// Returns the names of the headers that this recorder sets on forwarded requests. An instance
+    /// may assume that they come from the proxy, so a client must not be able to send them as
+    /// trailers.
     pub fn written_headers(&self) -> impl Iterator<Item = &'static str> {
         let headers: &[&str] = match (self.sets_request_id, &self.tracer) {
             (true, Some(_)) => &["x-request-id", "traceparent", "tracestate"],
@@ -146,8 +148,8 @@ impl Record {
         }
     }
 
-    /// Records that the instance has failed. This matters only once the response has begun, because
-    /// an earlier failure shows in the response status.
+    /// Records that the instance has failed in the middle of its response. If the response has not
+    /// begun, this does nothing, because the response status will show the failure.
     pub fn fail(&self) {
         if self.response.get().is_some() {
             self.problem

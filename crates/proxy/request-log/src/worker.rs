@@ -25,33 +25,34 @@ struct State {
     rounds_done: u64,
 }
 
-/// How soon a worker should start its next round, from the least to the most urgent.
+/// How soon a worker thread should next process its queue, from the least to the most urgent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum WakePriority {
     #[default]
     Idle,
-    /// Start a round after the time that lets a batch accumulate.
+    /// Process the queue after a short wait, during which more items can accumulate.
     Soon,
-    /// Start a round immediately, unless the worker is backing off after a failure.
+    /// Process the queue immediately, unless the worker is backing off after a failure.
     Now,
-    /// Start a round immediately, even during a back-off.
+    /// Process the queue immediately, even if the worker is backing off after a failure.
     Flush,
-    /// Run a last round immediately, and then stop the thread.
+    /// Process the queue immediately for the last time, and then stop the thread.
     End,
 }
 
-/// The result of a round, which tells the worker when to start the next one.
+/// Tells a worker thread that has just processed its queue when to process it again.
 pub(crate) enum NextRound {
     OnDemand,
     Soon,
     AfterBackoff(Duration),
 }
 
-/// The workers whose handles have been dropped, but whose threads may still run their last round.
+/// The workers whose handles have been dropped, but whose threads may still be emptying their
+/// queues.
 static ENDING: Mutex<Vec<Weak<Signal>>> = Mutex::new(Vec::new());
 
-/// Makes each worker run a round, and waits for these rounds and for the last round of every
-/// dropped worker.
+/// Makes each of `workers` process its queue immediately, and waits a limited time for them to
+/// finish. Also waits for dropped workers that are still emptying their queues.
 pub(crate) fn flush<'a>(workers: impl Iterator<Item = &'a Worker>) {
     let mut signals: Vec<_> = workers.map(|worker| worker.signal.clone()).collect();
     signals.extend(lock(&ENDING).iter().filter_map(Weak::upgrade));
@@ -117,8 +118,9 @@ impl Drop for Worker {
 }
 
 impl Signal {
-    /// Raises the worker's priority, and returns the number of the round that will process what is
-    /// in the queue now.
+    /// Asks the worker thread to process its queue with at least the urgency `priority`. The
+    /// thread's passes over the queue are numbered, and this returns the number of the pass that
+    /// will handle the items queued so far.
     fn raise(&self, priority: WakePriority) -> u64 {
         let mut state = lock(&self.state);
         if priority > state.priority {
@@ -158,7 +160,8 @@ impl Signal {
         self.changed.notify_all();
     }
 
-    /// Waits until the given round has finished. Returns false if the deadline passes first.
+    /// Waits until the worker thread has finished its pass number `round` over the queue. Returns
+    /// false if the deadline comes first.
     fn wait_for(&self, round: u64, deadline: Instant) -> bool {
         let time = deadline.saturating_duration_since(Instant::now());
         let is_open = |state: &mut State| state.rounds_done < round;

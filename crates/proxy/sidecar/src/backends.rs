@@ -23,20 +23,24 @@ use crate::outside::{self, FilesError};
 use crate::tls::{Expected, Identity, TargetTls};
 
 const CONNECT_TIMEOUT: GoDuration = GoDuration::from_secs(5);
-/// The limit for a pause in an upload, and for a response if the route has no `RequestTimeout`. It
-/// is long so that the application's own timeout is the one that applies.
+/// How long the proxy waits for the head of a response, and how long an upload may stall. A route's
+/// `RequestTimeout` replaces this limit if it is longer. The limit is generous, so that the
+/// application's own timeout takes effect first.
 const RESPONSE_TIMEOUT: GoDuration = GoDuration::from_secs(3600);
 
 #[derive(Default)]
 pub(crate) struct Backends {
     pub all: Vec<Arc<Planned>>,
-    /// The newest instances of each source, kept for backends that a later plan adds.
+    /// The latest instance list of each upstream. The lists are kept so that a backend that is
+    /// created by a later configuration update gets its instances right away.
     instances: Vec<Instances>,
-    /// Why a target of the last plan has no current backend.
+    /// Why the backend for one of the configured upstreams could not be built or reloaded in the
+    /// last configuration update, if any failed.
     pub fault: Option<String>,
 }
 
-/// A target of the plan, with the backend that serves it.
+/// One destination in the proxy's configuration, together with the load balancer backend that sends
+/// traffic to its instances.
 pub(crate) struct Planned {
     pub target: Target,
     pub backend: Arc<Backend>,
@@ -63,8 +67,8 @@ enum BackendError {
 }
 
 impl Backends {
-    /// Replaces the backends with those of a new plan. Returns one entry for each of its targets,
-    /// which is `None` if the target cannot be used.
+    /// Replaces the backends to match a new proxy configuration. Returns one entry for each
+    /// destination in `targets`, which is `None` if the proxy cannot call that destination.
     pub fn replace(
         &mut self,
         Plan {
@@ -149,8 +153,9 @@ impl Backends {
         self.instances.push(instances);
     }
 
-    /// Handles a source whose instances cannot be read. If they were never read, the source counts
-    /// as empty. Otherwise it keeps its last instances.
+    /// Handles a failure to look up the instances of `source`, such as a service or a prepared
+    /// query. If an earlier lookup succeeded, its instances stay in use. Otherwise, `source` is
+    /// treated as having no instances.
     pub fn give_up(&mut self, source: Source) {
         if self.instances.iter().all(|known| known.source != source) {
             self.follow(Instances {

@@ -10,17 +10,21 @@ use std::time::Duration;
 
 use tribune_state::connect::{Calls, FailureCause, Latencies, ReceivedCalls, SentCalls};
 
-/// How often new counts are reported, and a warning is repeated, in seconds.
+/// How often the proxy reports new call counts to its agent, in seconds. It is also the period
+/// within which the proxy does not log the same warning twice.
 pub(crate) const PERIOD_S: u64 = 10;
-/// How often idle callers are reported again, so that a new leader learns about them.
+/// How often the proxy reports each service that has called it, even if there were no new calls. A
+/// newly elected leader learns from these reports which services call which.
 pub(crate) const REMINDER_S: u64 = 60;
-/// How often counts are reported while calls fail. The leader interprets a longer pause between
-/// reports as a recovery.
+/// How often the proxy reports its call counts while calls are failing, in seconds. If the reports
+/// come less often than this, the leader concludes that the failures have stopped.
 const URGENT_PERIOD_S: u64 = 2;
-/// The share of errors from which counts are reported early. A smaller share waits for `PERIOD_S`.
+/// If at least this percentage of calls fails, the proxy reports its call counts every
+/// `URGENT_PERIOD_S` instead of every `PERIOD_S`.
 const URGENT_ERRORS_PERCENT_MIN: u64 = 1;
-/// After a failed call, a caller also reports its successful calls for this long, so that the share
-/// of failures can be computed.
+/// The calling proxy normally leaves it to the destination's proxy to report calls to the leader.
+/// For this long after a failure, it reports all of its calls itself, so that the leader can
+/// compute the failure rate.
 const AFTER_FAILURE_S: u64 = 60;
 
 /// The calls that one listener gets from one source for one destination.
@@ -28,8 +32,9 @@ pub(crate) struct Counters {
     requests: AtomicU64,
     errors: AtomicU64,
     denied: AtomicU64,
-    /// Errors that the caller's proxy counts too. Unlike the totals above, `late_errors`,
-    /// `latencies` and `cause` are reset by each report.
+    /// The errors that the caller's proxy counts too, such as a response that breaks off after its
+    /// head. Unlike the totals above, `late_errors`, `latencies` and `cause` are reset by each
+    /// report.
     late_errors: AtomicU64,
     latencies: [AtomicU32; Latencies::BUCKETS as usize],
     cause: LastCause,
@@ -69,8 +74,8 @@ impl Counters {
         self.errors.fetch_add(1, Relaxed);
     }
 
-    /// Marks an error as one that the caller's proxy also counts, so that the leader counts it
-    /// once.
+    /// Notes that an error passed to `add_error` is also counted by the caller's proxy. The leader
+    /// receives reports from both proxies, and would otherwise count the error twice.
     pub fn add_late_error(&self) {
         self.late_errors.fetch_add(1, Relaxed);
     }
@@ -122,7 +127,8 @@ impl Incoming {
             denied: now.denied - before.denied,
             was_allowed: now.requests > 0,
         };
-        // Denials are as urgent as errors while no call is allowed.
+        // If no call was allowed since the last report, treat denied calls as errors, so that they
+        // are reported just as quickly.
         let denied = if calls.requests == 0 { calls.denied } else { 0 };
         let tally = Tally {
             calls: calls.requests + denied,
@@ -219,13 +225,14 @@ impl SentCounters {
 pub(crate) struct Outgoing {
     pub counters: Arc<SentCounters>,
     pace: Pace,
-    /// The second from which successful calls are no longer reported.
+    /// The time, in seconds, at which this proxy stops reporting its calls to the target. Each
+    /// failure moves it to `AFTER_FAILURE_S` later.
     quiet_from: u64,
 }
 
 impl Outgoing {
-    /// Returns the calls since the last report, if a report is due in this second. The destination
-    /// is left empty.
+    /// Returns the calls since the last report, if a report is due in this second. The
+    /// `destination` field of the result is empty, and the caller must fill it in.
     pub fn report(&mut self, second: u64) -> Option<SentCalls> {
         let tally = self.counters.read();
         let is_period = second.is_multiple_of(PERIOD_S) && tally.calls > 0;
@@ -245,7 +252,8 @@ impl Outgoing {
         (second < self.quiet_from).then_some(sent)
     }
 
-    /// Returns true once the target has left the plan, and its last failure has been reported.
+    /// Returns true once the proxy has stopped using this destination, and has reported all failed
+    /// calls to it.
     pub fn has_ended(&self) -> bool {
         Arc::strong_count(&self.counters) == 1 && self.counters.read().errors == 0
     }
@@ -264,10 +272,12 @@ impl Tally {
     }
 }
 
-/// Decides when a report is sent early: while calls fail, and for the first calls after that.
+/// Decides when call counts are reported ahead of the regular `PERIOD_S`. That happens while calls
+/// are failing, and once more when they succeed again.
 #[derive(Default)]
 struct Pace {
-    /// The first second in which the next early report may be sent.
+    /// The earliest second in which call counts may again be reported ahead of the regular
+    /// schedule.
     next_second: u64,
     was_bad: bool,
 }

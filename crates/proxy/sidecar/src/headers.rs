@@ -117,8 +117,9 @@ fn value_of(variable: &Variable, head: &Parts, sender: Sender) -> Vec<u8> {
 }
 
 impl Sender {
-    /// Returns the address of one end of the connection. An origin that a trusted proxy reports has
-    /// port 0, because proxies pass on only the IP address.
+    /// Returns the address of the original client, of the connection's peer or of this proxy. If a
+    /// trusted proxy has reported the original client, the port is 0, because proxies pass on only
+    /// the IP address.
     fn address(self, endpoint: Endpoint) -> SocketAddr {
         let Addresses { client, local } = self.addresses;
         let address = match endpoint {

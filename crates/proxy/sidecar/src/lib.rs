@@ -51,17 +51,19 @@ use self::monitor::Monitor;
 pub use self::public_tls::PublicTls;
 use self::tls::Identity;
 
-/// How often the proxy retries a port, and looks for something to report.
+/// How often the proxy tries again to listen on ports that it could not open, and checks whether a
+/// report to its agent is due.
 const TICK: Duration = Duration::from_secs(1);
 /// The number of ticks between two checks of a gateway's TLS files for changes.
 const FILE_CHECK_TICKS: u64 = 3;
-/// The number of ticks after which the proxy reports the version of its plan again.
+/// The number of ticks after which the proxy tells its agent again which version of its
+/// configuration it has applied.
 const REMINDER_TICKS: u64 = 60;
 /// The capacity of the queue of reports to the agent, enough for one report for each service of the
 /// largest gateway.
 const REPORTS_MAX: usize = 16_384;
 
-/// Sends a report to the agent.
+/// Sends a message from the proxy to its agent, such as a heartbeat or call counts.
 pub type Reporter = dyn Fn(Report) -> Task + Send + Sync;
 
 pub struct Options {
@@ -69,8 +71,9 @@ pub struct Options {
     pub id: String,
     /// The number of threads for each listener.
     pub threads: usize,
-    /// True if the proxy runs inside an agent. It then opens no log file that its plan names,
-    /// because whoever can write a registration must not gain access to the agent's files.
+    /// True if the proxy runs inside an agent. It then opens no log file that its mesh
+    /// configuration names, because whoever can write a service registration must not gain access
+    /// to the agent's files.
     pub is_in_agent: bool,
     /// The certificates for the TLS listeners of an ingress gateway.
     pub public_tls: Option<PublicTls>,
@@ -141,8 +144,8 @@ struct Sidecar {
     options: Options,
     reports: mpsc::Sender<Report>,
     reporter: Arc<Reporter>,
-    /// The task that sends the latest heartbeat. Heartbeats bypass the `reports` queue, which may
-    /// be held up by the servers.
+    /// The task that is sending a heartbeat to the agent. Heartbeats bypass the `reports` queue,
+    /// because that queue can stall while the agent waits for the servers.
     heartbeat: JoinSet<()>,
     monitor: Arc<Monitor>,
     plan: Plan,
@@ -256,12 +259,13 @@ impl Sidecar {
         }
     }
 
-    /// Brings the backends and the ports in line with the plan. No port opens before the first
-    /// certificate has arrived. Open connections stay, unless an intention now denies them.
+    /// Updates the backends and the ports to match `self.plan`, the configuration that the agent
+    /// has sent. No port opens before the first certificate has arrived. Open connections stay,
+    /// unless an intention now denies them.
     fn apply(&mut self) {
         if self.options.is_in_agent && self.plan.is_draining {
-            // A proxy inside the agent closes all of its ports, because nobody else would ever stop
-            // it.
+            // The proxy's service has been deregistered. A proxy inside the agent has no process of
+            // its own that an operator could stop, so it closes all of its ports itself.
             for listener in &mut self.plan.listeners {
                 listener.is_draining = true;
             }
@@ -371,7 +375,8 @@ impl Sidecar {
         }
     }
 
-    /// Why a part of the plan does not work, if any.
+    /// Returns why a part of the proxy's configuration does not work, such as a port that cannot be
+    /// opened. Returns `None` if everything works.
     fn fault(&self) -> Option<String> {
         let mut wanted = self.ports.iter().filter(|port| !port.is_draining);
         wanted

@@ -20,10 +20,12 @@ use tribune_base::clock::now_s;
 use tribune_client::tls::chain::{self, Role};
 use tribune_pki::{CertificateInfo, OwnCertificate};
 
-/// A new connection is not retired before this time, so that it can carry the request for which it
-/// was opened.
+/// A connection stops taking new requests halfway to its certificates' expiry, or when this proxy's
+/// certificate is renewed. It waits at least this long to do so, so that it can carry the request
+/// for which it was opened.
 const USE_TIME_MIN: Duration = Duration::from_millis(500);
-/// Many connections end at the same moment, so the log gets at most one line in this time.
+/// The shortest time between two warnings about closed connections. When a certificate expires or a
+/// root is removed, many connections close at once, and would otherwise flood the log.
 const WARNING_INTERVAL_S: i64 = 10;
 
 /// The certificates that the TLS handshake of one connection has relied on.
@@ -56,7 +58,8 @@ impl Handshake<'_> {
 
         let retirement = async move {
             sleep_until(began + USE_TIME_MIN).await;
-            // Retire after half of the time left, or earlier if our certificate is renewed.
+            // The connection stops taking new requests halfway to the certificates' expiry, or
+            // earlier if this proxy's certificate is renewed.
             let _ = timeout_at(began + time_left / 2, renewal(own)).await;
         };
         let peer_chain = self.peer_chain.to_vec();
@@ -75,8 +78,8 @@ impl Handshake<'_> {
     }
 }
 
-/// The lifetime of a connection whose certificates are no longer known. It ends at once, so it
-/// needs no retirement.
+/// Returns a lifetime that closes the connection at once. It is used if the proxy lacks its own
+/// certificate or the trusted roots by the time a handshake ends.
 pub(crate) fn already_over() -> Lifetime {
     Lifetime {
         retirement: Box::pin(pending()),

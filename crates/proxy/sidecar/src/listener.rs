@@ -31,10 +31,12 @@ use crate::session::{Connection, Peer};
 use crate::tls::{APPLICATION_PROBE, Identity, identity_of, is_hang_up, is_missing_certificate};
 use crate::traces::{TracedSession, is_traced};
 
-/// How long the result of probing the application is cached, since anybody can trigger a probe.
+/// How long the result of a test connection to the application is cached. Any client can ask for
+/// such a test, so without the cache a client could flood the application with connections.
 const PROBE_AGE_MAX: Duration = Duration::from_secs(5);
-/// The timeout for probing the application. It is shorter than the time for which `tribune why
-/// connection` waits for the TLS handshake.
+/// The timeout for a test connection to the application. `tribune why connection` triggers the test
+/// with a TLS handshake, and must get the result before it gives up on that handshake, so this
+/// timeout is the shorter one.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct Listener {
@@ -43,18 +45,19 @@ pub(crate) struct Listener {
     /// Each open connection holds a clone, so the reference count is the number of connections plus
     /// one.
     pub connections: Arc<()>,
-    /// When the application was last tried, and whether it accepted the connection.
+    /// When the proxy last opened a test connection to its application, and whether the application
+    /// accepted it.
     last_probe: Mutex<Option<(Instant, bool)>>,
 }
 
-/// What one listener serves under the current plan.
+/// The services that one listener serves under the proxy's current configuration.
 pub(crate) struct VirtualHosts {
     pub role: Role,
     connections_max: u64,
     /// The address of a sidecar's application. Only the inbound listener has it.
     application: Option<String>,
     all: Vec<Arc<VirtualHost>>,
-    /// The reason why a route of the plan had to be left out, if any was.
+    /// The reason why one of the listener's configured routes had to be left out, if any was.
     pub fault: Option<String>,
 }
 

@@ -21,8 +21,8 @@ use crate::tls::{Expected, Identity};
 /// How many pairs of source and destination are counted separately. Further callers are counted
 /// together, under the source `*`.
 const PAIRS_MAX: usize = 4096;
-/// The most pairs in one report. This many stay within the size limit of a request to the agent,
-/// even with all their latencies.
+/// The most pairs of calling and called service whose counts are sent to the agent in one request.
+/// This many stay within the agent's limit on the size of a request, even with all their latencies.
 const REPORTED_PAIRS_MAX: usize = 100;
 /// The most warnings with the same message that are logged per period of `PERIOD_S`.
 const WARNINGS_MAX: usize = 20;
@@ -55,7 +55,8 @@ struct PairKey {
 /// A target in the mesh that the proxy calls.
 struct Callee {
     source: String,
-    /// Holds the name of the destination, which can change if the target is a prepared query.
+    /// Holds the name of the service that is called. For a prepared query, the name can change with
+    /// the query's result.
     expected: Arc<Expected>,
     datacenter: String,
     calls: Outgoing,
@@ -95,8 +96,9 @@ impl Monitor {
         if !has_room && !source.is_empty() {
             WILDCARD.clone_into(&mut key.source);
         }
-        // Above `PAIRS_MAX`, only new destinations add pairs, and those come from plans. Even these
-        // are limited: beyond twice the limit, calls go to counters that nobody reads.
+        // Above `PAIRS_MAX`, new callers are counted together under `*`, so only a new destination
+        // in the proxy's configuration adds an entry to `pairs`. That growth is limited too: beyond
+        // twice `PAIRS_MAX`, calls go to counters that nobody reads.
         let is_counted = state.pairs.len() < 2 * PAIRS_MAX || state.pairs.contains_key(&key);
         let counters = if is_counted {
             state.pairs.entry(key).or_default().counters.clone()
@@ -115,7 +117,8 @@ impl Monitor {
         counters
     }
 
-    /// Counts the calls to a target of the plan, for as long as somebody holds the counters.
+    /// Creates the counters for calls from the service `source` to one upstream. They are included
+    /// in the proxy's reports for as long as somebody holds the returned `Arc`.
     pub fn sent_counters(
         &self,
         source: &str,
@@ -135,8 +138,9 @@ impl Monitor {
         counters
     }
 
-    /// Decides whether to log a warning, and remembers it if so. Within one period, a warning is
-    /// not repeated, and each message is logged at most `WARNINGS_MAX` times.
+    /// Decides whether to log a warning, and remembers it if so. Within each `PERIOD_S`, the same
+    /// `message` is logged only once with the same `details`, and at most `WARNINGS_MAX` times in
+    /// total.
     fn admit_warning(&self, message: &str, details: &[&str]) -> bool {
         let warned = &mut self.state().warned;
         let count = warned
@@ -165,7 +169,7 @@ impl Monitor {
         }
     }
 
-    /// Returns the reports that are due. Call this once per second.
+    /// Returns the call counts that are due to be sent to the agent. Call this once per second.
     pub fn tick(&self) -> Vec<Report> {
         let state = &mut *self.state();
         state.seconds += 1;
@@ -263,8 +267,9 @@ impl Monitor {
     }
 }
 
-/// Turns the calls of one service into reports of limited size. Plain counts use the older
-/// `Report::Calls`, which agents and servers of all versions accept at the first attempt.
+/// Turns the calls of one service into reports of limited size. If there are only numbers of
+/// received calls, without errors or latencies, the older `Report::Calls` is used. Older agents and
+/// servers refuse `Report::Traffic`, which would cost a second request.
 fn reports(mut rest: CallReport) -> Vec<Report> {
     let is_plain =
         |received: &ReceivedCalls| received.latencies.is_empty() && received.calls.errors == 0;

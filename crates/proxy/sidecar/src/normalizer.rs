@@ -25,7 +25,7 @@ pub(crate) struct Normalizer {
 enum Treatment {
     Keep,
     Clean,
-    /// The sidecar redirects the client to the clean form of its request.
+    /// The sidecar redirects the client to the normalized path.
     Redirect,
     Reject,
 }

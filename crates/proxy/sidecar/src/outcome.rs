@@ -51,7 +51,8 @@ impl CallOutcome {
         if let Some(sent) = self.sent.take() {
             sent.add_failure(cause);
         }
-        // If a response breaks after its head, the caller's proxy sees and counts that too.
+        // If a response breaks off after its head, the calling proxy counts the failure too.
+        // `add_late_error` tells the leader so, which keeps it from counting the failure twice.
         if has_head {
             let was_counted = self.has_error.replace(true);
             if !was_counted {
@@ -78,9 +79,9 @@ impl CallOutcome {
         }
     }
 
-    /// Records that the destination's proxy closed a TCP connection before sending a byte. That is
-    /// the TCP form of an error response: the other proxy counts the error too, if it knows the
-    /// caller.
+    /// Records that the destination's proxy closed a TCP connection before sending a byte. TCP has
+    /// no error responses, so this is how a proxy signals a failure. The destination's proxy counts
+    /// the error too, provided that it has identified the calling service.
     pub fn reject(&self, counters: &Counters) {
         if let Some(sent) = self.sent.take() {
             sent.add_rejection();
@@ -88,9 +89,9 @@ impl CallOutcome {
         }
     }
 
-    /// Records that the client gave up before the head of the response arrived. Only the client's
-    /// own proxy knows how long the client has waited, so that proxy decides whether it was a
-    /// timeout.
+    /// Records that the client gave up before the head of the response arrived. If the client
+    /// waited long enough, the calling side's proxy counts a timeout. The destination's proxy
+    /// cannot judge that, because it does not know the client's whole waiting time.
     pub fn leave(&self, waited: Duration) {
         let had_left = self.has_client_left.replace(true);
         if had_left || waited < PATIENCE_MIN {

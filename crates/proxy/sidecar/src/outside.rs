@@ -22,7 +22,7 @@ use tribune_pki::{CertificateInfo, CheckVerifier, OwnCertificate};
 use crate::lifetime::Handshake;
 use crate::tls::TargetTls;
 
-/// Why the files of a target cannot be used.
+/// Why the CA, certificate or key file for a service behind a terminating gateway cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FilesError {
     #[error("{0:?} contains no certificate")]
@@ -74,8 +74,10 @@ pub(crate) fn load(target: &Target) -> Result<Option<TargetTls>, FilesError> {
     Ok(Some(TargetTls { config, lifetimes }))
 }
 
-/// The lifetime of a connection whose handshake has just ended. If the gateway's certificate has
-/// expired and the instance has let it in anyway, that certificate must not limit the connection.
+/// Computes how long a new TLS connection to an instance may be used. Normally it ends when the
+/// instance's or the gateway's certificate expires. If the instance has accepted a gateway
+/// certificate that has already expired, that certificate is ignored, because it would end the
+/// connection at once.
 fn lifetime(own: &OwnCertificate, peer_chain: &[CertificateDer<'static>]) -> Lifetime {
     let own_leaf = own
         .0

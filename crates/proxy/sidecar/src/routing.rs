@@ -38,7 +38,7 @@ struct Split {
 /// Where a request or a connection goes.
 pub(crate) struct SelectedTarget<'a> {
     pub planned: &'a Planned,
-    /// The hash with which the backend selects an instance, if its policy is to hash.
+    /// The hash that selects the instance, if the load balancing policy is based on hashing.
     pub key: u64,
     pub retries: Option<Arc<RetryPolicy>>,
     pub response_headers: Arc<HeaderChanges>,

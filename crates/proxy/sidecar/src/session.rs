@@ -38,8 +38,8 @@ pub(crate) struct Connection {
     monitor: Arc<Monitor>,
     changes: RefCell<watch::Receiver<Arc<VirtualHosts>>>,
     current: RefCell<Current>,
-    /// The listener's role when the connection was accepted. Later plans change neither `role` nor
-    /// `is_http`.
+    /// The kind of listener (such as inbound or ingress) that accepted the connection. `role` and
+    /// `is_http` stay fixed even if the proxy's configuration changes later.
     role: Role,
     is_http: bool,
     addresses: Addresses,
@@ -54,16 +54,17 @@ pub(crate) struct Connection {
     _counted: Arc<()>,
 }
 
-/// What the newest plan says about a connection.
+/// The virtual host and the intention that apply to a connection under the proxy's newest
+/// configuration.
 struct Current {
     virtual_host: Arc<VirtualHost>,
     decision: Arc<intention::Decision>,
-    /// False if the plan no longer has the virtual host, as after a subset was removed. Open
-    /// requests may finish, but the routes of the virtual host are out of date.
+    /// False if `virtual_host` has been removed from the proxy's configuration, for example along
+    /// with a service subset. Open requests may finish, but its routes are out of date.
     is_host_planned: bool,
 }
 
-/// What a new plan means for an open connection.
+/// Whether an open connection may stay open after the intentions have changed.
 #[derive(PartialEq, Eq)]
 enum Verdict {
     Keep,
@@ -84,7 +85,8 @@ struct OpenExchange {
     /// intentions may have to decide on the request again.
     head: Option<Parts>,
     is_revoked: Cell<bool>,
-    /// Wakes the task that serves the request's stream when the request is revoked.
+    /// Wakes the task that serves the request's HTTP/2 stream when a change of the intentions
+    /// denies the request while it is in progress.
     waker: Cell<Option<Waker>>,
     began: Instant,
     /// The status of the response, or `None` until there is one.
@@ -131,7 +133,8 @@ impl Connection {
         }
     }
 
-    /// Decides about a request, or about the whole connection if `request` is `None`.
+    /// Checks a request against the intentions, and decides whether to forward, answer or refuse
+    /// it. If `request` is `None`, the decision applies to the whole TCP connection.
     pub fn route(
         self: Rc<Self>,
         mut request: Option<&mut Parts>,
@@ -208,8 +211,8 @@ impl Connection {
             outcome: CallOutcome::new(planned.sent.clone(), is_for_application),
         });
         let mut open = self.open.borrow_mut();
-        // Finished requests are removed from the list only when it would otherwise grow, because a
-        // connection may have a thousand open requests.
+        // Remove finished requests only when the vector is about to reallocate. A connection may
+        // have a thousand open requests, so scanning them for each new one would be slow.
         if open.len() == open.capacity() {
             open.retain(|earlier| earlier.strong_count() > 0);
         }
@@ -221,7 +224,8 @@ impl Connection {
         Ok(Decision::Forward(forward))
     }
 
-    /// Returns a future that completes when a new plan denies the connection.
+    /// Returns a future that completes when the intentions change so that this connection must be
+    /// closed.
     pub fn until_revoked(self: Rc<Self>) -> Pin<Box<dyn Future<Output = ()>>> {
         if self.role != Role::Inbound {
             return Box::pin(pending());
@@ -236,7 +240,7 @@ impl Connection {
         })
     }
 
-    /// Applies the newest plan.
+    /// Updates `self.current` if the proxy's configuration has changed since the last call.
     fn refresh(&self) {
         let mut changes = self.changes.borrow_mut();
         if changes.has_changed().unwrap_or(false) {
@@ -245,8 +249,9 @@ impl Connection {
         }
     }
 
-    /// Looks up the connection's virtual host and intention in a new set of virtual hosts. If its
-    /// service is no longer among them, all calls are denied.
+    /// Returns the virtual host and the intention that apply to this connection under the new
+    /// configuration `virtual_hosts`. If the listener has stopped serving the connection's
+    /// destination service, the result denies all calls.
     fn current_under(&self, virtual_hosts: &VirtualHosts) -> Current {
         let earlier = self.current.borrow().virtual_host.clone();
         let denied = Current {
@@ -257,8 +262,9 @@ impl Connection {
         if virtual_hosts.role != self.role {
             return denied;
         }
-        // A caller in the mesh has verified the certificate of one service, so its connection must
-        // never be moved to a virtual host of another service.
+        // The new configuration may give the connection's TLS server name to another service. An
+        // inbound connection must not switch to that service, because its caller has verified the
+        // certificate of the original one.
         let may_serve = |virtual_host: &&Arc<VirtualHost>| {
             self.role != Role::Inbound || virtual_host.service == earlier.service
         };
@@ -280,8 +286,9 @@ impl Connection {
         }
     }
 
-    /// Ends the open HTTP/2 streams that the newest plan denies. Any other denial needs the whole
-    /// connection closed.
+    /// Applies the newest intentions to this open connection. A denied HTTP/2 request is ended on
+    /// its own. If an HTTP/1 request or the connection itself is denied, this returns
+    /// `Verdict::Close`.
     fn enforce_intentions(&self) -> Verdict {
         self.refresh();
         let Current {

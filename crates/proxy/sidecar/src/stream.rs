@@ -91,8 +91,9 @@ async fn open(client: &Client, name: &ProxyName, is_running: bool) -> Result<Dow
     }
     let is_unknown = |error: &Error| error.to_string().contains(&unknown_local_service(proxy.1));
     match raw::stream(client, ROUTE, &params).await {
-        // The gRPC port of an older agent, which knows only the first plan format, refuses any
-        // other format with a 404. So try again without the format.
+        // `format` asks for a newer version of the proxy configuration's encoding. An older agent
+        // knows only the first version, and its gRPC port answers any other with a 404. So try
+        // again without the parameter.
         Err(error) if error.status() == Some(404) && !is_unknown(&error) => {
             raw::stream(client, ROUTE, &[proxy]).await
         }
@@ -141,7 +142,8 @@ async fn send_report(client: &Client, report: Report) -> Result<(), Error> {
     const ROUTE: &str = "/v1/agent/connect/report";
     let sent = raw::send(client, "PUT", ROUTE, "", &json!(report)).await;
     match (sent, report) {
-        // An agent of an earlier version refuses `Report::Traffic`, so send it the plain counts.
+        // An older agent refuses `Report::Traffic`. Fall back to `Report::Calls`, which has only
+        // the numbers of received calls, without latencies or causes of failure.
         (Err(error), Report::Traffic(calls))
             if error.status() == Some(400) && !calls.received.is_empty() =>
         {

@@ -72,7 +72,7 @@ pub enum Probe {
     Valid,
     /// The address cannot be reached from here.
     Unreachable,
-    /// The proxy has closed the connection before it showed a certificate.
+    /// The remote proxy closed the connection before it presented a certificate.
     Closed,
     Invalid(std::io::Error),
 }
@@ -120,7 +120,8 @@ impl Identity {
         }
     }
 
-    /// Ends the connections of all peers.
+    /// Removes all trusted roots, which closes every open connection whose peer was verified
+    /// against them.
     pub(crate) fn distrust_all(&self) {
         self.set_roots("");
     }
@@ -241,14 +242,15 @@ impl Identity {
     }
 }
 
-/// How a proxy makes its connections to the instances of one target.
+/// The TLS settings for connections to the instances of one upstream, and the function that limits
+/// how long each connection is used.
 pub(crate) struct TargetTls {
     pub config: ClientConfig,
     pub lifetimes: LifetimeSource,
 }
 
-/// Installs the certificate for future handshakes. Open connections are retired only if it differs
-/// from the current one.
+/// Installs the certificate for future handshakes. If it differs from the current one, the
+/// connections that are already open stop taking new HTTP requests.
 pub(crate) fn set_own_certificate(own: &OwnCertificate, key: CertifiedKey) {
     let is_known = own
         .0

@@ -130,8 +130,9 @@ impl Handler for TracedSession {
         let origin = address.resolve(&head.headers);
         let client = Client {
             address: origin,
-            // At an ingress gateway, a peer is trusted only if it has reported another client as
-            // the origin, which only a trusted proxy can do.
+            // Only a trusted peer may dictate whether the request is sampled. At an ingress
+            // gateway, that means a trusted proxy. `origin` differs from the peer's address only if
+            // such a proxy has forwarded the request for another client.
             is_trusted: !self.role.is_ingress() || origin != self.client,
             is_tls: matches!(self.role, Role::Inbound | Role::TlsIngress),
         };

@@ -36,8 +36,12 @@ pub(crate) fn unknown_command(parent: &str, words: &[String]) -> Option<String> 
     })
 }
 
-/// Returns a hint for a failed command whose arguments look like a subcommand, as in
-/// `keyring list`. A misspelling is considered only for real subcommands, as in `lb route`.
+/// Returns a "Did you mean" hint for a command that has failed, if its arguments look like a
+/// subcommand, as in `keyring list`.
+///
+/// Correctly spelled words may also match a shortened command name, or the command of another tool.
+/// Misspelled words are compared only with the full names of Tribune's commands, so that `lb route`
+/// suggests `lb routes`.
 pub(crate) fn instead_of_arguments(name: &str, arguments: &[String]) -> Option<String> {
     let spelled_right = best_match(phrases(), name, arguments).filter(Match::is_spelled_right);
     let whole_names = command_phrases().filter(|phrase| phrase.omitted == 0);
@@ -144,8 +148,9 @@ struct Distance {
     synonyms: usize,
 }
 
-/// Finds the phrases that best match `words` typed after `parent`. Returns `None` if no phrase
-/// matches, or if so many match equally well that listing them would not help.
+/// Finds the `phrases` (known ways to write a command) that best match the `words` that the user
+/// typed after the command `parent`. Returns `None` if none matches, or if so many match equally
+/// well that listing them would not help.
 fn best_match(
     phrases: impl Iterator<Item = Phrase>,
     parent: &str,
@@ -169,8 +174,9 @@ fn best_match(
     Some(Match { rank: best, lines })
 }
 
-/// Ranks a phrase against the typed words. Returns `None` unless the phrase starts with `parent`
-/// and has further words, all of which resemble the first of `words` in order.
+/// Ranks how well `phrase`, a known way to write a command, matches what the user typed. The phrase
+/// must start with `parent` and have at least one more word. Each of those further words must
+/// resemble the word at the same position in `words`. Otherwise, the result is `None`.
 fn rank(phrase: &Phrase, parent: &str, words: &[String]) -> Option<Rank> {
     let parent: Vec<_> = parent.split_whitespace().collect();
     let rest = phrase

@@ -27,8 +27,9 @@ const REFUSAL_PAUSES_MS: &[u64] = &[
     12 * HOUR_MS,
     DAY_MS,
 ];
-/// The pauses after successive outages. They can be short, because the next attempt continues the
-/// same order and so does not count against the CA's rate limits.
+/// The pauses after successive attempts that the CA neither grants nor refuses, for example because
+/// it is unreachable. They can be short, because the next attempt resumes the unfinished
+/// certificate order, and so does not count against the CA's rate limits.
 const OUTAGE_PAUSES_MS: &[u64] = &[
     SECOND_MS,
     5 * SECOND_MS,
@@ -37,12 +38,15 @@ const OUTAGE_PAUSES_MS: &[u64] = &[
     3 * MINUTE_MS,
     10 * MINUTE_MS,
 ];
-/// A failure is reported once the pause after it is longer than this.
+/// A failed certificate order is reported to operators only once the pause before its retry is
+/// longer than this.
 const QUICK_PAUSE_MS_MAX: u64 = 10 * SECOND_MS;
-/// Caps the CA's `Retry-After`, since none of its rate limits lasts longer than a week.
+/// The longest `Retry-After` from the CA that is honoured. None of the CA's rate limits lasts
+/// longer than a week.
 const RETRY_AFTER_MS_MAX: u64 = 7 * DAY_MS;
 
-/// The shared record of one host name: its certificate, and the attempts since that was issued.
+/// The state of one host name, which all load balancers share through the KV store. It describes
+/// the name's certificate, and the attempts to order a new one since that certificate was issued.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct NameRecord {
@@ -51,12 +55,13 @@ pub(crate) struct NameRecord {
     pub has_lost_key: bool,
     /// The number of attempts that the CA has refused. Refusals count against its rate limits.
     pub refusals: usize,
-    /// The number of attempts since the last refusal that the CA has neither granted nor refused,
-    /// including the attempt in progress.
+    /// The number of attempts that the CA has neither granted nor refused, including the attempt in
+    /// progress. A refusal resets this count.
     pub outages: usize,
     pub last_attempt_ms: u64,
     pub retry_ms: u64,
-    /// The last error to report. The string stays empty as long as failures are retried quickly.
+    /// The error of the last failed attempt, for display to operators. It stays empty until a
+    /// failure causes a pause longer than `QUICK_PAUSE_MS_MAX`.
     pub error: String,
     /// The challenge type that has worked last, or that is to be tried next.
     pub challenge: Option<ChallengeKind>,
@@ -64,8 +69,10 @@ pub(crate) struct NameRecord {
 }
 
 impl NameRecord {
-    /// Returns when the next order is due. `age_ms` is how long the record is known to have been
-    /// unchanged. That lets a pause end on time even if it was set by a clock that was ahead.
+    /// Returns when the next certificate order for this host name is due.
+    ///
+    /// `age_ms` is how long this `NameRecord` is known to have been unchanged. With it, the pause
+    /// after a failure ends on time even if `retry_ms` was set by a machine whose clock was ahead.
     pub fn due_ms(&self, age_ms: u64, now_ms: u64) -> u64 {
         let pause_length_ms = self.retry_ms.saturating_sub(self.last_attempt_ms);
         let remaining_ms = pause_length_ms.saturating_sub(age_ms);
@@ -86,8 +93,9 @@ impl NameRecord {
         }
     }
 
-    /// Records the start of an attempt. The attempt counts as an outage until it finishes, so that
-    /// restarting a balancer does not shorten the pauses.
+    /// Records the start of an attempt to order a certificate. The retry is scheduled right away,
+    /// as if the CA had not answered. Otherwise, restarting a load balancer during an attempt would
+    /// skip the backoff.
     pub fn begin(&mut self, now_ms: u64) {
         self.last_attempt_ms = now_ms;
         self.validations.begin_attempt();

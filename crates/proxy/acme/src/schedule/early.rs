@@ -13,20 +13,25 @@ use super::ledger::OrderKind;
 use super::units::{HOUR_MS, MINUTE_MS, SECOND_MS};
 use crate::records::ChallengeKind;
 
-/// The CA's limit is a leaky bucket. Each failed validation of a name adds this much debt, and the
-/// debt drains in real time.
+/// The CA limits the failed validations of a host name with a leaky bucket, whose level is called
+/// the debt here. The debt is measured as the time that the bucket needs to drain, and each failure
+/// adds this much.
 const DEBT_PER_FAILURE_MS: u64 = 12 * MINUTE_MS;
-/// The CA allows five failed validations of a name at once.
+/// The capacity of the CA's leaky bucket, which allows a burst of five failed validations for each
+/// host name.
 const DEBT_MS_MAX: u64 = 5 * DEBT_PER_FAILURE_MS;
-/// How soon a client's handshake may start a retry after the first, the second and each further
-/// failure that the CA still counts.
+/// After a failed validation, a client's TLS handshake for the host name may trigger a new
+/// certificate order, but only after one of these pauses. The pause grows with the number of recent
+/// failures that still count against the CA's rate limit.
 const VISIT_PAUSES_MS: [u64; 4] = [3 * SECOND_MS, 3 * SECOND_MS, 20 * SECOND_MS, MINUTE_MS];
-/// After this many refusals, a client's handshake triggers a retry only after
-/// `LATE_VISIT_PAUSE_MS`. A steady stream of clients reaches this number in a day.
+/// Once the CA has refused this many certificate orders for a host name, a client's TLS handshake
+/// triggers another order only after `LATE_VISIT_PAUSE_MS`. With a steady stream of clients, a name
+/// reaches this number in a day.
 const FREQUENT_REFUSALS_MAX: usize = 120;
 const LATE_VISIT_PAUSE_MS: u64 = HOUR_MS;
-/// After this many refusals, which takes about a month, clients no longer trigger retries. The CA
-/// blocks a name after 1,152 failures in a row, and forgives only one failure per day.
+/// Once the CA has refused this many certificate orders for a host name, TLS handshakes from
+/// clients stop triggering new orders. Reaching this number takes about a month. The CA blocks a
+/// name after 1,152 failures in a row, and forgives only one failure per day.
 const VISIT_REFUSALS_MAX: usize = 840;
 /// The ports at which the CA validates, each with its challenge.
 const VALIDATION_PORTS: [(u16, ChallengeKind); 2] =
@@ -36,10 +41,12 @@ const VALIDATION_PORTS: [(u16, ChallengeKind); 2] =
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct FailedValidations {
-    /// When the CA's leaky bucket will have drained, so that none of these failures counts anymore.
+    /// The time at which all failed validations so far will have stopped counting against the CA's
+    /// rate limit.
     #[serde(rename = "ForgivenMs")]
     forgiven_at_ms: u64,
-    /// Which of the ports 80 and 443 a balancer was listening on during a failed validation.
+    /// Which of the ports 80 and 443 the load balancer was listening on when the CA failed to
+    /// validate the host name.
     ports: BTreeSet<u16>,
     /// Details of the last attempt if it ended with a failed validation, and `None` otherwise.
     last: Option<LastFailure>,
@@ -51,8 +58,8 @@ struct LastFailure {
     /// When the CA allows the next validation.
     #[serde(rename = "AllowedMs")]
     allowed_at_ms: u64,
-    /// The earliest time at which a client's handshake may trigger a retry, or `None` if handshakes
-    /// no longer trigger retries.
+    /// The earliest time at which a client's TLS handshake may trigger a new certificate order, or
+    /// `None` if the host name has failed too often for that.
     #[serde(rename = "VisitMs")]
     visit_at_ms: Option<u64>,
     was_early: bool,
@@ -70,15 +77,17 @@ pub(crate) struct ReachabilityHints<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EarlyRetry {
     pub at_ms: u64,
-    /// The challenge type whose port seems to work now. `None` alternates the types as usual.
+    /// The challenge type to use, because the CA can probably reach its port (80 or 443) now. With
+    /// `None`, the retry uses the type that did not fail last time.
     pub challenge: Option<ChallengeKind>,
-    /// The kind that decides this retry's order limit, in place of [`OrderKind::Retry`].
+    /// The retry is rate-limited as an order of this kind, which has a higher limit than
+    /// [`OrderKind::Retry`].
     pub order_kind: OrderKind,
 }
 
 /// The circumstances of an attempt that has failed.
 pub(crate) struct AttemptContext<'a> {
-    /// The listener ports of the balancer that made the attempt.
+    /// The ports on which the load balancer was listening when it tried to order the certificate.
     pub ports: &'a BTreeSet<u16>,
     pub was_early: bool,
     /// The pause that the CA has asked for, or 0.
@@ -93,7 +102,8 @@ impl FailedValidations {
     /// Records a failed validation, and returns the time at which the CA allows the next one.
     /// `refusals` includes this failure.
     pub fn add(&mut self, attempt: &AttemptContext<'_>, refusals: usize, now_ms: u64) -> u64 {
-        // An earlier failure may have been recorded by a clock that was far ahead.
+        // Cap the debt from earlier failures, because a machine whose clock was far ahead may have
+        // set `forgiven_at_ms`.
         let earlier_debt_ms = self.forgiven_at_ms.saturating_sub(now_ms).min(DEBT_MS_MAX);
         let debt_ms = earlier_debt_ms + DEBT_PER_FAILURE_MS;
         self.forgiven_at_ms = now_ms + debt_ms;
@@ -101,8 +111,9 @@ impl FailedValidations {
             .extend(validation_ports(attempt.ports).map(|(port, _)| port));
 
         let allowed_at_ms = now_ms + wait_for_room_ms(debt_ms, 1).max(attempt.retry_after_ms);
-        // As long as port 80 or 443 is untried, retries that clients trigger keep one validation in
-        // reserve, in case a balancer starts to listen on that port.
+        // If no load balancer has listened on port 80 or on port 443 yet, opening that port may fix
+        // the validation. Retries that clients trigger must then leave room in the CA's rate limit
+        // for one more validation.
         let reserved_failures = u64::from(self.ports.len() < VALIDATION_PORTS.len());
         let room_at_ms = now_ms + wait_for_room_ms(debt_ms, 1 + reserved_failures);
         let visit_at_ms = visit_pause_ms(debt_ms, refusals)
@@ -115,7 +126,8 @@ impl FailedValidations {
         allowed_at_ms
     }
 
-    /// True if a client that asks for the certificate can cause an early retry.
+    /// Returns true if a client's TLS handshake for this host name can trigger a new certificate
+    /// order before the normal backoff has ended.
     pub fn awaits_visit(&self) -> bool {
         self.last
             .as_ref()
@@ -135,8 +147,9 @@ impl FailedValidations {
         if !hints.is_visited {
             return None;
         }
-        // A client has reached the HTTPS port, so try the challenge on that port. If an early retry
-        // has just failed, alternate the challenge types as usual.
+        // A client has reached the HTTPS port, so the CA can probably reach it too, and TLS-ALPN-01
+        // should work. But if the last failure was itself a retry ahead of schedule, keep
+        // alternating between the challenge types.
         let challenge = if last.was_early {
             None
         } else {

@@ -11,11 +11,13 @@ use crate::error::AcmeError;
 
 /// The order limit for renewals, which stays below the CA's 300 orders per account in three hours.
 pub(super) const ORDERS_MAX: usize = 250;
-/// The order limit for a name's first certificate. It is below `ORDERS_MAX` to leave room for
-/// renewals, and above the limits for retries so that refused names leave room for new ones.
+/// A host name's first certificate is ordered only while the account has placed fewer orders than
+/// this in the last three hours. The limit is below `ORDERS_MAX`, so that renewals remain possible.
+/// It is above the limits for retries, so that failing names cannot block new ones.
 pub(super) const FIRST_ORDERS_MAX: usize = 200;
-/// The order limit for retries that clients trigger. It leaves room for the retries that follow
-/// when a balancer starts to listen on port 80 or 443.
+/// A client's TLS handshake triggers a retry only while the account has placed fewer orders than
+/// this in the last three hours. The limit is below `FIRST_ORDERS_MAX`, which applies to the
+/// retries after a load balancer starts to listen on port 80 or 443, so that those remain possible.
 pub(super) const CLIENT_RETRY_ORDERS_MAX: usize = 150;
 pub(super) const RETRY_ORDERS_MAX: usize = 100;
 pub(super) const ORDERS_WINDOW_MS: u64 = 3 * HOUR_MS;
@@ -28,14 +30,16 @@ pub(crate) enum OrderKind {
     /// The name has had a certificate.
     Renewal,
     First,
-    /// The CA has refused every order for the name so far.
+    /// A repeated order for a host name whose earlier orders the CA has all refused.
     Retry,
     /// A retry that a client has caused by asking for the certificate.
     RetryForClient,
 }
 
 impl OrderKind {
-    /// An early retry is likely to succeed, so it does not wait behind the names that keep failing.
+    /// Returns the kind under which a certificate order is rate-limited. `early` is set if there
+    /// are signs that the CA can now reach the host name. A retry is then likely to succeed, so it
+    /// gets a higher limit than the retries of names that keep failing.
     pub fn with_early_retry(self, early: Option<EarlyRetry>) -> OrderKind {
         match early {
             Some(early) if self == OrderKind::Retry => early.order_kind,
@@ -44,7 +48,8 @@ impl OrderKind {
     }
 }
 
-/// A shared limit that delays an order, and the time until which it applies.
+/// Why and until when a certificate order must wait for a rate limit that applies to all host names
+/// together.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct OrderDelay {
     pub until_ms: u64,

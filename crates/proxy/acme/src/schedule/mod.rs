@@ -26,16 +26,19 @@ pub(crate) use self::renewal::IssuedCertificate;
 pub(crate) use self::units::DAY_MS;
 use crate::snapshot::Snapshot;
 
-/// How long the KV keys of an unused name are kept, counted from the expiry of its certificate or
-/// from its last attempt, whichever is later.
+/// How long the KV keys of a host name are kept once the name needs no certificate anymore. The
+/// time counts from the expiry of its certificate or from the last attempt to order one, whichever
+/// is later.
 const KEPT_DAYS: u64 = 30;
-/// How long the KV keys of an unused name are kept if it never got a certificate. The time is short
-/// because no weekly limit bounds the number of such names.
+/// Replaces `KEPT_DAYS` for a host name that never got a certificate. The time is short because
+/// such names can pile up: they do not count against the weekly limit on new names.
 const FAILED_KEPT_DAYS: u64 = 1;
-/// A balancer deletes only keys that it has seen unchanged for this long, whatever its clock says.
+/// A load balancer deletes the KV keys of a host name only after it has watched the name's record
+/// stay unchanged for this long. This keeps a wrong wall clock from causing an early deletion.
 const UNCHANGED_BEFORE_DELETION_MS: u64 = DAY_MS;
 
-/// Everything that one balancer knows when it plans its next steps.
+/// Everything that a load balancer needs to decide which certificates to order, renew or delete
+/// next.
 pub(crate) struct PlanInput<'a> {
     pub wanted: &'a BTreeSet<String>,
     pub snapshot: &'a Snapshot,
@@ -44,12 +47,14 @@ pub(crate) struct PlanInput<'a> {
     pub observations: &'a Observations,
 }
 
-/// The facts that are local to this balancer, and not part of the shared records.
+/// What only this load balancer knows, as opposed to the certificate state that all load balancers
+/// share in the KV store.
 #[derive(Default)]
 pub(crate) struct Observations {
     /// The ports of this balancer's HTTP and HTTPS listeners.
     pub ports: BTreeSet<u16>,
-    /// The names whose certificate a client has asked for since their last attempt.
+    /// The host names that a client has requested in a TLS handshake since the last attempt to
+    /// order their certificate.
     pub visited: BTreeSet<String>,
     pub ages: Ages,
 }
@@ -67,27 +72,29 @@ impl Observations {
 /// An action for one host name. The variants are declared from the most to the least urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Step {
-    /// Releases a lock that an interrupted attempt of this balancer has left.
+    /// Releases the KV lock on the host name's certificate order, which this load balancer still
+    /// holds after an interrupted attempt.
     Unlock,
     Renew,
     Order,
     /// Asks the CA when to renew.
     Ask,
-    /// Deletes the KV keys of a name that is no longer used.
+    /// Deletes the KV keys of a host name that needs no certificate anymore.
     Forget,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Plan<'a> {
-    /// The steps that are due, with the most urgent first. The caller skips the names on which it
-    /// is already working.
+    /// The actions that are due, each with its host name, and with the most urgent first. The
+    /// caller skips the host names on which it is already working.
     pub steps: Vec<(Step, &'a str)>,
-    /// When the next step is due.
+    /// The time at which the next action that is not in `steps` becomes due.
     pub wake_ms: Option<u64>,
 }
 
 impl<'a> Plan<'a> {
-    /// Adds the step if it is due. Otherwise, makes sure that the caller wakes up in time for it.
+    /// Adds `step` for the host name `name` to `steps` if it is due. Otherwise, makes sure that
+    /// `wake_ms` is no later than `due_ms`.
     fn add(&mut self, step: Step, name: &'a str, due_ms: u64, now_ms: u64) {
         if due_ms <= now_ms {
             self.steps.push((step, name));
@@ -169,12 +176,14 @@ fn ca_time_ms(snapshot: &Snapshot) -> u64 {
 
 pub(crate) struct NextOrder {
     pub at_ms: u64,
-    /// The shared limit that delays an order which is due.
+    /// Set if the certificate order is due, but must wait for a rate limit that applies to all host
+    /// names together.
     pub delay: Option<OrderDelay>,
 }
 
-/// Returns when the next order for a name may be placed. A name without a record has never been
-/// tried, so only the shared limits can delay it.
+/// Returns when the next certificate order for the host name `name` may be placed. A name that is
+/// missing from `snapshot` has never been tried, so only the rate limits that apply to all names
+/// together can delay it.
 pub(crate) fn next_order(
     name: &str,
     snapshot: &Snapshot,

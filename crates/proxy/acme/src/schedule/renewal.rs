@@ -66,8 +66,9 @@ impl IssuedCertificate {
         }
     }
 
-    /// When to renew. A certificate that seems to have arrived in the future was recorded by a
-    /// clock that was ahead, so only the times that the CA has signed count for it.
+    /// Returns when to renew the certificate. If `received_ms` lies in the future, a clock that was
+    /// ahead has set it, and `renew_ms` may be too late. The renewal is then due at the latest when
+    /// a third of the certificate's validity period is left.
     pub fn due_ms(&self, now_ms: u64) -> u64 {
         if self.received_ms <= now_ms {
             return self.renew_ms;
@@ -82,9 +83,12 @@ impl IssuedCertificate {
         now_ms >= halfway_ms.min(self.not_after_ms)
     }
 
-    /// Moves the renewal to a point in the CA's suggested window that depends only on the serial
-    /// number. The point is clamped, so that a bad window can neither cause a stream of orders nor
-    /// leave less than a tenth of the lifetime for retries.
+    /// Moves the renewal into the time window that the CA suggests. The point within the window is
+    /// derived from the certificate's serial number.
+    ///
+    /// The result is clamped in case the window is bad. A time that is too early would cause one
+    /// renewal after another, and a time in the last tenth of the lifetime would leave too little
+    /// room for retries.
     pub fn follow_window(&mut self, window_ms: Range<u64>) {
         let Some(offset_ms) = u64::from(short_hash(&self.serial))
             .checked_rem(window_ms.end.saturating_sub(window_ms.start))

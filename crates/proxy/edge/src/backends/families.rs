@@ -26,11 +26,12 @@ pub(super) struct Families {
     config: Arc<Config>,
     known: HashMap<FamilyKey, (Weak<Family>, Option<ServerNameSource>)>,
     /// The TLS configurations for instances outside the mesh, by whether they verify certificates.
-    /// Families share them, because each configuration holds a copy of all trusted roots.
+    /// They are cached and shared, because each one holds a copy of all trusted roots.
     instance_tls: HashMap<bool, Arc<ClientConfig>>,
 }
 
-/// Describes how a backend connects to its instances. Backends with equal keys share a family.
+/// Describes how a backend connects to its instances. Backends with equal keys share one `Family`,
+/// which means that they use the same settings and connection pools.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 struct FamilyKey {
     is_tcp: bool,
@@ -40,10 +41,11 @@ struct FamilyKey {
     /// only if the balancer has no `instance_server_name`.
     server_name: Option<String>,
     proxy_protocol: Option<ProxyProtocol>,
-    /// True for a server outside the catalog, to which the settings for instances do not apply.
+    /// True for a server outside the catalog, such as an authentication server. The load balancer's
+    /// timeouts and TLS settings for service instances do not apply to it.
     is_external: bool,
-    /// The service, tags and filter that select the instances. The family quotes them in its error
-    /// message when no instance is available.
+    /// The service, tags and filter that select the instances. They are quoted in the error message
+    /// when no instance is available.
     selected: Option<Selected>,
 }
 
@@ -140,8 +142,9 @@ impl Families {
         Some(Arc::new(backend))
     }
 
-    /// Creates the backend for `service = "*"`, or returns `None` without that setting. The
-    /// receiver yields each service that the host of a request asks for.
+    /// Creates the backend for the setting `service = "*"`, with which each request's host name
+    /// selects the service. Returns `None` without that setting. The receiver yields the services
+    /// that requests select, so that the caller can look up their instances.
     pub fn by_host(&self) -> Option<(Arc<Backend>, mpsc::Receiver<Instances>)> {
         if self.config.balancer.service != BY_HOST {
             return None;
@@ -181,8 +184,9 @@ impl Families {
         Ok(backend)
     }
 
-    /// Returns the source of the connections' time limits, which follow the expiry of certificates.
-    /// Returns `None` if no certificate authenticates the instances.
+    /// Returns the function that decides how long each connection to an instance may be used, based
+    /// on when its certificates expire. Returns `None` if the instances are not verified by
+    /// certificate.
     fn lifetimes(&self, family_key: &FamilyKey) -> Option<LifetimeSource> {
         match family_key.security {
             Security::Plain | Security::Tls { verifies: false } => None,
@@ -200,8 +204,8 @@ impl Families {
         let settings = family_key.settings(&self.config.balancer);
         let (family, _) = Family::new(settings, tls, self.config.own_place.clone())?;
         let server_name = server_name.flatten();
-        // Unused families are removed only occasionally. The map can be large, since each service
-        // in the mesh has its own family.
+        // Sweep dead entries out of `known` only occasionally. The map can be large, since it has
+        // an entry for each mesh service that is called.
         if self.known.len().is_power_of_two() {
             self.known
                 .retain(|_, (family, _)| family.strong_count() > 0);
@@ -213,7 +217,8 @@ impl Families {
         Ok((family, server_name))
     }
 
-    /// Returns the TLS settings for a family, from the cache if possible, or `None` without TLS.
+    /// Returns the TLS settings for the connections that `family_key` describes, from the cache if
+    /// possible. Returns `None` if those connections use no TLS.
     fn trust(&mut self, family_key: &FamilyKey) -> Result<Option<InstanceTrust>, BackendError> {
         let verifies = match family_key.security {
             Security::Tls { verifies } if !family_key.is_external => verifies,

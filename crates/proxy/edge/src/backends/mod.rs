@@ -44,24 +44,28 @@ pub(crate) struct Backends {
     slots: SortedMap<(BackendKey, bool), Arc<Slot>>,
     /// The backend for `service = "*"`, where the host of each request selects the service.
     by_host: Arc<Slot>,
-    /// Receives each service that a request to the `by_host` backend asks for.
+    /// Receives the services that requests select by their host name (see `by_host`), so that
+    /// catalog queries can be started for them.
     named_by_host: Option<mpsc::Receiver<Instances>>,
-    /// The instances whose tags declare routes, by service.
+    /// The catalog rows of each service that defines routes in its service tags, by service name.
     declared: SortedMap<String, Rows>,
     followed: SortedMap<Source, Followed>,
     /// The queries that are needed, but have not been handed out as a `CatalogWatch` yet.
     new_sources: VecDeque<Source>,
     /// Wakes the task that waits for the next `CatalogWatch`.
     owner: Option<Waker>,
-    /// The services whose backends need their instances updated. Each comes with its slots that
-    /// were just removed, so that their knowledge about instances can carry over.
+    /// The services whose backends need a new list of instances. Each service maps to its backends
+    /// that were just removed, so that the remaining ones can inherit per-instance state such as
+    /// counters and ejections.
     stale: SortedMap<String, Vec<Arc<Slot>>>,
 }
 
-/// A route's handle to a backend. A reload may replace the backend without changing the slot.
+/// A stable handle through which a route reaches its backend. A reload can swap the backend inside,
+/// while routes keep the same handle.
 pub(crate) struct Slot {
     key: BackendKey,
-    /// The backend, or `None` if the connection settings that the key asks for cannot be set up.
+    /// The backend, or `None` if the connection settings in `self.key` (such as TLS) could not be
+    /// set up.
     backend: ArcSwapOption<Backend>,
 }
 
@@ -117,8 +121,8 @@ impl Backends {
         self.renew_by_host();
     }
 
-    /// Returns the slot for a backend, and creates it if necessary. A new backend gets its
-    /// instances with the next [`Backends::fill`].
+    /// Returns the handle through which routes reach the backend for `key`, and creates the backend
+    /// if necessary. A new backend gets its instances with the next [`Backends::fill`].
     pub fn slot(&mut self, key: &BackendKey, is_tcp: bool) -> Arc<Slot> {
         let slot = self.slots.entry((key.clone(), is_tcp)).or_insert_with(|| {
             self.stale.entry(key.service.clone()).or_default();
@@ -190,7 +194,8 @@ impl Backends {
         instances
     }
 
-    /// Sets the instances whose tags declare a service's routes. `None` removes the service.
+    /// Stores the catalog rows of a service that defines routes in its service tags. `None` removes
+    /// the service.
     pub fn set_declared(&mut self, service: &str, rows: Option<Rows>) {
         match rows {
             Some(rows) => self.declared.insert(service.to_owned(), rows),
@@ -226,7 +231,8 @@ impl Backends {
             .collect_set()
     }
 
-    /// Updates the instances of all stale backends, and starts or stops their catalog queries.
+    /// Updates the instance lists of the backends of every service in `self.stale`, and starts or
+    /// stops catalog queries as those backends require.
     pub fn fill(&mut self, table: &Table) {
         for (service, lost) in std::mem::take(&mut self.stale) {
             self.follow_sources(&service);
@@ -277,7 +283,8 @@ impl Backends {
         Source::of(&slot.key, &self.families.config().balancer.datacenter)
     }
 
-    /// Requests the catalog queries that the service's backends need, and stops all its others.
+    /// Queues any new catalog queries that the backends of `service` need, and stops the queries
+    /// for `service` that no backend needs anymore.
     fn follow_sources(&mut self, service: &str) {
         let needed = self
             .slots_of(service)
@@ -311,9 +318,11 @@ impl Backends {
         }
     }
 
-    /// Gives each backend of a service its instances. `lost` are the slots that were just removed.
+    /// Gives each backend of `service` its current instances. `lost` holds the backends that were
+    /// just removed, whose per-instance state the remaining ones may inherit.
     fn fill_service(&self, service: &str, lost: &[Arc<Slot>], table: &Table) {
-        // Backends with the same family and port share what is known about each instance.
+        // Backends that use the same connection settings and port share the state of each instance,
+        // such as its counters and whether it is ejected.
         let mut known = HashMap::<_, BTreeMap<String, Target>>::new();
         let sharing_key =
             |slot: &Slot, backend: &Backend| (Arc::as_ptr(backend.family()), slot.key.port);

@@ -35,11 +35,12 @@ struct TaggedRow {
 /// The instances whose tags declare one backend.
 pub(super) struct TaggedInstances<'a> {
     pub instances: &'a [&'a CheckServiceNode],
-    /// All rows of the service to which `instances` belong.
+    /// All catalog rows of the service, of which `instances` is a subset.
     pub among: &'a Rows,
 }
 
-/// An instance that is excluded from the routes that tags declare, because of its own tags.
+/// A service instance whose route tags cannot be used, with the reasons. It gets no requests from
+/// routes that are defined in tags.
 pub(crate) struct LeftOutRow<'a> {
     pub row: &'a CheckServiceNode,
     pub warnings: &'a [Warning],
@@ -69,8 +70,8 @@ impl SharedRow {
             check.service_tags = Default::default();
             check.notes = Default::default();
             check.definition = Default::default();
-            // The output and the index are reduced to the two facts that matter: whether the check
-            // has run, and whether it has ever changed.
+            // The load balancer only needs to know whether the check has run and whether it has
+            // ever changed, so `output` and `modify_index` are reduced to those two facts.
             check.output = if check.output.is_empty() {
                 String::new()
             } else {
@@ -124,7 +125,8 @@ impl Rows {
         .collect()
     }
 
-    /// The backends that the tags of each row declare.
+    /// Returns, for each catalog row, the backends that the row joins through the routes in its
+    /// service tags.
     pub fn declarations<'a>(&self, service: &str, table: &'a Table) -> Vec<&'a [BackendKey]> {
         self.rows
             .iter()
@@ -149,11 +151,13 @@ impl Rows {
         left_out
     }
 
-    /// Groups the rows by the backends in their [declarations](Rows::declarations).
+    /// Groups the catalog rows by the backends that they join through their route tags.
+    /// `declarations` is the result of [`Rows::declarations`].
     ///
-    /// Below a panic threshold, even critical instances get requests. If no healthy instance has a
-    /// critical instance's tags, the protections in those tags do not apply, so that instance is
-    /// kept out of the backends of healthy instances.
+    /// A critical instance is left out of a backend that has healthy instances, unless a healthy
+    /// instance has equivalent tags. Otherwise it could get requests when the service falls below
+    /// its panic threshold, and the access restrictions in its own tags would not be applied to
+    /// them.
     pub fn by_backend<'a>(
         &'a self,
         service: &str,
@@ -171,8 +175,8 @@ impl Rows {
             .rows
             .iter()
             .any(|shared| shared.row().service.meta.is_some());
-        // A mesh backend may always have a panic threshold, because that can be set in the rows of
-        // the proxies, which are not known here.
+        // Assume that every mesh backend has a panic threshold. The threshold can be set in the
+        // registrations of the sidecar proxies, which are not available here.
         let may_panic = |key: &BackendKey| has_threshold || key.is_mesh;
         let mut all = HashMap::<_, Vec<_>>::new();
         for (TaggedRow { row, tags }, keys) in rows {
@@ -187,8 +191,12 @@ impl Rows {
         all
     }
 
-    /// Returns a backend's new selection, given its `earlier` one and these rows. `tagged`
-    /// restricts the rows to certain instances. Without it, the catalog query has already done so.
+    /// Returns the new set of instances for the backend `key`, built from these catalog rows and
+    /// from its previous set, `earlier`.
+    ///
+    /// For a backend that is defined by route tags, `tagged` lists the instances that carry those
+    /// tags. Otherwise it is `None`, and all rows are used, because the catalog query has already
+    /// filtered them.
     pub(super) fn follow(
         &self,
         earlier: &Selection,
@@ -229,8 +237,9 @@ impl Rows {
     }
 }
 
-/// Returns true if a mesh member is one of `instances`, or the proxy of one. `instances` are sorted
-/// pairs of node and service id. A proxy without a destination id matches any instance on its node.
+/// Returns true if the catalog row `member` is one of `instances`, or is the sidecar proxy of one.
+/// `instances` are sorted pairs of node and service id. A proxy without a destination id matches
+/// any instance on its node.
 fn serves(member: &CheckServiceNode, instances: &[(&str, &str)]) -> bool {
     let id = if member.service.kind.is_empty() {
         &member.service.id

@@ -30,8 +30,9 @@ impl Source {
         }
     }
 
-    /// Returns the catalog query that a backend needs. Returns `None` if it needs none, because the
-    /// rows whose tags declare the backend are also its instances.
+    /// Returns the catalog query that finds the instances of the backend `key`. Returns `None` for
+    /// a backend outside the mesh that is defined by route tags, because its instances were already
+    /// fetched when those tags were read.
     pub(super) fn of(key: &BackendKey, datacenter: &str) -> Option<Source> {
         let (tags, filter) = match &key.subset {
             Subset::Declared(_) if !key.is_mesh => return None,

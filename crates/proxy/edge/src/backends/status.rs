@@ -19,12 +19,15 @@ struct Report {
     instances: Vec<BalancedInstance>,
     /// The index of each instance in `instances`, by node name and service id.
     positions: HashMap<(String, String), usize>,
-    /// The counters that have been added up, as the instance's index, the family's address and the
-    /// port. Backends with the same family and port share their counters, so these are added once.
+    /// Identifies the counters that are already included in the totals. Each entry holds the index
+    /// in `instances`, the memory address of the backend's `Family` (its shared connection
+    /// settings), and the port. Backends with the same `Family` and port share their counters,
+    /// which must be added only once.
     counted: HashSet<(usize, usize, Option<u16>)>,
 }
 
-/// Describes an instance that is left out, and returns it with the name of its service.
+/// Builds the status of an instance that is excluded from routing because its route tags cannot be
+/// used. Returns the status together with the name of the service.
 pub(crate) fn of_left_out(left_out: &LeftOutRow<'_>) -> Option<(String, BalancedInstance)> {
     let warning = left_out.warnings.first()?;
     let instance = BalancedInstance {
@@ -81,8 +84,8 @@ pub(crate) fn of(
 
     for (service, instance) in left_out {
         let report = reports.entry(service).or_default();
-        // An excluded instance may be listed already, because routes from the settings ignore tags
-        // and may still use it.
+        // An instance with unusable route tags may be in the report already, because a route from
+        // the configuration file ignores those tags and may still use the instance.
         if !report
             .positions
             .contains_key(&(instance.node.clone(), instance.id.clone()))
@@ -127,8 +130,9 @@ impl Report {
             known.p50 = known.p50.max(instance.p50);
             known.p99 = known.p99.max(instance.p99);
         }
-        // An ejection by any backend is reported, the longest first. Otherwise, an instance counts
-        // as in use if any backend uses it, even if another backend prefers other instances.
+        // Several backends can contain the same instance. If any of them has ejected it, report the
+        // ejection that ends last. If none has, report the instance as in use as long as at least
+        // one backend uses it.
         let is_ejected_longer = instance.retry_in > known.retry_in;
         let is_in_use = instance.out.is_empty() && !is_ejected(known);
         if is_ejected_longer || is_in_use {

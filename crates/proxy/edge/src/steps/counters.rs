@@ -26,7 +26,8 @@ pub(crate) struct Counter {
     pub open: Mutex<HashMap<u64, u64>>,
 }
 
-/// Identifies a limit by the requests that its route matches, and by its position in that route.
+/// Identifies a rate limit or an in-flight limit across changes of the routes. Two limits are the
+/// same if their routes match the same requests, and `is_rate` and `ordinal` are equal.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct LimitIdentity {
     condition: Condition,
@@ -38,8 +39,8 @@ struct LimitIdentity {
 }
 
 impl Counters {
-    /// Returns the counter of the limit at `position` in the route's steps. The counter is created
-    /// unless an equivalent limit already has one.
+    /// Returns the counter for the rate limit or in-flight limit at `route.steps[position]`. If a
+    /// limit with the same `LimitIdentity` already has a counter, that counter is reused.
     pub fn of(&mut self, route: &Route, position: usize) -> Arc<Counter> {
         let is_rate = matches!(route.steps.get(position), Some(Step::RateLimit(_)));
         let is_same_kind = |step: &&Step| match step {

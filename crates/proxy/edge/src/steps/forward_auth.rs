@@ -35,7 +35,8 @@ pub(crate) struct ForwardAuth {
     next_warning_s: AtomicU64,
 }
 
-/// The parts of each request to the authentication server that come from the server's address.
+/// The values that are derived from the authentication server's URL, and sent in every request to
+/// that server.
 struct Endpoint {
     /// The path and the query that are requested from the authentication server.
     target: Uri,
@@ -50,7 +51,8 @@ struct Endpoint {
 pub struct InvalidUrl(String);
 
 impl ForwardAuth {
-    /// Prepares the step, including the backend for its authentication server.
+    /// Sets up forward authentication for a route, including the backend through which the
+    /// authentication server is reached.
     ///
     /// # Errors
     /// Fails if the address of the server is invalid.

@@ -50,8 +50,9 @@ impl Edits {
         }
     }
 
-    /// An instance may trust a header that a route sets or removes, so the client's other spellings
-    /// of it are removed too.
+    /// Applies the edits to a request's headers. When a header is set or removed, lookalikes from
+    /// the client are removed too, such as `X_User` for `X-User`. An instance might otherwise
+    /// mistake a lookalike for the header that it trusts.
     pub fn apply_to_request(&self, headers: &mut HeaderMap, is_secure: bool) {
         for change in self.changes(is_secure) {
             match change {
@@ -61,7 +62,8 @@ impl Edits {
         }
     }
 
-    /// Returns true if any of the edits changes the header `name`, in any spelling.
+    /// Returns true if any of the edits changes the header `name` or a lookalike, such as `X_User`
+    /// for `X-User`.
     pub fn touches(&self, name: &str) -> bool {
         self.0.iter().any(|(change, _)| {
             let (HeaderChange::Remove(changed) | HeaderChange::Append(changed, _)) = change;

@@ -21,8 +21,8 @@ use super::limit_key;
 use crate::lock;
 
 pub(crate) struct RateLimit {
-    /// A hash of the counter's id, the rate and the burst. Buckets are keyed by this id, so they
-    /// survive any other change to the route.
+    /// Identifies this limit's token buckets in the shared table. It is a hash of the rate, the
+    /// burst and `_counter.id`, so the buckets survive changes to the rest of the route.
     id: u64,
     _counter: Arc<Counter>,
     per: LimitKey,
@@ -121,7 +121,8 @@ fn whole_ns(time: Duration) -> u64 {
     u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// How many partly drained buckets all routes together can have. The table takes about 2 MiB.
+/// The number of token buckets in the table that all routes share, which takes about 2 MiB. Only
+/// buckets that are not full need a place, because a missing bucket counts as full.
 const BUCKETS_MAX: usize = 131_072;
 const BUCKETS_PER_SET: usize = 8;
 

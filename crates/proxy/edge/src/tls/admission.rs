@@ -37,7 +37,8 @@ pub(crate) struct PortAdmission {
     warned_at_s: AtomicI64,
 }
 
-/// A connection that has no session yet.
+/// A client connection that has been accepted, but is not ready to be proxied yet. Its PROXY
+/// protocol header or TLS handshake may still be pending.
 struct NewConnection<'a> {
     port: &'a Arc<Port>,
     start: ConnectionStart,
@@ -46,7 +47,7 @@ struct NewConnection<'a> {
     is_postgres: bool,
 }
 
-/// Why a connection ends without a session.
+/// Why a new client connection is closed before any of its traffic is proxied.
 #[derive(Debug, thiserror::Error)]
 enum Rejection {
     #[error(transparent)]
@@ -243,8 +244,9 @@ impl NewConnection<'_> {
             .challenge_certificate(hello.server_name()?)
     }
 
-    /// Looks up the connection's TCP route. Until the tags of all services have been read, only a
-    /// route from the settings is certain to be right, so other connections may have to wait.
+    /// Looks up the connection's TCP route. Routes can be defined in service tags, which may not
+    /// all have been read yet. In that case, a connection that matches no route from the
+    /// configuration file may have to wait for them.
     async fn find_route(&self, server_name: Option<&str>) -> Option<Arc<Entry>> {
         let Port {
             shared, listener, ..

@@ -23,7 +23,8 @@ pub(super) struct ClientCertificate {
     verdict: RefCell<Verdict>,
 }
 
-/// The cached result of verifying a client's chain, which is valid until the CAs are replaced.
+/// The cached result of verifying a client's certificate chain. The result holds until the CAs are
+/// replaced.
 struct Verdict {
     cas: Arc<ClientVerifier>,
     is_accepted: bool,

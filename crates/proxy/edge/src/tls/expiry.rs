@@ -39,8 +39,8 @@ fn validity_left(certificate: &CertificateInfo, now_ms: u64) -> Duration {
     Duration::from_secs(expiry_s).saturating_sub(Duration::from_millis(now_ms))
 }
 
-/// A new connection is not retired before this time, so that it can carry the request for which it
-/// was opened.
+/// A connection normally stops taking new requests halfway to its certificate's expiry. It waits at
+/// least this long to do so, so that it can carry the request for which it was opened.
 const USE_TIME_MIN: Duration = Duration::from_millis(500);
 
 #[cfg(test)]

@@ -114,7 +114,8 @@ impl ServerTls {
             without_client_auth.resumption = earlier.without_client_auth.resumption.clone();
         }
         let with_client_auth = with_client_auth.map(|(cas, template)| {
-            // The earlier configurations and their sessions are kept only if the CAs are the same.
+            // If a reload leaves the client CAs unchanged, reuse the previous TLS configurations,
+            // so that clients can still resume their TLS sessions.
             match earlier.and_then(|earlier| earlier.with_client_auth.clone()) {
                 Some((earlier_cas, configs)) if earlier_cas.is_like(&cas) => (earlier_cas, configs),
                 _ => (cas, template.with(store)),

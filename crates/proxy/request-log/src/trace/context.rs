@@ -27,13 +27,15 @@ struct TraceParent {
 }
 
 impl SpanContext {
-    /// Continues the request's trace or starts one, and makes the new span the parent of the next.
+    /// Starts a span that continues the request's trace, or that begins a new trace. Rewrites
+    /// `traceparent` in `headers`, so that the service that receives the request uses this span as
+    /// its parent.
     pub fn continue_in(headers: &mut HeaderMap, sampling: Sampling, is_trusted: bool) -> Self {
         let sent = only_value(headers, &TRACEPARENT).and_then(|value| value.to_str().ok());
         let sent = sent.and_then(TraceParent::parse);
         let is_sampled = match sent {
             Some(sent) if is_trusted && sampling.follows_parent => sent.flags & SAMPLED != 0,
-            // The decision is random, and not derived from the trace id, which a client can choose.
+            // Sample at random, and not by the trace id, because a client can choose its trace id.
             _ => ((random() >> 11) as f64) < sampling.ratio * (1_u64 << 53) as f64,
         };
         let outgoing = TraceParent {

@@ -37,7 +37,8 @@ pub fn traces_of_environment(
     };
     if let Some(headers) = environment.of_exporter("HEADERS") {
         for (name, value) in headers.pairs()? {
-            // A wrong separator can put a secret into a name, so the error leaves it out.
+            // If the variable uses a wrong separator, a secret value can end up in a header's name.
+            // The error message therefore does not quote the name.
             collector
                 .set_header(&name, &value)
                 .map_err(|_| headers.invalid(PAIRS))?;

@@ -23,7 +23,8 @@ use crate::{SetupError, lock};
 pub(super) struct Exporter {
     settings: TraceSettings,
     default_name: Arc<Mutex<String>>,
-    /// The spans that are being sent. Between rounds, the batch is empty unless it awaits a retry.
+    /// The spans that are being sent to the collector. Between attempts to send, the batch is empty
+    /// unless it awaits a retry.
     batch: Batch,
     /// The number of failed attempts since the collector last accepted or rejected a batch.
     failures: u32,
@@ -171,7 +172,8 @@ impl Exporter {
         }
         let time = GATHER_TIME.saturating_mul(2_u32.saturating_pow(self.failures));
         let time = time.min(BACKOFF_TIME_MAX);
-        // Add jitter, so that proxies that lost the collector together do not all return at once.
+        // Add jitter, so that after an outage of the collector the proxies do not all retry at the
+        // same moment.
         (time / 2)
             .mul_f64(1.0 + (random() % 1000) as f64 / 1000.0)
             .max(outage.retry_after)

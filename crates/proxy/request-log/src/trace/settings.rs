@@ -16,7 +16,8 @@ pub struct TraceSettings {
     pub collector: Collector,
     pub sampling: Sampling,
     pub service_name: Option<String>,
-    /// Further attributes of the process.
+    /// The OpenTelemetry resource attributes other than `service.name`. They describe the process
+    /// that emits the spans.
     pub resource: Vec<(String, String)>,
 }
 

@@ -63,8 +63,9 @@ impl PasswordHash {
         })
     }
 
-    /// Returns a copy against which the passwords of unknown users are checked. The copy takes as
-    /// long to verify, and does not share the cached password of this hash.
+    /// Returns a copy of this hash for checking the passwords of unknown users, so that rejecting
+    /// them takes as long as for a real user. The copy does not inherit the cache of the last
+    /// accepted password.
     pub fn decoy(&self) -> PasswordHash {
         PasswordHash {
             text: self.text.clone(),

@@ -45,11 +45,11 @@ pub(crate) struct BasicAuth {
     service: Option<String>,
 }
 
-/// Limits how many slow password hashes run at once, across all routes of an edge proxy.
+/// Limits how many slow password hashes run at once, across all routes of the load balancer.
 pub(crate) struct Hashers {
     threads: Arc<Semaphore>,
-    /// A semaphore for each service, which lets only one of its routes hash at a time. An entry is
-    /// alive only while a route of that service waits or hashes.
+    /// A semaphore for each service, so that only one of the service's routes at a time computes a
+    /// password hash. An entry is alive only while a route holds the semaphore or waits for it.
     turns: Mutex<HashMap<String, Weak<Semaphore>>>,
 }
 
@@ -151,7 +151,8 @@ impl BasicAuth {
             None => None,
         };
         let hasher = hashers.threads.clone().acquire_owned().await.ok()?;
-        // The hashing continues even if the client disconnects, so the closure owns the permits.
+        // Move the semaphore permits into the closure, so that they are held until the hashing
+        // ends, even if the client disconnects first.
         let verify = move || {
             let _permits = (turn, service_turn, hasher);
             hash.verify(&password)
@@ -225,7 +226,8 @@ pub(crate) fn check(auth: &model::BasicAuth) -> Result<(), UsersError> {
 /// How many requests per route may wait for a password hash. Further ones get status 503.
 const WAITING_LOGINS_MAX: usize = 256;
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(10);
-/// One hash runs for every this many cores, which leaves most of the machine to other requests.
+/// The number of CPU cores divided by this is how many password hashes may run at once. That leaves
+/// most of the machine to other requests.
 const CORES_PER_HASHER: usize = 4;
 /// The maximum length of the Base64-encoded credentials. A limit is needed because the time for an
 /// MD5 hash grows with the length of the password.
