@@ -23,6 +23,7 @@ use super::retention::{BackupName, delete_old, files};
 
 /// At most this many bytes of a failed backup command's output are logged.
 const OUTPUT_BYTES_MAX: usize = 1024;
+/// The suffix of a backup file that is still being written.
 const INCOMPLETE: &str = ".incomplete";
 
 /// Creates the backup directory. Saving a backup does not create it again: if the directory
@@ -66,6 +67,7 @@ pub(super) async fn store(
     stored.map_err(|error| io::Error::other(format!("{}: {error}", destination.display())))
 }
 
+/// Writes the archive to a temporary file, gives that its final name, and deletes old backups.
 async fn to_directory(
     directory: &Path,
     config: &BackupConfig,
@@ -75,31 +77,21 @@ async fn to_directory(
 ) -> io::Result<()> {
     let path = directory.to_owned();
     let prefix = format!(".{}", name.prefix);
-    let create = move || {
-        // Remove the incomplete files that a killed server has left behind.
-        for file in files(&path)? {
-            if file.starts_with(&prefix) && file.ends_with(INCOMPLETE) {
-                let _ = fs::remove_file(path.join(file));
-            }
-        }
-        tempfile::Builder::new()
-            .prefix(&prefix)
-            .suffix(INCOMPLETE)
-            .tempfile_in(path)
-    };
-    let (file, temporary) = spawn_blocking(create).await??.into_parts();
+    let create = move || create_incomplete_file(&path, &prefix);
+    let (file, temporary_path) = spawn_blocking(create).await??.into_parts();
 
     let mut file = tokio::fs::File::from_std(file);
-    let mut unsynced = 0;
+    let mut unsynced_bytes = 0;
     while let Some(part) = parts.try_next().await? {
         file.write_all(&part).await?;
-        unsynced += part.len() as u64;
-        if unsynced >= tribune_archive::SYNC_BYTES {
+        unsynced_bytes += part.len() as u64;
+        if unsynced_bytes >= tribune_archive::SYNC_BYTES {
+            // Syncing blocks, so the file is lent to another thread, which hands it back.
             file.flush().await?;
             let written = file.into_std().await;
             let sync = move || sync_data(&written).map(|()| written);
             file = tokio::fs::File::from_std(spawn_blocking(sync).await??);
-            unsynced = 0;
+            unsynced_bytes = 0;
         }
     }
     file.flush().await?;
@@ -110,7 +102,7 @@ async fn to_directory(
     let name = name.clone();
     let finish = move || {
         sync_all(&file)?;
-        temporary.persist(directory.join(&name.file))?;
+        temporary_path.persist(directory.join(&name.file))?;
         sync_all(&File::open(&directory)?)?;
         if let Err(error) = delete_old(&directory, &config, &name, clock.as_ref()) {
             tracing::warn!(path = %directory.display(), %error, "cannot delete old backups");
@@ -120,24 +112,51 @@ async fn to_directory(
     spawn_blocking(finish).await?
 }
 
+/// Creates the temporary file for a new backup. First removes the incomplete files with the same
+/// prefix, which a killed server has left behind.
+fn create_incomplete_file(directory: &Path, prefix: &str) -> io::Result<tempfile::NamedTempFile> {
+    for file in files(directory)? {
+        if file.starts_with(prefix) && file.ends_with(INCOMPLETE) {
+            let _ = fs::remove_file(directory.join(file));
+        }
+    }
+    tempfile::Builder::new()
+        .prefix(prefix)
+        .suffix(INCOMPLETE)
+        .tempfile_in(directory)
+}
+
+/// Runs a command, and sends the archive through a pipe to its standard input. Fails unless the
+/// command reads the whole archive and succeeds.
 async fn to_command(command: Command, mut parts: ArchiveParts) -> io::Result<()> {
     // The command sees the end of its input only after a complete archive. After an error, it is
     // killed before the pipe is closed, so that it cannot accept a truncated archive.
-    let (sender, input) = pipe::pipe()?;
-    let mut sender = Some(sender);
-    let input = input.into_blocking_fd()?;
+    let (write_end, read_end) = pipe::pipe()?;
+    // Setting this to `None` closes the pipe, once the whole archive has been sent.
+    let mut write_end = Some(write_end);
+    let read_end = read_end.into_blocking_fd()?;
     let mut output = Vec::new();
-    let keep = |part: &[u8]| output.extend(part.iter().take(OUTPUT_BYTES_MAX - output.len()));
+    let keep_output =
+        |part: &[u8]| output.extend(part.iter().take(OUTPUT_BYTES_MAX - output.len()));
     // Keep a copy of the pipe's read end, to count the bytes that the command has left unread.
-    let unread = input.try_clone()?;
+    let read_end_copy = read_end.try_clone()?;
     let send = async {
-        while let (Some(part), Some(sender)) = (parts.try_next().await?, &mut sender) {
-            sender.write_all(&part).await?;
+        while let (Some(part), Some(writer)) = (parts.try_next().await?, &mut write_end) {
+            writer.write_all(&part).await?;
         }
-        sender = None;
+        write_end = None;
         io::Result::Ok(())
     };
-    let run = tribune_subprocess::run_with_stdin(command, input.into(), &[], Duration::MAX, keep);
+    let no_time_limit = Duration::MAX;
+    let run = tribune_subprocess::run_with_stdin(
+        command,
+        read_end.into(),
+        &[],
+        no_time_limit,
+        keep_output,
+    );
+    // Sending and running proceed together. If sending succeeds, its branch is disabled, and the
+    // `select!` goes on waiting for the command.
     let status = tokio::select! {
         Err(error) = send => return Err(error),
         status = run => status?,
@@ -149,7 +168,9 @@ async fn to_command(command: Command, mut parts: ArchiveParts) -> io::Result<()>
         tracing::warn!(output = output.trim(), "the backup command has failed");
         return Err(io::Error::other(status.to_string()));
     }
-    if sender.is_some() || ioctl_fionread(unread)? > 0 {
+    let has_sent_all = write_end.is_none();
+    // `ioctl_fionread` returns the number of bytes that are still in the pipe.
+    if !has_sent_all || ioctl_fionread(read_end_copy)? > 0 {
         return Err(io::Error::other(
             "the command exited before it read the whole archive",
         ));

@@ -12,6 +12,7 @@ pub type PendingReply = Pending<'static, Result<Reply, RpcError>>;
 /// Decodes the arguments of a call, and returns the future that computes the reply.
 pub type Handler = fn(Context, &[u8]) -> Result<Work, CodecError>;
 
+/// A call whose arguments have been decoded, and whose reply is still to be computed.
 pub struct Work {
     pub reply: PendingReply,
     /// The memory, in bytes, that the lists and maps in the decoded arguments occupy.

@@ -51,8 +51,9 @@ impl Options {
             return Err(HttpError::bad(messages::CACHED_AND_CONSISTENT));
         }
         let age_max = cached_age_max(&call.headers)?;
-        let is_cached = cached && age_max != Some(Duration::ZERO);
-        let stale_max = if is_cached {
+        // Even with `?cached`, the `Cache-Control` header can refuse an answer from the cache.
+        let may_use_cache = cached && age_max != Some(Duration::ZERO);
+        let stale_max = if may_use_cache {
             stale_max.or(age_max)
         } else {
             stale_max
@@ -64,7 +65,7 @@ impl Options {
             datacenter: datacenter(params, config),
             caller: call.caller.clone(),
             consistency,
-            is_cached,
+            is_cached: may_use_cache,
             wait,
             source: Source::Http,
             client: Some(call.transfer.client),
@@ -205,8 +206,11 @@ pub fn cached_age_max(headers: &HeaderMap) -> Result<Option<Duration>, HttpError
     // The agent's cached data becomes outdated only while the servers are failing, which is the
     // case that `stale-if-error` is for. So use the larger of `max-age` and `stale-if-error`,
     // unless `max-age` is 0.
-    let seconds = max_age.map(|age| if age == 0 { 0 } else { age.max(stale_if_error) });
-    Ok(seconds.map(Duration::from_secs))
+    Ok(match max_age {
+        None => None,
+        Some(0) => Some(Duration::ZERO),
+        Some(seconds) => Some(Duration::from_secs(seconds.max(stale_if_error))),
+    })
 }
 
 /// Parses the number of a `Cache-Control` directive, such as `max-age=30`.
@@ -235,6 +239,8 @@ pub(crate) fn may_block(params: &Params) -> bool {
         .any(|name| !matches!(params.get(name), "" | "0"))
 }
 
+/// Parses the parameters of a blocking query. Returns `None` if `index` is absent or 0, which means
+/// that the request does not block.
 fn wait(params: &Params, config: &RuntimeConfig) -> Result<Option<Wait>, HttpError> {
     let max = wait_time(params, &config.limits, config.limits.query_time_default)?;
     let index = match params.get("index") {

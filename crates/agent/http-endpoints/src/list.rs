@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tokio::time::Instant;
+use tribune_api::json::Layout;
 use tribune_api::listing::{Health, HealthCounts, ListedService, Page};
+use tribune_cluster::shared_answer::Rows;
 use tribune_cluster::{ClusterError, Consistency, Read};
 use tribune_http_api::filter::filter;
 use tribune_http_api::meta::Meta;
@@ -33,8 +35,10 @@ const SEARCH_BYTES_MAX: usize = 1024;
 /// repeated queries compare equal and can share an answer.
 const TIME_STEP_S: u32 = 60;
 
-const VIEW: usize = 0;
+/// `encode` numbers the JSON representations of an answer. A list has only this one.
+const ONLY_VIEW: usize = 0;
 
+/// Lists the services. With the parameter `fold`, each sidecar is shown as part of its service.
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if call.params.has("fold") {
         match page(&api, &call, List::FoldedServices).await {
@@ -81,32 +85,29 @@ pub async fn known_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpErro
     } else {
         Consistency::Stale
     };
-    let checked = api
+    let token_check = api
         .cluster
         .permissions(call.caller.clone(), consistency)
         .await;
-    let found = api.cluster.memory(&call.caller).known_services();
-    match checked {
-        Err(ClusterError::NoLeader | ClusterError::LeadershipLost) if !found.is_empty() => {}
+    let services = api.cluster.memory(&call.caller).known_services();
+    match token_check {
+        Err(ClusterError::NoLeader | ClusterError::LeadershipLost) if !services.is_empty() => {}
         Err(error) => return Err(error.into()),
         Ok(_) => {}
     }
-    Ok(Reply::json(&found, api.layout(&call.params)))
+    Ok(Reply::json(&services, api.layout(&call.params)))
 }
 
+/// Answers a request for one page of `list`, from a shared answer if that is recent enough.
 async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
-    let equivalent_route = match list {
-        List::Services | List::FoldedServices | List::Instances => "/v1/health/service/",
-        List::Nodes => "/v1/catalog/nodes",
-        List::Checks => "/v1/health/state/",
-        List::Keys(_) | List::Folder(_) => "/v1/kv/",
-    };
-    access::refuse_blocked(api, equivalent_route)?;
+    access::refuse_blocked(api, equivalent_route(&list))?;
 
     let options = Options::parse(call, &api.config)?;
-    let wanted = parse(call, list)?;
-    let newest = api
-        .read(query::list_index(wanted.source()), &options)
+    let list_query = parse(call, list)?;
+    // A blocking query waits here, for the index of the table. The list itself is then read
+    // without waiting.
+    let table_index = api
+        .read(query::list_index(list_query.source()), &options)
         .await?;
     let non_blocking = Options {
         read: Read {
@@ -115,47 +116,67 @@ async fn page(api: &Api, call: &Call, list: List) -> Result<Reply, HttpError> {
         },
         ..options
     };
-    let slot = api.caches.summaries.lists.slot(&wanted, &non_blocking);
+    let slot = api.caches.summaries.lists.slot(&list_query, &non_blocking);
     let mut shared = slot.lock().await;
-    let seen = options.read.wait.map_or(Index(0), |wait| wait.index);
-    let listed = match shared.take() {
-        Some((_, listed)) if listed.shared().answer().index >= *newest => (Instant::now(), listed),
+    let seen_index = options.read.wait.map_or(Index(0), |wait| wait.index);
+    let (current_at, listed) = match shared.take() {
+        // The table has not changed since the shared answer was computed.
+        Some((_, listed)) if index_of(&listed) >= *table_index => (Instant::now(), listed),
         // A slightly outdated answer may be shared, but a blocking query must get one that is
         // newer than the index that it has already seen.
-        Some((at, listed))
-            if at.elapsed() < SHARED_TIME && listed.shared().answer().index > seen =>
+        Some((current_at, listed))
+            if current_at.elapsed() < SHARED_TIME && index_of(&listed) > seen_index =>
         {
-            (at, listed)
+            (current_at, listed)
         }
         _ => (
             Instant::now(),
-            api.read(query::list(wanted), &non_blocking).await?,
+            api.read(query::list(list_query), &non_blocking).await?,
         ),
     };
 
-    let answer = listed.1.shared();
-    let layout = api.layout(&call.params);
-    let reply = match &*listed.1 {
-        Listed::Services(page) => encode(answer, VIEW, layout, || page),
-        Listed::FoldedServices(page) => encode(answer, VIEW, layout, || with_sidecars(page)),
-        Listed::Instances(page) => encode(answer, VIEW, layout, || page),
-        Listed::Nodes(page) => encode(answer, VIEW, layout, || page),
-        Listed::Checks(page) => encode(answer, VIEW, layout, || page),
-        Listed::Keys(page) => encode(answer, VIEW, layout, || page),
-    };
-    let index = answer.answer().index.0;
-    let is_filtered = answer.answer().is_filtered;
+    let reply = encode_page(&listed, api.layout(&call.params));
+    let index = index_of(&listed).0;
+    let is_filtered = listed.shared().answer().is_filtered;
     if reply.body.len() <= SHARED_BYTES_MAX {
-        *shared = Some(listed);
+        *shared = Some((current_at, listed));
     }
     let meta = Meta {
         index,
         is_filtered,
-        ..api.meta(newest.shared(), &non_blocking)
+        ..api.meta(table_index.shared(), &non_blocking)
     };
     Ok(meta.put(reply))
 }
 
+/// Returns the Consul route that shows the same data as `list`. An operator who blocks that route
+/// blocks the list too.
+fn equivalent_route(list: &List) -> &'static str {
+    match list {
+        List::Services | List::FoldedServices | List::Instances => "/v1/health/service/",
+        List::Nodes => "/v1/catalog/nodes",
+        List::Checks => "/v1/health/state/",
+        List::Keys(_) | List::Folder(_) => "/v1/kv/",
+    }
+}
+
+fn index_of(listed: &Rows<Listed>) -> Index {
+    listed.shared().answer().index
+}
+
+fn encode_page(listed: &Rows<Listed>, layout: Layout) -> Reply {
+    let answer = listed.shared();
+    match &**listed {
+        Listed::Services(page) => encode(answer, ONLY_VIEW, layout, || page),
+        Listed::FoldedServices(page) => encode(answer, ONLY_VIEW, layout, || with_sidecars(page)),
+        Listed::Instances(page) => encode(answer, ONLY_VIEW, layout, || page),
+        Listed::Nodes(page) => encode(answer, ONLY_VIEW, layout, || page),
+        Listed::Checks(page) => encode(answer, ONLY_VIEW, layout, || page),
+        Listed::Keys(page) => encode(answer, ONLY_VIEW, layout, || page),
+    }
+}
+
+/// A row of the list in which each service also shows the health counts of its sidecars.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct FoldedService<'a> {
@@ -180,7 +201,9 @@ fn with_sidecars(page: &Page<(ListedService, HealthCounts)>) -> Page<FoldedServi
 fn parse(call: &Call, list: List) -> Result<ListQuery, HttpError> {
     let params = &call.params;
     let given = |name| params.find(name).filter(|text| !text.is_empty());
-    let (model, unsupported): (_, &[&str]) = match list {
+    // `filter_model` lists the fields that `?filter` may use. The lists of keys refuse that
+    // parameter, so their model is never used.
+    let (filter_model, unsupported): (_, &[&str]) = match list {
         List::Services | List::FoldedServices | List::Instances => (&INSTANCE, &["prefix"]),
         List::Nodes => (&NODE, &["prefix", "service"]),
         List::Checks => (&CHECK, &["prefix"]),
@@ -192,20 +215,7 @@ fn parse(call: &Call, list: List) -> Result<ListQuery, HttpError> {
             "this list has no parameter {name:?}"
         )));
     }
-    let status = match params.get("status") {
-        "" => None,
-        "passing" => Some(StatusSelection::Only(Health::Passing)),
-        "warning" => Some(StatusSelection::Only(Health::Warning)),
-        "critical" => Some(StatusSelection::Only(Health::Critical)),
-        "failing" => Some(StatusSelection::Failing),
-        "flapping" if list == List::Checks => Some(StatusSelection::Flapping),
-        other => {
-            return Err(HttpError::bad(format!(
-                "status is {other:?}: use passing, warning, critical, failing, or for checks \
-                 flapping"
-            )));
-        }
-    };
+    let status = parse_status(params, &list)?;
     let search = params.get("search").to_owned();
     if search.len() > SEARCH_BYTES_MAX {
         return Err(HttpError::bad(format!(
@@ -217,7 +227,7 @@ fn parse(call: &Call, list: List) -> Result<ListQuery, HttpError> {
     let now_s = u32::try_from(jiff::Timestamp::now().as_second()).unwrap_or(u32::MAX);
     Ok(ListQuery {
         search,
-        filter: filter(call, model)?,
+        filter: filter(call, filter_model)?,
         status,
         node: given("node").map(Into::into),
         service: given("service").map(Into::into),
@@ -226,6 +236,20 @@ fn parse(call: &Call, list: List) -> Result<ListQuery, HttpError> {
         now_s: now_s - now_s % TIME_STEP_S,
         ..defaults
     })
+}
+
+fn parse_status(params: &Params, list: &List) -> Result<Option<StatusSelection>, HttpError> {
+    match params.get("status") {
+        "" => Ok(None),
+        "passing" => Ok(Some(StatusSelection::Only(Health::Passing))),
+        "warning" => Ok(Some(StatusSelection::Only(Health::Warning))),
+        "critical" => Ok(Some(StatusSelection::Only(Health::Critical))),
+        "failing" => Ok(Some(StatusSelection::Failing)),
+        "flapping" if *list == List::Checks => Ok(Some(StatusSelection::Flapping)),
+        other => Err(HttpError::bad(format!(
+            "status is {other:?}: use passing, warning, critical, failing, or for checks flapping"
+        ))),
+    }
 }
 
 /// Parses the pagination parameters, and returns `offset` and `limit`, in that order.

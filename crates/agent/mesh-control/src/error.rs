@@ -1,4 +1,5 @@
-//! Why an agent cannot do something for the mesh.
+//! The errors of an agent's work for the service mesh, such as configuring a proxy or getting a
+//! certificate signed.
 
 use tribune_api::messages;
 use tribune_cluster::ClusterError;

@@ -100,14 +100,15 @@ fn update(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     requests.update(Noun::Policy, &policy)
 }
 
+/// Sets the fields of `policy` for which a flag was given.
 fn apply_flags(requests: &mut Requests<'_>, mut policy: Value) -> Result<Value, Failure> {
     requests.fill(
         &mut policy,
         &[("name", "Name"), ("description", "Description")],
     );
-    if let Some(word) = requests.flags.text("rules") {
-        let rules = load_text(requests.console, word, "rules")?;
-        for warning in rule_warnings(requests.console, word, &rules) {
+    if let Some(argument) = requests.flags.text("rules") {
+        let rules = load_text(requests.console, argument, "rules")?;
+        for warning in rule_warnings(requests.console, argument, &rules) {
             requests.console.error(&format!("Warning: {warning}"));
         }
         policy["Rules"] = rules.into();
@@ -128,6 +129,7 @@ fn rule_warnings(console: &Console, argument: &str, rules: &str) -> Vec<String> 
         }
         Ok(parsed) => parsed.warnings,
         Err(_) if Path::new(argument).is_file() => vec![format!("for a file, write @{argument}")],
+        // When the program runs under the name `consul`, it prints no hint.
         Err(_) if console.is_consul() => Vec::new(),
         Err(error) => error.hint().into_iter().collect(),
     }

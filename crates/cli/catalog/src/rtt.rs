@@ -59,11 +59,11 @@ async fn estimate(
             .await
             .map_err(|error| Failure::text(format!("Unable to look up agent info: {error}")))?,
     };
-    let known = coordinates(client, wan)
+    let coordinates_by_node = coordinates(client, wan)
         .await
         .map_err(|error| Failure::text(format!("Error getting coordinates: {error}")))?;
-    let from = find_coordinate(&known, first)?;
-    let to = find_coordinate(&known, &second)?;
+    let from = find_coordinate(&coordinates_by_node, first)?;
+    let to = find_coordinate(&coordinates_by_node, &second)?;
     let ms = round_trip_ms(from, to).ok_or_else(|| {
         Failure::text(format!(
             "the coordinates of {first:?} and {second:?} are not comparable"
@@ -76,10 +76,10 @@ async fn estimate(
 }
 
 fn find_coordinate<'a>(
-    known: &'a [(String, Coordinate)],
+    coordinates_by_node: &'a [(String, Coordinate)],
     name: &str,
 ) -> Result<&'a Coordinate, Failure> {
-    known
+    coordinates_by_node
         .iter()
         .find(|(node, _)| node.eq_ignore_ascii_case(name))
         .map(|(_, coordinate)| coordinate)

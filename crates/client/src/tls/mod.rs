@@ -19,10 +19,11 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rustls::client::WantsClientCert;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -75,6 +76,7 @@ impl TlsError {
 /// The root certificates and the client certificate, as loaded from [`TlsFiles`].
 #[derive(Debug, Default)]
 pub struct Credentials {
+    /// `None` means that the system's root certificates are trusted.
     roots: Option<RootCertStore>,
     identity: Option<Identity>,
 }
@@ -158,29 +160,13 @@ impl Credentials {
             .with_safe_default_protocol_versions()
             .expect("the default versions");
 
-        let mut roots_error = None;
-        let builder = if verify {
-            let provider = builder.crypto_provider().clone();
-            let verifier = self
-                .roots
-                .as_ref()
-                .and_then(|roots| named_server::verifier(roots, provider));
-            match verifier {
-                Some(verifier) => builder
-                    .dangerous()
-                    .with_custom_certificate_verifier(verifier),
-                None => match self.trusted_roots() {
-                    Ok(roots) => builder.with_root_certificates(roots),
-                    Err(error) => {
-                        roots_error = Some(error);
-                        builder.with_root_certificates(RootCertStore::empty())
-                    }
-                },
-            }
+        let (builder, roots_error) = if verify {
+            self.verify_server(builder)
         } else {
-            builder
+            let builder = builder
                 .dangerous()
-                .with_custom_certificate_verifier(Arc::new(AnyServer::default()))
+                .with_custom_certificate_verifier(Arc::new(AnyServer::default()));
+            (builder, None)
         };
 
         // `certified` cannot fail here, because the identity was checked when it was loaded.
@@ -193,6 +179,33 @@ impl Credentials {
             None => builder.with_no_client_auth(),
         };
         (config, roots_error)
+    }
+
+    /// Makes `builder` verify the server's certificate against the trusted roots. If the roots
+    /// cannot be read, the returned builder trusts no server, and the second value is the error.
+    fn verify_server(
+        &self,
+        builder: ConfigBuilder<ClientConfig, WantsVerifier>,
+    ) -> (
+        ConfigBuilder<ClientConfig, WantsClientCert>,
+        Option<TlsError>,
+    ) {
+        let provider = builder.crypto_provider().clone();
+        if let Some(configured_roots) = &self.roots
+            && let Some(verifier) = named_server::verifier(configured_roots, provider)
+        {
+            let builder = builder
+                .dangerous()
+                .with_custom_certificate_verifier(verifier);
+            return (builder, None);
+        }
+        match self.trusted_roots() {
+            Ok(roots) => (builder.with_root_certificates(roots), None),
+            Err(error) => (
+                builder.with_root_certificates(RootCertStore::empty()),
+                Some(error),
+            ),
+        }
     }
 
     /// Returns the configured root certificates, or the system's if none are configured.
@@ -307,8 +320,8 @@ pub fn roots(files: &TlsFiles) -> Result<Option<RootCertStore>, TlsError> {
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let all = CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<_, _>>();
-    all.map_err(|error| not_pem(path, &error))
+    let parsed = CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<_, _>>();
+    parsed.map_err(|error| not_pem(path, &error))
 }
 
 /// Reads a certificate or key file, and removes indentation and byte-order marks. `path` may also
@@ -342,14 +355,18 @@ pub fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     let Ok(text) = tribune_api::text::read(&bytes) else {
         return Ok(bytes);
     };
-    // Concatenated files may each start with a byte-order mark, and text that was copied from YAML
-    // is indented. The PEM parser accepts neither.
+    Ok(clean_pem(&text).into_bytes())
+}
+
+/// Removes byte-order marks and indentation, because the PEM parser accepts neither. Concatenated
+/// files may each start with a byte-order mark, and text that was copied from YAML is indented.
+fn clean_pem(text: &str) -> String {
     let mut cleaned = String::new();
     for line in text.lines() {
         cleaned.push_str(line.trim_matches(['\u{feff}', ' ', '\t']));
         cleaned.push('\n');
     }
-    Ok(cleaned.into_bytes())
+    cleaned
 }
 
 /// Limits the size of a certificate or key file. Even the bundle of all public roots takes only a
@@ -428,10 +445,10 @@ fn unusable_identity(error: rustls::Error, cert_file: &Path, key_file: &Path) ->
 /// # Errors
 /// The key is of an unsupported type, or does not match the certificate.
 pub fn certified((chain, key): &Identity) -> Result<CertifiedKey, rustls::Error> {
-    let first = chain.iter().take(1).map(readable).collect();
+    let normalised_first = chain.iter().take(1).map(readable).collect();
     Ok(CertifiedKey {
         cert: chain.clone(),
-        ..CertifiedKey::from_der(first, key.clone_key(), &provider())?
+        ..CertifiedKey::from_der(normalised_first, key.clone_key(), &provider())?
     })
 }
 

@@ -3,6 +3,10 @@
 //! Every claim carries an incarnation number of the node that it is about. Only that node raises
 //! the number, in order to refute a claim. A newer claim therefore replaces an older one on all
 //! nodes, in whatever order the two arrive.
+//!
+//! An "accusation" claims that a node is suspect or dead. A suspect that does not refute it in time
+//! is declared dead. A node is "gone" once it is dead or has left.
+//!
 //! Source: Das, Gupta, Motivala, "SWIM", 2002, section 4.2.
 
 use std::time::Duration;
@@ -31,15 +35,17 @@ pub(crate) fn on_alive(state: &mut State, alive: &Alive<'_>, topic: Topic) {
     if !state.allows(alive.address.ip()) {
         return;
     }
-    let is_old = match state.nodes.get(alive.node) {
+    let is_ignored = match state.nodes.get(alive.node) {
+        // An unknown node needs a valid incarnation, and room in the pool.
         None => alive.incarnation == 0 || state.nodes.len() + 1 >= NODES_MAX,
         Some(node) if node.description.address == alive.address => {
             !is_later(alive.incarnation, node.incarnation)
         }
+        // The name of a node that is gone may move to another address.
         Some(node) if node.is_gone() => false,
         Some(_) => return on_claimed_name(state, alive),
     };
-    if is_old {
+    if is_ignored {
         return;
     }
 
@@ -63,10 +69,11 @@ fn on_alive_self(state: &mut State, alive: &Alive<'_>) {
         exchanges::check_conflict(state, conflict);
         return;
     }
-    let is_newer =
+    let needs_refutation =
         *alive != own_description && !is_later(own_description.incarnation, alive.incarnation);
+    // The message has this node's address, so no other node holds its name.
     state.set_name_holder(None);
-    if is_newer {
+    if needs_refutation {
         refute(state, alive.incarnation);
     }
 }
@@ -80,7 +87,7 @@ fn on_claimed_name(state: &mut State, alive: &Alive<'_>) {
     let Some(node) = state.nodes.get_mut(alive.node) else {
         return;
     };
-    let is_known = node
+    let is_repeated = node
         .name_claim
         .as_ref()
         .is_some_and(|claim| claim.message == message);
@@ -94,7 +101,7 @@ fn on_claimed_name(state: &mut State, alive: &Alive<'_>) {
         schedule_suspicion(state, alive.node);
     }
     state.nodes.probe_soon(alive.node);
-    if !is_known {
+    if !is_repeated {
         let conflict = Conflict {
             name: alive.node.into(),
             address,
@@ -171,17 +178,25 @@ fn schedule_suspicion(state: &mut State, name: &str) {
         return;
     }
 
-    let witnesses = state
-        .nodes
-        .iter()
-        .filter(|(other, node)| is_alive(node) && suspicion.may_confirm(other) && ***other != *name)
-        .take(suspicion.confirmations_max)
-        .count();
+    let witnesses = count_witnesses(state, name, suspicion);
     let final_probes_time = state.timing.probe_timeout * FINAL_PROBES;
     let at = suspicion
         .deadline(witnesses)
         .saturating_sub(final_probes_time);
     state.timers.set(Timer::Suspicion(name.into()), at);
+}
+
+/// Counts the live nodes that could still confirm a suspicion, up to the number that it needs.
+fn count_witnesses(state: &State, suspect_name: &str, suspicion: &Suspicion) -> usize {
+    let is_witness = |name: &str, node: &Node| {
+        is_alive(node) && suspicion.may_confirm(name) && name != suspect_name
+    };
+    state
+        .nodes
+        .iter()
+        .filter(|(name, node)| is_witness(name, node))
+        .take(suspicion.confirmations_max)
+        .count()
 }
 
 /// Recomputes the deadlines of all suspicions after the number of live nodes has changed. A
@@ -191,9 +206,11 @@ fn reschedule_suspicions(state: &mut State) {
     if !state.timers.has_suspicion() {
         return;
     }
-    let few = usize::try_from(state.timing.suspicion_mult).unwrap_or(usize::MAX);
+    let small_pool_max = usize::try_from(state.timing.suspicion_mult).unwrap_or(usize::MAX);
     let alive = state.nodes.iter().filter(|(_, node)| is_alive(node));
-    if alive.take(few.saturating_add(1)).count() > few {
+    // Counting stops as soon as the answer is known.
+    let are_many_alive = alive.take(small_pool_max.saturating_add(1)).count() > small_pool_max;
+    if are_many_alive {
         return;
     }
 
@@ -305,13 +322,15 @@ pub(crate) fn on_dead(state: &mut State, accusation: &Accusation<'_>) {
 
 /// Handles the claim that this node is suspect or dead.
 fn on_accused(state: &mut State, accusation: &Accusation<'_>) {
-    if !state.local.stage.is_member() || state.local.absence.is_some() {
+    let pretends_to_have_failed = state.local.absence.is_some();
+    if !state.local.stage.is_member() || pretends_to_have_failed {
         return;
     }
     if !is_later(state.local.incarnation, accusation.incarnation) {
         // If the accuser has this node's own name, the message is about an earlier process of this
         // node. It is then no sign that this process is slow.
         if *accusation.from != *state.local.name {
+            // A higher "awareness" score means that this node considers itself slower.
             state.change_awareness(1);
             state.notice(Notice::Accused {
                 by: accusation.from.into(),
@@ -324,6 +343,7 @@ fn on_accused(state: &mut State, accusation: &Accusation<'_>) {
     }
 }
 
+/// Overrides a claim about this node, by announcing the incarnation that follows the claim's.
 fn refute(state: &mut State, incarnation: u32) {
     if !state.local.stage.is_member() {
         return;
@@ -337,7 +357,9 @@ fn refute(state: &mut State, incarnation: u32) {
 ///
 /// Source: RFC 1982, section 3.2.
 pub(crate) fn is_later(incarnation: u32, other: u32) -> bool {
-    (1..1 << 31).contains(&incarnation.wrapping_sub(other))
+    const HALF_RANGE: u32 = 1 << 31;
+    let steps_ahead = incarnation.wrapping_sub(other);
+    (1..HALF_RANGE).contains(&steps_ahead)
 }
 
 /// Returns the incarnation that follows `incarnation`. Zero is skipped, because it is not valid.
@@ -357,8 +379,8 @@ pub(crate) fn announce(state: &mut State) {
 /// Returns true if an alive message may be accepted and forwarded. The protocol versions are
 /// checked because agents built on memberlist crash when they receive a node without them.
 fn is_valid(alive: &Alive<'_>) -> bool {
-    let [min, max, ..] = alive.versions;
-    let has_versions = min > 0 && min <= max;
+    let [version_min, version_max, ..] = alive.versions;
+    let has_versions = version_min > 0 && version_min <= version_max;
     let is_reachable = is_reachable(alive.address);
     has_versions && is_reachable && is_name(alive.node) && alive.meta.len() <= META_BYTES_MAX
 }

@@ -1,4 +1,5 @@
-//! The response of `/v1/connect/traffic`, an endpoint that Consul does not have.
+//! The response of `/v1/connect/traffic`, an endpoint that Consul does not have. It shows which
+//! services of the mesh call which, with statistics for each pair of caller and destination.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +12,7 @@ use crate::intention::Verdict;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct Traffic {
+    /// Whether a call is allowed if no intention (a rule on who may call whom) applies to it.
     pub default_action: Verdict,
     pub pairs: Vec<TrafficPair>,
     /// The services whose callers are not all listed in `pairs`, because a limit on the number of
@@ -117,8 +119,10 @@ pub struct TrafficPair {
     /// was allowed.
     #[serde(rename = "Observed")]
     pub is_observed: bool,
+    /// The statistics of the last minute.
     #[serde(flatten)]
     pub minute: CallFigures,
+    /// Whether these calls are allowed.
     pub action: Verdict,
     /// The name of the intention that decides on these calls; empty if the default policy decides.
     pub intention: String,
@@ -140,6 +144,7 @@ pub struct PairFailure {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct PairHistory {
+    /// The statistics of the last hour.
     pub hour: CallFigures,
     /// One point for each interval of the history. Intervals without calls are omitted.
     pub points: Vec<CallPoint>,
@@ -157,25 +162,27 @@ pub struct CallPoint {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct CallFigures {
+    /// The number of requests, including failed ones but not denied ones.
     pub requests: u64,
     pub errors: u64,
     pub denied: u64,
+    /// The median latency.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub p50_ms: Option<f64>,
+    /// The 99th percentile of the latency.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub p99_ms: Option<f64>,
 }
 
 impl From<CallSummary> for CallFigures {
-    fn from(
-        CallSummary {
+    fn from(summary: CallSummary) -> CallFigures {
+        let CallSummary {
             requests,
             errors,
             denied,
             p50_us,
             p99_us,
-        }: CallSummary,
-    ) -> CallFigures {
+        } = summary;
         let ms = |us: u32| f64::from(us) / 1000.0;
         CallFigures {
             requests,

@@ -1,4 +1,6 @@
-//! The derive macro of `tribune-positional`, which explains the macro's purpose and tests it.
+//! `#[derive(DeserializePositional)]` implements serde's `Deserialize` for formats that identify
+//! fields and variants by position, not by name. The crate `tribune-positional` holds its
+//! rationale, its tests, and the visitors that the generated code calls.
 //!
 //! For `enum Change { Clear, Move { to: u8 } }`, the macro generates three functions:
 //!
@@ -6,7 +8,8 @@
 //! - `from_variant` returns `Clear` for variant 0. For variant 1, it asks the format for fields.
 //! - `from_fields` reads them: `Move { to: next_field(&mut fields)? }`.
 //!
-//! A struct needs only `deserialize` and `from_fields`.
+//! A struct needs only `deserialize` and `from_fields`. In generated code, `variant_index`,
+//! `content` and `fields` are the parameters that the `impl_from_*` functions below declare.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
@@ -81,24 +84,26 @@ fn expand_struct(name: &Ident, fields: &Fields) -> TokenStream {
     code
 }
 
+/// Generates the code for an enum. `from_variant` builds unit and newtype variants directly. For
+/// any other variant, it has the format call `from_fields`, which gets an arm for that variant too.
 fn expand_enum(name: &Ident, data: &DataEnum) -> TokenStream {
     let mut from_variant_arms = Vec::new();
     let mut from_fields_arms = Vec::new();
     for (variant_index, variant) in (0_u32..).zip(&data.variants) {
-        let label = &variant.ident;
+        let variant_name = &variant.ident;
         let fields = &variant.fields;
-        let read = match fields {
-            Fields::Unit => quote!(content.unit_variant().and(Ok(Self::#label))),
+        let read_variant = match fields {
+            Fields::Unit => quote!(content.unit_variant().and(Ok(Self::#variant_name))),
             Fields::Unnamed(_) if fields.len() == 1 => {
-                quote!(Ok(Self::#label(content.newtype_variant()?)))
+                quote!(Ok(Self::#variant_name(content.newtype_variant()?)))
             }
             _ => {
                 let values = read_fields(fields);
-                from_fields_arms.push(quote!(#variant_index => Ok(Self::#label #values),));
+                from_fields_arms.push(quote!(#variant_index => Ok(Self::#variant_name #values),));
                 visit_fields_of_variant(variant_index, fields)
             }
         };
-        from_variant_arms.push(quote!(#variant_index => #read,));
+        from_variant_arms.push(quote!(#variant_index => #read_variant,));
     }
 
     let type_name = ident_string(name);

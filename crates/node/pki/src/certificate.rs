@@ -23,6 +23,7 @@ pub struct CertificateInfo {
     /// The start of the validity, in seconds since 1970.
     pub not_before_s: i64,
     pub not_after_s: i64,
+    /// The URIs among the subject's alternative names, such as a SPIFFE id.
     pub uris: Vec<String>,
 }
 
@@ -30,9 +31,11 @@ impl CertificateInfo {
     /// Parses a certificate in DER form. Returns `None` if the bytes are not a certificate.
     pub fn parse(der: &[u8]) -> Option<CertificateInfo> {
         let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
-        let names = certificate.subject_alternative_name().ok().flatten();
-        let names = names.iter().flat_map(|names| &names.value.general_names);
-        let uris = names.filter_map(|name| match name {
+        let extension = certificate.subject_alternative_name().ok().flatten();
+        let alternative_names = extension
+            .iter()
+            .flat_map(|extension| &extension.value.general_names);
+        let uris = alternative_names.filter_map(|name| match name {
             GeneralName::URI(uri) => Some((*uri).to_owned()),
             _ => None,
         });

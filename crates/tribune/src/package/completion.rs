@@ -1,4 +1,8 @@
 //! The `completion` command, which prints a script that lets a shell complete commands and flags.
+//!
+//! Each shell has a template, in which `{cases}` is replaced by one branch for each command. A
+//! branch matches the words typed so far, and offers the subcommands or flags that may follow. The
+//! scripts for bash and zsh offer flags only after a `-`, and file names otherwise.
 
 use tribune_cli_base::{Command, Console, Failure, Parsed, Run};
 use tribune_sorted::SortedMap;
@@ -48,7 +52,7 @@ complete -c {program} -a '(__tribune)'
 "#;
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let script = match flags.words.join(" ").as_str() {
+    let template = match flags.words.join(" ").as_str() {
         "bash" => BASH,
         "zsh" => ZSH,
         "fish" => FISH,
@@ -59,14 +63,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // before its parent.
     let mut cases = String::new();
     for (name, next) in next_words().into_iter().rev() {
-        let case = if script == FISH {
+        let case = if template == FISH {
             format!("        case '{name} *'\n            printf '%s\\n' {next}\n")
         } else {
             format!("        '{name} '*) next='{next}' ;;\n")
         };
         cases.push_str(&case);
     }
-    let script = script.replace("{cases}", &cases);
+    let script = template.replace("{cases}", &cases);
     console.print(&script.replace("{program}", console.program()));
     Ok(())
 }
@@ -74,18 +78,20 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 /// Returns each command's name with the subcommands or flags that may follow it, separated by
 /// spaces. The list is sorted by name.
 fn next_words() -> Vec<(&'static str, String)> {
-    let mut next = SortedMap::<_, Vec<String>>::new();
+    let mut words_after = SortedMap::<_, Vec<String>>::new();
     for command in COMMANDS {
+        // A top-level command has the empty string as its parent.
         let (parent, word) = command.name.rsplit_once(' ').unwrap_or(("", command.name));
-        next.entry(parent).or_default().push(word.to_owned());
-        let flags = command.own_flags();
-        let flags = flags
+        words_after.entry(parent).or_default().push(word.to_owned());
+        let own_flags = command.own_flags();
+        let flags = own_flags
             .iter()
             .chain(command.api_flags())
             .map(|flag| format!("-{}", flag.name));
-        next.entry(command.name).or_default().extend(flags);
+        words_after.entry(command.name).or_default().extend(flags);
     }
-    next.into_iter()
+    words_after
+        .into_iter()
         .map(|(name, words)| (name, words.join(" ")))
         .collect()
 }

@@ -1,4 +1,9 @@
-//! One connection to a gRPC port: its limits, its TLS, and its HTTP/2.
+//! Serves one connection to a gRPC port, through which proxies such as Envoy fetch their
+//! configuration (the xDS protocol).
+//!
+//! A connection is first counted against the limits on connections and memory. After the TLS
+//! handshake, if any, its first three bytes tell the protocol. HTTP/2 is served here as gRPC.
+//! Anything else is taken for HTTP/1.1 from a proxy that replaces Envoy, and goes to `ProxyPort`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -84,7 +89,7 @@ impl Connections {
                 let reason = format!(
                     "the agent has too many connections, or {connections_max} from this address"
                 );
-                return self.streams.report_refusal(client, "", &reason);
+                return self.report_refusal(client, &reason);
             };
             // A connection that sends nothing, such as a TCP health check, is closed silently.
             let Ok(true) = timeout(IDLE_TIME_MAX, socket.bytes_came()).await else {
@@ -92,26 +97,33 @@ impl Connections {
             };
             let _memory = match memory::reserve(Holder::Connection, CONNECTION_BYTES) {
                 Ok(memory) => memory,
-                Err(error) => return self.streams.report_refusal(client, "", &error.to_string()),
+                Err(error) => return self.report_refusal(client, &error.to_string()),
             };
-            let Some((socket, start)) = Box::pin(open(socket, tls)).await else {
+            let Some((socket, first_bytes)) = Box::pin(open(socket, tls)).await else {
                 let reason = "the handshake failed: check that the client uses TLS, and its CA";
-                return self.streams.report_refusal(client, "", reason);
+                return self.report_refusal(client, reason);
             };
 
-            if start == *PREFACE {
+            if first_bytes == *PREFACE {
                 Box::pin(self.serve_http2(socket, client)).await;
-            } else if start[0] == TLS_HANDSHAKE {
-                self.streams
-                    .report_refusal(client, "", "it uses TLS, and this port does not");
+            } else if first_bytes[0] == TLS_HANDSHAKE {
+                self.report_refusal(client, "it uses TLS, and this port does not");
             } else {
                 self.proxies
-                    .serve(socket, client, Bytes::copy_from_slice(&start))
+                    .serve(socket, client, Bytes::copy_from_slice(&first_bytes))
                     .await;
             }
         })
     }
 
+    /// Logs why a connection was refused before its client had given its name.
+    fn report_refusal(&self, address: SocketAddr, reason: &str) {
+        let client_name = "";
+        self.streams.report_refusal(address, client_name, reason);
+    }
+
+    /// Serves each gRPC stream in a task of its own, until the connection closes, fails, stays idle
+    /// or stops answering pings. The result is always `None`, and exists only to allow `?`.
     async fn serve_http2(&self, socket: Socket, client: SocketAddr) -> Option<()> {
         let handshake = h2::server::Builder::new()
             .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
@@ -124,21 +136,26 @@ impl Connections {
             .max_pending_accept_reset_streams(STREAMS_PER_CONNECTION_MAX as usize)
             .handshake(PacedFrames::of_client(socket, PREFACE));
         let mut connection = timeout(IDLE_TIME_MAX, handshake).await.ok()?.ok()?;
-        let mut lost = Box::pin(self.ping(connection.ping_pong()?));
-        let mut streams = JoinSet::new();
+        let mut ping_failure = Box::pin(self.ping(connection.ping_pong()?));
+        let mut stream_tasks = JoinSet::new();
         let mut idle_since = Instant::now();
-        let mut slots = 0;
-        let mut slot_memory = memory::reserve(Holder::Proxy, 0).ok()?;
+        // h2 keeps memory for the highest number of streams that were ever open at once.
+        let mut peak_streams = 0;
+        let mut stream_memory = memory::reserve(Holder::Proxy, 0).ok()?;
         loop {
             tokio::select! {
                 accepted = connection.accept() => {
-                    streams.spawn(self.streams.clone().serve(accepted?.ok()?, client));
-                    slots = streams.len().max(slots);
-                    slot_memory.resize(slots * STREAM_SLOT_BYTES).ok()?;
+                    let stream = accepted?.ok()?;
+                    stream_tasks.spawn(self.streams.clone().serve(stream, client));
+                    peak_streams = stream_tasks.len().max(peak_streams);
+                    stream_memory.resize(peak_streams * STREAM_SLOT_BYTES).ok()?;
                 }
-                Some(_) = streams.join_next() => idle_since = Instant::now(),
-                () = sleep_until(idle_since + IDLE_TIME_MAX), if streams.is_empty() => return None,
-                () = &mut lost => return None,
+                Some(_) = stream_tasks.join_next() => idle_since = Instant::now(),
+                // The idle timer runs only while no stream is open.
+                () = sleep_until(idle_since + IDLE_TIME_MAX), if stream_tasks.is_empty() => {
+                    return None;
+                }
+                () = &mut ping_failure => return None,
             }
         }
     }
@@ -163,10 +180,10 @@ async fn open(mut socket: Socket, tls: Option<Tls>) -> Option<(Socket, [u8; 3])>
     if let Some(tls) = tls {
         socket = tls.open(socket, IDLE_TIME_MAX).await?;
     }
-    let mut start = [0; 3];
-    timeout(IDLE_TIME_MAX, socket.read_exact(&mut start))
+    let mut first_bytes = [0; 3];
+    timeout(IDLE_TIME_MAX, socket.read_exact(&mut first_bytes))
         .await
         .ok()?
         .ok()?;
-    Some((socket, start))
+    Some((socket, first_bytes))
 }

@@ -1,5 +1,5 @@
-//! Runs the handler of a watch for a change: a program or a request. It logs the result. After a
-//! failure the watch goes on with the next change.
+//! Runs the handler of a watch when the watched data changes, and logs the result. A handler is a
+//! program or an HTTP request. After a failure, the watch goes on with the next change.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use tribune_watch::{Change, Handler, HttpHandler};
 pub(super) async fn call(handler: &Handler, change: &Change, prober: &dyn Prober) {
     match handler {
         Handler::Exec(exec) => match exec.run(change).await {
-            Ok(ran) => {
-                let output = String::from_utf8_lossy(&ran.output);
-                if ran.status.success() {
+            Ok(finished) => {
+                let output = String::from_utf8_lossy(&finished.output);
+                if finished.status.success() {
                     tracing::debug!(program = exec.args.first(), %output, "watch handler ran");
                 } else {
                     let program = exec.args.first();
-                    let status = ran.status;
+                    let status = finished.status;
                     tracing::warn!(program, %status, %output, "watch handler failed");
                 }
             }
@@ -43,17 +43,17 @@ pub(super) async fn call(handler: &Handler, change: &Change, prober: &dyn Prober
 /// with the handler's method and headers, and with the change as its body.
 fn request(http: &HttpHandler, change: &Change) -> ProbeRequest {
     let mut headers = http.headers.clone();
-    let mut put = |name: &str, value: &str| {
+    let mut set_header = |name: &str, value: &str| {
         headers.insert(name.to_owned(), vec![value.to_owned()]);
     };
-    put("Content-Type", "application/json");
-    put("X-Consul-Index", &change.index);
+    set_header("Content-Type", "application/json");
+    set_header("X-Consul-Index", &change.index);
     let has_user_agent = http
         .headers
         .keys()
         .any(|name| name.eq_ignore_ascii_case("user-agent"));
     if !has_user_agent {
-        put("User-Agent", &OWN_USER_AGENT);
+        set_header("User-Agent", &OWN_USER_AGENT);
     }
 
     let spec = HttpProbe {
@@ -67,6 +67,7 @@ fn request(http: &HttpHandler, change: &Change) -> ProbeRequest {
             skip_verify: http.tls_skip_verify,
         },
     };
+    // No registered check stands behind this request, so `check` and `generation` are placeholders.
     ProbeRequest {
         check: "watch".to_owned().into(),
         generation: 0,

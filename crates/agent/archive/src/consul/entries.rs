@@ -1,6 +1,7 @@
 //! The MessagePack encoding of configuration entries, used by Consul's archives and by its agents.
 //!
-//! Invariant: an intention is either read with all of its fields, or refused.
+//! Invariant: an intention (a rule on which service may call which) is either read with all of its
+//! fields, or refused.
 
 use std::io;
 
@@ -46,7 +47,8 @@ impl EntryRequest {
         decoder.times = TIMES;
         let mut fields = Value::Null;
         let mut is_conditional = false;
-        for _ in 0..decoder.map()? {
+        let field_count = decoder.map()?;
+        for _ in 0..field_count {
             match &*decoder.bytes()? {
                 b"Entry" => fields = decoder.embedded()?,
                 b"Op" => {
@@ -56,14 +58,15 @@ impl EntryRequest {
             }
         }
         let (entry, unknown_keys) = Entry::decode_as(&kind, &fields).map_err(invalid)?;
+        // `Sources` holds the intentions. Dropping a field there could change who has access.
         if kind == kind::INTENTIONS
             && let Some(key) = unknown_keys.iter().find(|key| key.path.contains("Sources"))
         {
             return Err(invalid(key.to_string()));
         }
-        let index = |name| fields.get(name).and_then(Value::as_u64).unwrap_or_default();
-        let create_index = index("CreateIndex");
-        let modify_index = index("ModifyIndex");
+        let read_index = |name| fields.get(name).and_then(Value::as_u64).unwrap_or_default();
+        let create_index = read_index("CreateIndex");
+        let modify_index = read_index("ModifyIndex");
         let condition = is_conditional.then_some(modify_index);
         Ok(EntryRequest {
             entry,
@@ -107,7 +110,8 @@ pub fn put_entry(out: &mut Vec<u8>, row: &EntryRow) -> io::Result<()> {
 pub(super) fn put_record(out: &mut Vec<u8>, row: &EntryRow) -> io::Result<()> {
     let mut record = Vec::new();
     put_bytes(&mut record, row.kind.as_bytes())?;
-    rmp::encode::write_map_len(&mut record, 1)?;
+    let field_count = 1;
+    rmp::encode::write_map_len(&mut record, field_count)?;
     put_bytes(&mut record, b"Entry")?;
     put_entry(&mut record, row)?;
     out.push(CONFIG_ENTRY);

@@ -1,4 +1,8 @@
-//! Converts an archive from Tribune's format to Consul's.
+//! Converts a backup archive from Tribune's format to Consul's.
+//!
+//! Consul's archive stores the state in `state.bin`, as a series of records: one byte for the type
+//! of the record, followed by a MessagePack value. Most of Tribune's rows become one record each.
+//! Data that the chosen version of Consul cannot store is reported as a "loss".
 
 use std::collections::HashMap;
 use std::io::{self, BufWriter, Read, Seek, Write};
@@ -73,10 +77,10 @@ pub fn convert(
         io::copy(input, out)?;
         return Ok(Vec::new());
     }
-    let Written { size, losses, .. } = records(input, version, &mut io::sink())?;
+    let Written { size, losses, .. } = write_records(input, version, &mut io::sink())?;
     input.rewind()?;
     let mut writer = BufWriter::new(begin(out, meta, size)?);
-    records(input, version, &mut writer)?;
+    write_records(input, version, &mut writer)?;
     writer.into_inner()?.finish()?;
     Ok(losses)
 }
@@ -87,7 +91,7 @@ pub fn convert(
 /// If the archive is invalid or cannot be converted.
 pub fn convert_in_memory(mut archive: &[u8], version: ConsulVersion) -> io::Result<Converted> {
     let mut state = Vec::new();
-    let Written { meta, size, losses } = records(&mut archive, version, &mut state)?;
+    let Written { meta, size, losses } = write_records(&mut archive, version, &mut state)?;
     let mut writer = begin(Vec::new(), meta, size)?;
     writer.write_all(&state)?;
     Ok(Converted {
@@ -115,9 +119,10 @@ fn begin<W: Write>(out: W, meta: Meta, records_bytes: u64) -> io::Result<Archive
 /// # Errors
 /// If the archive is invalid or cannot be converted.
 pub fn losses(input: &mut dyn Read, version: ConsulVersion) -> io::Result<Vec<String>> {
-    Ok(records(input, version, &mut io::sink())?.losses)
+    Ok(write_records(input, version, &mut io::sink())?.losses)
 }
 
+/// The result of `write_records`.
 struct Written {
     /// The metadata of the input archive.
     meta: Meta,
@@ -126,24 +131,27 @@ struct Written {
     losses: Vec<String>,
 }
 
-fn records(
+/// Reads Tribune's archive from `input`, and writes its content to `out` as Consul's records.
+fn write_records(
     input: &mut dyn Read,
     version: ConsulVersion,
     out: &mut dyn Write,
 ) -> io::Result<Written> {
     let mut size = 0;
-    let mut bytes = Vec::new();
+    let mut buffer = Vec::new();
     let mut nodes = HashMap::new();
+    // These three are collected while reading, and written after all other rows.
     let mut tombstones = Tombstones::default();
     let mut entries = Vec::new();
-    let mut authority = Vec::new();
+    let mut ca_rows = Vec::new();
+
     let mut losses = Vec::new();
     let contents = crate::read(input, &mut |row| {
-        put_row(&mut bytes, &row, &mut nodes)?;
+        put_row(&mut buffer, &row, &mut nodes)?;
         match row {
             Row::Key(row) => tombstones.cover(row.key()),
             Row::Entry(entry) => entries.push(entry),
-            Row::CaRoot(_) | Row::MeshCa(_) => authority.push(row),
+            Row::CaRoot(_) | Row::MeshCa(_) => ca_rows.push(row),
             Row::Acl(row) => {
                 if let Some(loss) = lost_templates(&row, version) {
                     losses.push(loss);
@@ -151,23 +159,23 @@ fn records(
             }
             _ => {}
         }
-        size += bytes.len() as u64;
-        out.write_all(bytes.drain(..).as_slice())
+        size += buffer.len() as u64;
+        out.write_all(buffer.drain(..).as_slice())
     })?;
 
-    let mesh_losses = super::mesh_export::write(&mut bytes, &entries, version)?;
+    let mesh_losses = super::mesh_export::write(&mut buffer, &entries, version)?;
     losses.extend(mesh_losses);
-    super::mesh::write_authority(&mut bytes, &authority)?;
+    super::mesh::write_authority(&mut buffer, &ca_rows)?;
     let index = contents.meta.index;
-    tombstones.write(&mut bytes, index)?;
+    tombstones.write(&mut buffer, index)?;
     for table in INDEX_ROWS {
-        bytes.push(INDEX);
-        put(&mut bytes, &json!({ "Key": table, "Value": index }))?;
+        buffer.push(INDEX);
+        put(&mut buffer, &json!({ "Key": table, "Value": index }))?;
     }
-    out.write_all(&bytes)?;
+    out.write_all(&buffer)?;
     Ok(Written {
         meta: contents.meta,
-        size: size + bytes.len() as u64,
+        size: size + buffer.len() as u64,
         losses,
     })
 }
@@ -212,6 +220,7 @@ impl Tombstones {
     }
 }
 
+/// Describes the loss, if a token or role has templated policies and Consul `version` has none.
 fn lost_templates(row: &AclRow, version: ConsulVersion) -> Option<String> {
     let has_template = row
         .grants()
@@ -231,10 +240,13 @@ fn lost_templates(row: &AclRow, version: ConsulVersion) -> Option<String> {
     ))
 }
 
+/// The nodes read so far, by lower-case name. Consul's record of a service or check repeats its
+/// node.
 type Nodes = HashMap<NodeName, Arc<NodeRow>>;
 
+/// Appends the record for one row to `out`. Some rows have no record, or are written later.
 fn put_row(out: &mut Vec<u8>, row: &Row, nodes: &mut Nodes) -> io::Result<()> {
-    let (code, record) = match row {
+    let (record_type, record) = match row {
         Row::Node(node) => {
             nodes.insert(node.node.folded(), node.clone());
             (REGISTER, with_node(json!({}), &node.node, nodes)?)
@@ -255,7 +267,7 @@ fn put_row(out: &mut Vec<u8>, row: &Row, nodes: &mut Nodes) -> io::Result<()> {
         | Row::History(_)
         | Row::Lineage(_) => return Ok(()),
     };
-    out.push(code);
+    out.push(record_type);
     put(out, &record)
 }
 
@@ -271,17 +283,17 @@ fn with_node(mut record: Value, name: &NodeName, nodes: &Nodes) -> io::Result<Va
         }
     }
     // Consul compares the check's node name with the record's case-sensitively.
-    if let Some(name) = record.pointer_mut("/Check/Node") {
-        *name = node.node.as_str().into();
+    if let Some(check_node) = record.pointer_mut("/Check/Node") {
+        *check_node = node.node.as_str().into();
     }
     if let (Some(record), Value::Object(fields)) = (record.as_object_mut(), json!(node)) {
-        for (name, value) in fields {
-            let name = if name == "Meta" {
+        for (field, value) in fields {
+            let field = if field == "Meta" {
                 "NodeMeta".to_owned()
             } else {
-                name
+                field
             };
-            record.insert(name, value);
+            record.insert(field, value);
         }
     }
     Ok(record)
@@ -296,6 +308,7 @@ fn put_key(out: &mut Vec<u8>, row: &KvRow) -> io::Result<()> {
         ("ModifyIndex", row.modify_index.0),
     ];
     out.push(KEY);
+    // The fields are `Key`, `Session`, `Value` and the four numbers.
     rmp::encode::write_map_len(out, 7)?;
     put_bytes(out, b"Key")?;
     put_bytes(out, row.key())?;

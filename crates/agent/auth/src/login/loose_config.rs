@@ -33,16 +33,26 @@ const CONVERSIONS: &[(&str, Conversion)] = &[
 
 pub(super) fn decode(json: &str) -> Result<MethodConfig, DecodeError> {
     let mut config = parse(json.as_bytes())?;
-    for (name, value) in config.as_object_mut().into_iter().flatten() {
-        let known = CONVERSIONS
-            .iter()
-            .find(|(field, _)| field.eq_ignore_ascii_case(name));
-        let convert = known.map_or(string as Conversion, |(_, convert)| *convert);
-        *value = convert(value.take());
+    if let Some(fields) = config.as_object_mut() {
+        for (name, value) in fields {
+            let convert = conversion_for(name);
+            *value = convert(value.take());
+        }
     }
     from_value(config, Unknown::Refuse)
 }
 
+/// Returns the conversion for the field `name`. A field that `CONVERSIONS` omits is a string.
+fn conversion_for(name: &str) -> Conversion {
+    for (field, conversion) in CONVERSIONS {
+        if field.eq_ignore_ascii_case(name) {
+            return *conversion;
+        }
+    }
+    string
+}
+
+/// Converts a number or a boolean to a string. A boolean becomes "1" or "0".
 fn string(value: Value) -> Value {
     match value {
         Value::Bool(is_set) => u8::from(is_set).to_string().into(),
@@ -86,6 +96,7 @@ fn map(value: Value) -> Value {
 fn duration(value: Value) -> Value {
     let nanos = match &value {
         Value::Bool(is_set) => Some(i64::from(*is_set)),
+        // Going through a string drops the fraction, and fails if the number exceeds an `i64`.
         Value::Number(number) => number
             .as_f64()
             .and_then(|nanos| nanos.trunc().to_string().parse().ok()),
@@ -98,6 +109,7 @@ fn duration(value: Value) -> Value {
     nanos.map_or(value, Value::from)
 }
 
+/// Converts a value to a boolean. It accepts the same spellings as Go's `strconv.ParseBool`.
 fn boolean(value: Value) -> Value {
     match string(value.clone()).as_str() {
         Some("1" | "t" | "T" | "true" | "True" | "TRUE") => true.into(),

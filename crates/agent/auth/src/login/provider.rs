@@ -56,11 +56,12 @@ type FetchResult = Result<Arc<Provider>, ProviderError>;
 
 impl LastFetch {
     fn new(now: Instant, fetched: FetchResult, previous: Option<LastFetch>) -> LastFetch {
-        let earlier = previous.and_then(|previous| previous.result.ok());
-        let earlier = earlier.filter(|provider| provider.is_trusted(now));
+        let earlier_provider = previous
+            .and_then(|previous| previous.result.ok())
+            .filter(|provider| provider.is_trusted(now));
         LastFetch {
             at: now,
-            result: fetched.or_else(|error| earlier.ok_or(error)),
+            result: fetched.or_else(|error| earlier_provider.ok_or(error)),
         }
     }
 
@@ -75,9 +76,11 @@ impl LastFetch {
 
 /// The last fetch from each provider, keyed by the JSON `Config` of its auth method.
 #[derive(Debug, Default)]
-pub(super) struct Providers(
-    Mutex<Cache<Credential, Arc<tokio::sync::Mutex<Option<LastFetch>>>, PROVIDERS_MAX>>,
-);
+pub(super) struct Providers(Mutex<Cache<Credential, FetchSlot, PROVIDERS_MAX>>);
+
+/// The last fetch from one provider, or `None` before the first. Its lock is separate from that of
+/// the whole cache, so that a slow provider does not delay logins with other providers.
+type FetchSlot = Arc<tokio::sync::Mutex<Option<LastFetch>>>;
 
 impl Providers {
     /// Returns the provider of an auth method, and fetches its keys again if the last attempt is
@@ -87,14 +90,7 @@ impl Providers {
         method: &Method,
         age_max: Duration,
     ) -> Result<Arc<Provider>, ProviderError> {
-        let slot = {
-            let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            let slot = cache
-                .find(&method.details.config, |slot| Some(slot.clone()))
-                .unwrap_or_default();
-            cache.insert(method.details.config.clone(), slot.clone(), 1);
-            slot
-        };
+        let slot = self.slot(method);
 
         // The lock is held during the fetch, so that concurrent logins share one request.
         let mut last = slot.lock().await;
@@ -107,8 +103,22 @@ impl Providers {
         let attempt = LastFetch::new(Instant::now(), fetched, last.take());
         last.insert(attempt).result.clone()
     }
+
+    /// Returns the cache entry of an auth method, and creates an empty one if there is none.
+    fn slot(&self, method: &Method) -> FetchSlot {
+        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let slot = cache
+            .find(&method.details.config, |slot| Some(slot.clone()))
+            .unwrap_or_default();
+        // The cache limits the number of providers, not their bytes.
+        let size = 1;
+        cache.insert(method.details.config.clone(), slot.clone(), size);
+        slot
+    }
 }
 
+/// Gets the keys of an auth method from the first source that it configures: keys in the
+/// configuration itself, OIDC discovery, or the URL of a key set.
 async fn fetch(method: &Method) -> Result<Provider, ProviderError> {
     let config = &method.config;
     let mut provider = Provider {
@@ -120,6 +130,7 @@ async fn fetch(method: &Method) -> Result<Provider, ProviderError> {
         return Ok(provider);
     }
 
+    // Both documents are public, so they are fetched with neither credentials nor a body.
     let keys_endpoint = match config.discovery_url.trim_end_matches('/') {
         "" => Endpoint::new(&config.keys_url, &config.keys_ca)?,
         issuer => {

@@ -15,6 +15,7 @@ const UNSUPPORTED: [Unsupported; 1] = [Unsupported {
     variables: &["AWS_CREDENTIAL_FILE", "BOTO_CONFIG"],
     advice: "put the keys into ~/.aws/credentials",
 }];
+/// The settings for retries and time limits, which Tribune ignores.
 const RETRY_KEYS: [&str; 4] = [
     "max_attempts",
     "retry_mode",
@@ -42,36 +43,41 @@ impl<'a> AwsSettings<'a> {
             trusted: Arc::default(),
         };
         if let Some(path) = settings.value("ca_bundle") {
-            let files = TlsFiles {
+            let tls_files = TlsFiles {
                 ca_file: Some(environment.expand(path)),
                 ..TlsFiles::default()
             };
-            match Credentials::load(&files) {
+            match Credentials::load(&tls_files) {
                 Ok(trusted) => settings.trusted = Arc::new(trusted),
                 Err(cause) => log.ignore(settings.name("ca_bundle"), cause),
             }
         }
-        log.ignore_variables(environment, &UNSUPPORTED);
-        if settings.value("sts_regional_endpoints") == Some("legacy") {
+        settings.warn_about_ignored(log);
+        settings
+    }
+
+    /// Logs a warning, with the reason or an alternative, for each setting that Tribune ignores.
+    fn warn_about_ignored(&self, log: &mut SearchLog) {
+        log.ignore_variables(self.environment, &UNSUPPORTED);
+        if self.value("sts_regional_endpoints") == Some("legacy") {
             log.ignore(
-                settings.name("sts_regional_endpoints"),
+                self.name("sts_regional_endpoints"),
                 "it uses the STS of its region",
             );
         }
         for key in RETRY_KEYS {
-            if settings.value(key).is_some() {
-                log.ignore(settings.name(key), "it has its own time limits and retries");
+            if self.value(key).is_some() {
+                log.ignore(self.name(key), "it has its own time limits and retries");
             }
         }
         // A profile's `endpoint_url` usually points to an S3-compatible store, which cannot list
         // instances.
-        if settings.profile.value("endpoint_url").is_some() {
+        if self.profile.value("endpoint_url").is_some() {
             log.ignore(
                 "endpoint_url in the AWS profile",
                 "set endpoint in the entry",
             );
         }
-        settings
     }
 
     /// Returns a setting from the environment, or else from the profile. `key` is the name in a
@@ -108,6 +114,7 @@ impl<'a> AwsSettings<'a> {
         {
             return Some(url);
         }
+        // A profile with `services = x` refers to the section `[services x]` of the config file.
         let title = format!("services {}", self.profile.value("services")?);
         let section = self.files.section(&title)?;
         section.value(&format!("{service}.endpoint_url"))

@@ -1,5 +1,10 @@
-//! Checks a parsed file against the table: whether its members are known keys, and its values of
-//! the right type. `rules` checks the values.
+//! Checks a parsed configuration file against the table of known settings: each key must be known,
+//! and each value must have the right type. Valid values are stored as JSON in `Settings`. The
+//! `rules` module later checks whether the values make sense.
+//!
+//! A path names a key with its enclosing blocks, such as `ports.http`. The `Reader` walks the file,
+//! and the `ErrorCollector` converts values and records the mistakes ("complaints").
+//!
 //! Invariant: every unknown key and every wrong type in the file is reported with its position, up
 //! to a hundred of each.
 
@@ -15,6 +20,9 @@ use super::settings::Settings;
 use super::table::{self, KeyType, Row};
 use super::value::{Data, Member, Position, Value};
 
+/// The path of the top level of a file.
+const ROOT_PATH: &str = "";
+
 /// Adds the settings of one file to `settings`, and its mistakes to `findings`.
 pub fn read(file: &str, root: &Value, settings: &mut Settings, findings: &mut Findings) {
     let complaints = ErrorCollector {
@@ -27,15 +35,23 @@ pub fn read(file: &str, root: &Value, settings: &mut Settings, findings: &mut Fi
         complaints,
     };
     match &root.data {
-        Data::Object(members) => reader.members("", "", members),
-        other => reader.complaints.wrong(root.position, not_a_map("", other)),
+        Data::Object(members) => reader.read_members(ROOT_PATH, ROOT_PATH, members),
+        other => reader
+            .complaints
+            .wrong(root.position, not_a_map(ROOT_PATH, other)),
     }
+    report(reader.complaints, findings);
+}
+
+/// Adds the mistakes of one file to `findings`: one error for all unknown keys, and one for all
+/// values of the wrong type.
+fn report(complaints: ErrorCollector, findings: &mut Findings) {
     let ErrorCollector {
         file,
         earlier_unknown_keys,
         unknown,
         wrong,
-    } = reader.complaints;
+    } = complaints;
     findings.unknown_keys = earlier_unknown_keys + unknown.len();
     let file = visible::line(&file);
     let errors = &mut findings.errors;
@@ -58,31 +74,32 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Reads the members of a block. `shown` is the block's path as the file spells it, and `path`
-    /// is that path in lower case.
-    fn members(&mut self, shown: &str, path: &str, members: &[Member]) {
+    /// Reads the members of a block. `spelled_path` is the block's path as the file spells it, and
+    /// `path` is that path in lower case.
+    fn read_members(&mut self, spelled_path: &str, path: &str, members: &[Member]) {
         for member in members {
-            let shown = join(shown, &member.key);
+            let spelled_path = join(spelled_path, &member.key);
             let path = join(path, &member.key.to_lowercase());
             if let Some(row) = table::find(&path) {
-                self.key(row, &shown, &path, member);
+                self.read_key(row, &spelled_path, &path, member);
             } else if table::is_block(&path) {
-                self.block(&shown, &path, &member.value);
+                self.read_block(&spelled_path, &path, &member.value);
             } else {
                 let advice = || advice::unknown_key(&path);
-                self.complaints.unknown(shown, member.position, advice);
+                self.complaints
+                    .unknown(spelled_path, member.position, advice);
             }
         }
     }
 
-    fn block(&mut self, shown: &str, path: &str, value: &Value) {
+    fn read_block(&mut self, spelled_path: &str, path: &str, value: &Value) {
         match &value.data {
             Data::Null => {}
-            Data::Object(members) => self.members(shown, path, members),
+            Data::Object(members) => self.read_members(spelled_path, path, members),
             // JSON writes a repeated block as a list.
             Data::List(items) => {
                 for item in items {
-                    self.block(shown, path, item);
+                    self.read_block(spelled_path, path, item);
                 }
             }
             other => self
@@ -91,36 +108,43 @@ impl Reader<'_> {
         }
     }
 
-    fn key(&mut self, row: &'static Row, shown: &str, path: &str, member: &Member) {
+    /// Stores the value of a known key, which `row` describes, in the settings.
+    fn read_key(&mut self, row: &'static Row, spelled_path: &str, path: &str, member: &Member) {
         let value = &member.value;
         if value.data == Data::Null {
             return;
         }
 
         let complaints_before = self.complaints.count();
-        let mut read = self.setting(row.kind, path, value);
+        let mut converted = self.setting(row.kind, path, value);
         if self.complaints.count() != complaints_before {
             // Store an invalid value as null, so that later validation does not report the same
             // mistake again.
-            read = None;
+            converted = None;
         }
 
-        if row.kind == KeyType::Map && read.is_some() {
-            // Set the map's entries one at a time, so that `Settings` notices a repeated name.
-            for Member { key, value, .. } in self
-                .complaints
-                .object_members(path, value)
-                .into_iter()
-                .flatten()
-            {
-                if let Data::Text(text) = &value.data {
-                    self.settings.set(row.key, json!({ key: text }));
-                }
+        if row.kind == KeyType::Map && converted.is_some() {
+            self.set_map_entries(row, path, value);
+        }
+        let origin = format!(
+            "{spelled_path} at {}:{}",
+            self.complaints.file, member.position
+        );
+        self.settings
+            .set_from(row.key, converted.unwrap_or_default(), origin);
+    }
+
+    /// Sets the entries of a map one at a time, so that `Settings` notices a repeated name.
+    fn set_map_entries(&mut self, row: &'static Row, path: &str, map: &Value) {
+        let members = self
+            .complaints
+            .object_members(path, map)
+            .unwrap_or_default();
+        for Member { key, value, .. } in members {
+            if let Data::Text(text) = &value.data {
+                self.settings.set(row.key, json!({ key: text }));
             }
         }
-        let origin = format!("{shown} at {}:{}", self.complaints.file, member.position);
-        self.settings
-            .set_from(row.key, read.unwrap_or_default(), origin);
     }
 
     /// Converts a value to the JSON form of its key's type. Returns `None` if it has another type.
@@ -139,7 +163,10 @@ impl Reader<'_> {
             | KeyType::Duration => complaints.scalar(GoType::Text, path, value)?,
             KeyType::List | KeyType::Cidrs => complaints.list(path, value)?,
             KeyType::Map | KeyType::Durations => complaints.map(path, value)?,
-            KeyType::Object => complaints.objects(path, value)?.pop()?.1.to_json(),
+            KeyType::Object => {
+                let (_, last_object) = complaints.objects(path, value)?.pop()?;
+                last_object.to_json()
+            }
             KeyType::Objects => complaints
                 .objects(path, value)?
                 .iter()
@@ -184,7 +211,9 @@ pub struct ErrorCollector {
     file: String,
     /// The number of unknown keys in the files that were read before this one.
     earlier_unknown_keys: usize,
+    /// One message for each unknown key.
     unknown: Vec<String>,
+    /// One message for each value of the wrong type.
     wrong: Vec<String>,
 }
 
@@ -206,10 +235,13 @@ impl ErrorCollector {
         if self.unknown.len() >= COMPLAINTS_MAX {
             return;
         }
-        let advice = match self.earlier_unknown_keys + self.unknown.len() {
-            COMPLAINTS_MAX.. => String::new(),
-            _ if key.chars().count() > KEY_CHARS_MAX => format!("; {}", advice::NONE),
-            _ => format!("; {}", advice()),
+        let unknown_in_all_files = self.earlier_unknown_keys + self.unknown.len();
+        let advice = if unknown_in_all_files >= COMPLAINTS_MAX {
+            String::new()
+        } else if key.chars().count() > KEY_CHARS_MAX {
+            format!("; {}", advice::NONE)
+        } else {
+            format!("; {}", advice())
         };
         let key = shortened(key, KEY_CHARS_MAX);
         let file = &self.file;
@@ -218,6 +250,7 @@ impl ErrorCollector {
         ));
     }
 
+    /// Records a value of the wrong type.
     pub fn wrong(&mut self, position: Position, complaint: String) {
         if self.wrong.len() < COMPLAINTS_MAX {
             let complaint = shortened(complaint, TEXT_CHARS_MAX);
@@ -255,6 +288,7 @@ impl ErrorCollector {
         None
     }
 
+    /// Converts a list whose items must be strings.
     pub fn list(&mut self, path: &str, value: &Value) -> Option<Json> {
         let Data::List(items) = &value.data else {
             let got = value.data.type_name();

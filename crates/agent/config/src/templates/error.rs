@@ -1,4 +1,8 @@
-//! Why an address template cannot be used. In the messages, "it" is the template.
+//! Why an address template cannot be used. Such a template, for example `{{ GetPrivateIP }}`, is a
+//! setting in Go's template syntax that picks an address from the machine's network interfaces.
+//!
+//! In the messages, "it" is the template. An "action" is the text between `{{` and `}}`, and a
+//! "part" is a named template within the template. `#[error]` needs `{{{{` to print two braces.
 
 use std::net::IpAddr;
 

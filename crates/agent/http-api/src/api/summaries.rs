@@ -1,4 +1,8 @@
 //! Caches answers that are computed from whole tables, so that requests can share them briefly.
+//!
+//! List queries use two locks. The outer one guards the map of cache entries, and is held only to
+//! find an entry. Each entry (a `Slot`) has an async lock that is held while its answer is
+//! computed, so that identical requests wait for one computation.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -27,9 +31,17 @@ const KEPT_TIME: Duration = Duration::from_secs(10);
 /// query is computed afresh for each request.
 const SHARED_MAX: usize = 256;
 
-/// The latest answers to list queries, keyed by query, token, and whether the read is stale.
+/// The latest answers to list queries.
 #[derive(Default)]
-pub struct SharedLists(Mutex<HashMap<(ListQuery, Caller, bool), Slot>>);
+pub struct SharedLists(Mutex<HashMap<ListKey, Slot>>);
+
+/// What two list requests must have in common to share an answer.
+#[derive(PartialEq, Eq, Hash)]
+struct ListKey {
+    query: ListQuery,
+    caller: Caller,
+    is_stale: bool,
+}
 
 /// A shared answer, with the time at which it was current. The request that holds the lock computes
 /// the next answer, while the others wait for it.
@@ -48,13 +60,14 @@ impl SharedLists {
             datacenter,
             ..
         } = &options.read;
-        let key = (
-            query.clone(),
-            caller.clone(),
-            *consistency == Consistency::Stale,
-        );
+        let key = ListKey {
+            query: query.clone(),
+            caller: caller.clone(),
+            is_stale: *consistency == Consistency::Stale,
+        };
+        let is_own_datacenter = datacenter.is_none();
         let has_room = slots.len() < SHARED_MAX || slots.contains_key(&key);
-        if options.cached && datacenter.is_none() && has_room {
+        if options.cached && is_own_datacenter && has_room {
             slots.entry(key).or_default().clone()
         } else {
             Slot::default()
@@ -65,7 +78,9 @@ impl SharedLists {
 /// Returns true if a request is using this cache entry, or if the query result in it was recently
 /// up to date.
 fn is_worth_keeping(slot: &Slot) -> bool {
-    if Arc::strong_count(slot) > 1 {
+    // One reference belongs to the cache itself.
+    let is_in_use = Arc::strong_count(slot) > 1;
+    if is_in_use {
         return true;
     }
     let Ok(answer) = slot.try_lock() else {

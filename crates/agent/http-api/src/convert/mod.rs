@@ -51,17 +51,17 @@ pub fn session(row: &SessionRow) -> Session {
 /// Converts a service for any response but a transaction's result. Missing tags become an empty
 /// list instead of null.
 pub fn service(row: &ServiceRow) -> NodeService {
-    let mut shown = NodeService::from(row);
-    shown.tags.get_or_insert_default();
-    shown
+    let mut service = NodeService::from(row);
+    service.tags.get_or_insert_default();
+    service
 }
 
 /// Converts a check for any response but a transaction's result. Missing service tags become an
 /// empty list instead of null.
 pub fn check(row: &CheckRow) -> HealthCheck {
-    let mut shown = HealthCheck::from(row);
-    shown.service_tags.get_or_insert_default();
-    shown
+    let mut check = HealthCheck::from(row);
+    check.service_tags.get_or_insert_default();
+    check
 }
 
 /// Returns the proxy settings of a service. They are all empty if the service is not a proxy.

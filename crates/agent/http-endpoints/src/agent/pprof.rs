@@ -16,6 +16,10 @@ use tribune_telemetry::profile::{Profile, cpu, threads};
 /// The longest profile or trace.
 const PROFILE_TIME_MAX: Duration = Duration::from_secs(3600);
 
+const PROFILE_DEFAULT_S: u64 = 30;
+const TRACE_DEFAULT_S: u64 = 1;
+
+/// The page that lists the available profiles.
 const INDEX: &str = "\
 profile?seconds=30  where the processor time goes
 heap                the counted bytes of tables, caches and queues
@@ -26,17 +30,21 @@ cmdline             the flags of the agent, without their values
 Read the first three with `go tool pprof`, or add the parameter debug=1 for text.
 ";
 
+/// Serves a profile, if debugging or ACLs are enabled.
+///
 /// Source: transcripts/status/http.txt, status/paths.txt.
 pub async fn serve(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if !api.config.role.enable_debug && !api.config.security.acl_enabled {
         return Ok(Reply::status(StatusCode::NOT_FOUND));
     }
+    // A profile takes one of the limited slots for streams. `slot.ended` is cancelled if the agent
+    // stops, or if a newer request takes the slot.
     let slot = api.lifecycle.open_stream(call.transfer.client);
-    let answer = slot
+    let finished = slot
         .ended
         .run_until_cancelled(answer(api.clone(), call))
         .await;
-    answer.unwrap_or(Err(HttpError::busy(
+    finished.unwrap_or(Err(HttpError::busy(
         "the agent is stopping, or too many profiles are running",
     )))
 }
@@ -52,12 +60,11 @@ async fn answer(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         b"" => return Ok(Reply::text(StatusCode::OK, INDEX)),
         b"cmdline" => return Ok(Reply::text(StatusCode::OK, command_line())),
         b"trace" => {
-            return Ok(Reply::json(
-                &threads::trace(profile_duration(seconds.unwrap_or(1))?).await?,
-                Layout::Compact,
-            ));
+            let duration = profile_duration(seconds.unwrap_or(TRACE_DEFAULT_S))?;
+            let trace = threads::trace(duration).await?;
+            return Ok(Reply::json(&trace, Layout::Compact));
         }
-        b"profile" => cpu::profile(profile_duration(seconds.unwrap_or(30))?).await?,
+        b"profile" => cpu::profile(profile_duration(seconds.unwrap_or(PROFILE_DEFAULT_S))?).await?,
         b"heap" | b"allocs" => spawn_blocking(move || heap(&api))
             .await
             .map_err(io::Error::from)?,
@@ -81,15 +88,17 @@ fn profile_duration(seconds: u64) -> Result<Duration, HttpError> {
     Ok(duration)
 }
 
+/// Returns a profile of the memory that the agent accounts for. Each sample is a stack of two
+/// names: the user of the memory, and its group.
 fn heap(api: &Api) -> Profile {
-    let of_api = [
+    let api_uses = [
         ("rows as JSON", "caches", api.caches.fragments.bytes()),
         ("long paths", "queues", api.budgets.targets.held_bytes()),
         ("long bodies", "queues", api.budgets.bodies.held_bytes()),
         ("long answers", "queues", api.budgets.answers.held_bytes()),
     ];
-    let all = api.cluster.memory_use().into_iter().chain(of_api);
-    let samples = all.map(|(name, group, bytes)| (vec![name.into(), group.into()], bytes as u64));
+    let uses = api.cluster.memory_use().into_iter().chain(api_uses);
+    let samples = uses.map(|(name, group, bytes)| (vec![name.into(), group.into()], bytes as u64));
     Profile {
         kind: ("inuse_space", "bytes"),
         duration: Duration::ZERO,
@@ -108,7 +117,8 @@ fn command_line() -> String {
         let is_flag = flags
             .iter()
             .any(|flag| flag.name == name.trim_start_matches('-'));
-        if position < 2 || is_flag {
+        let is_program_or_subcommand = position < 2;
+        if is_program_or_subcommand || is_flag {
             words.push(name.to_owned());
         }
     }

@@ -1,4 +1,5 @@
-//! The threads of this process: what each one waits for, and when it ran.
+//! Reports on the threads of this process for `/debug/pprof/`: a profile of what each one waits
+//! for, and a trace of when it ran.
 //!
 //! Source: Chromium's "Trace Event Format".
 
@@ -20,9 +21,11 @@ pub fn profile() -> io::Result<Profile> {
     let tasks = tokio::runtime::Handle::current()
         .metrics()
         .num_alive_tasks();
+    // A sample is a stack of names with a count. The tasks get a stack with one made-up name.
     let mut samples = vec![(vec!["asynchronous tasks".into()], tasks as u64)];
     samples.extend(waiting_places()?);
     Ok(Profile {
+        // This profile stands in for Go's profile of goroutines, so it has the same name and unit.
         kind: ("goroutine", "count"),
         duration: Duration::ZERO,
         samples,
@@ -46,8 +49,9 @@ pub async fn trace(duration: Duration) -> io::Result<Value> {
         for (name, total_ns) in &totals {
             let previous_ns = previous_totals.get(name).copied().unwrap_or_default();
             let used_ns = total_ns.saturating_sub(previous_ns);
-            let share = json!({ "CPU %": 100 * used_ns / elapsed_ns });
-            let event = json!({ "name": name, "ph": "C", "ts": start_us, "pid": 1, "args": share });
+            let usage = json!({ "CPU %": 100 * used_ns / elapsed_ns });
+            // In the trace format, the phase (`ph`) "C" is a counter, and `ts` is its timestamp.
+            let event = json!({ "name": name, "ph": "C", "ts": start_us, "pid": 1, "args": usage });
             events.push(event);
         }
         previous_time = time;

@@ -1,6 +1,7 @@
-//! Checks the syntax of configuration files, and spreads a file into one key for each value. The
-//! items of a list are named by their position. Numbers keep their spelling, because `1.10` may be
-//! a version.
+//! Checks the syntax of configuration files, and "spreads" a file: turns each value in it into a
+//! key of its own. For example, `app.json` with `{"db": {"hosts": ["x"]}}` becomes the key
+//! `app/db/hosts/0` with the value `x`. Numbers keep their spelling, because `1.10` may be a
+//! version.
 
 mod error;
 mod json;
@@ -30,12 +31,15 @@ pub(super) enum Format {
     Hcl,
 }
 
+/// The deepest nesting of objects and lists in a JSON file that can be spread.
 const DEPTH_MAX: usize = 128;
 
 /// The scalar values of a file, each with the path of names that leads to it.
 #[derive(Clone, Debug, Default)]
 struct Leaves {
+    /// Pairs of a path and the value at that path.
     all: Vec<(Vec<String>, String)>,
+    /// The total size of the paths and values.
     bytes: usize,
 }
 
@@ -52,7 +56,7 @@ impl Leaves {
 }
 
 /// Returns `path` with `name` appended.
-fn below(path: &[String], name: impl ToString) -> Vec<String> {
+fn child_path(path: &[String], name: impl ToString) -> Vec<String> {
     path.iter().cloned().chain([name.to_string()]).collect()
 }
 
@@ -100,12 +104,9 @@ impl Format {
             Format::Yaml => leaves = yaml::spread(&text)?,
             Format::Toml => spread_toml(&parse_toml(&text)?, Vec::new(), &mut leaves)?,
             Format::Hcl => {
-                spread_hcl(
-                    &parse_hcl(&text)?,
-                    &text.lines().collect::<Vec<_>>(),
-                    Vec::new(),
-                    &mut leaves,
-                )?;
+                let root = parse_hcl(&text)?;
+                let lines: Vec<&str> = text.lines().collect();
+                spread_hcl(&root, &lines, Vec::new(), &mut leaves)?;
             }
             Format::Properties if properties::has_several_documents(&text) => {
                 return Err(FormatError::SeveralDocuments);
@@ -119,10 +120,10 @@ impl Format {
         let mut keys = Vec::new();
         for (path, value) in leaves.all {
             let key = [vec![stem.to_owned()], path].concat().join("/");
-            if key
+            let has_invalid_part = key
                 .split('/')
-                .any(|part| part.is_empty() || part.starts_with('.'))
-            {
+                .any(|part| part.is_empty() || part.starts_with('.'));
+            if has_invalid_part {
                 return Err(FormatError::InvalidKey(key));
             }
             keys.push((key, value.into_bytes()));
@@ -138,13 +139,17 @@ impl Format {
             .replace("\r\n", "\n")
             .replace('\r', "\n");
         Ok(match self {
-            Format::Json | Format::Settings => json::to_strict(&text, self == Format::Settings),
+            Format::Json | Format::Settings => {
+                let is_settings = self == Format::Settings;
+                json::to_strict(&text, is_settings)
+            }
             _ => text,
         })
     }
 
     /// Decodes a file in any encoding that the usual parsers of its format accept.
     fn decode(self, content: &[u8]) -> Result<String, FormatError> {
+        // These are the byte-order marks of little-endian and big-endian UTF-16.
         let is_utf16 = content.starts_with(b"\xff\xfe") || content.starts_with(b"\xfe\xff");
         if is_utf16 {
             // Accept UTF-16 only for formats whose usual parsers can read it: YAML (libyaml) and
@@ -172,17 +177,27 @@ fn parse_json<'a, T: serde::Deserialize<'a>>(text: &'a str) -> Result<T, FormatE
     serde_json::from_str(text).map_err(|error| FormatError::Json(error.to_string()))
 }
 
+/// Adds the scalar values in `raw`, which is found at `path`, to `leaves`. The JSON is parsed one
+/// level at a time, so that numbers remain text.
 fn spread_json(raw: &RawValue, path: Vec<String>, leaves: &mut Leaves) -> Result<(), FormatError> {
     if path.len() > DEPTH_MAX {
         return Err(FormatError::TooDeep(DEPTH_MAX));
     }
     match raw.get() {
-        text if text.starts_with('{') => parse_json::<BTreeMap<String, &RawValue>>(text)?
-            .into_iter()
-            .try_for_each(|(name, raw)| spread_json(raw, below(&path, name), leaves)),
-        text if text.starts_with('[') => (0..)
-            .zip(parse_json::<Vec<&RawValue>>(text)?)
-            .try_for_each(|(at, raw)| spread_json(raw, below(&path, at), leaves)),
+        text if text.starts_with('{') => {
+            let members: BTreeMap<String, &RawValue> = parse_json(text)?;
+            for (name, member) in members {
+                spread_json(member, child_path(&path, name), leaves)?;
+            }
+            Ok(())
+        }
+        text if text.starts_with('[') => {
+            let items: Vec<&RawValue> = parse_json(text)?;
+            for (index, item) in items.into_iter().enumerate() {
+                spread_json(item, child_path(&path, index), leaves)?;
+            }
+            Ok(())
+        }
         text if text.starts_with('"') => leaves.add(path, parse_json(text)?),
         "null" => leaves.add(path, String::new()),
         text => leaves.add(path, text.to_owned()),
@@ -193,10 +208,9 @@ fn parse_toml(text: &str) -> Result<DeValue<'_>, FormatError> {
     DeTable::parse(text)
         .map(|table| DeValue::Table(table.into_inner()))
         .map_err(|error| {
-            let before = text
-                .get(..error.span().map_or(0, |span| span.start))
-                .unwrap_or_default();
-            let line = before.matches('\n').count() + 1;
+            let error_offset = error.span().map_or(0, |span| span.start);
+            let before_error = text.get(..error_offset).unwrap_or_default();
+            let line = before_error.matches('\n').count() + 1;
             FormatError::Syntax {
                 message: error.message().to_owned(),
                 line,
@@ -210,19 +224,26 @@ fn spread_toml(
     leaves: &mut Leaves,
 ) -> Result<(), FormatError> {
     match value {
-        DeValue::Table(all) => all.iter().try_for_each(|(name, member)| {
-            spread_toml(member.get_ref(), below(&path, name.get_ref()), leaves)
-        }),
-        DeValue::Array(all) => (0..)
-            .zip(all.iter())
-            .try_for_each(|(at, item)| spread_toml(item.get_ref(), below(&path, at), leaves)),
+        DeValue::Table(members) => {
+            for (name, member) in members {
+                spread_toml(member.get_ref(), child_path(&path, name.get_ref()), leaves)?;
+            }
+            Ok(())
+        }
+        DeValue::Array(items) => {
+            for (index, item) in items.iter().enumerate() {
+                spread_toml(item.get_ref(), child_path(&path, index), leaves)?;
+            }
+            Ok(())
+        }
         DeValue::String(text) => leaves.add(path, text.to_string()),
         DeValue::Integer(number) => {
-            let whole = i128::from_str_radix(number.as_str(), number.radix());
-            leaves.add(
-                path,
-                whole.map_or_else(|_| number.to_string(), |whole| whole.to_string()),
-            )
+            // Integers are stored in decimal, unless they are too large to be converted.
+            let text = match i128::from_str_radix(number.as_str(), number.radix()) {
+                Ok(integer) => integer.to_string(),
+                Err(_) => number.to_string(),
+            };
+            leaves.add(path, text)
         }
         DeValue::Float(number) => leaves.add(path, number.as_str().to_owned()),
         DeValue::Boolean(truth) => leaves.add(path, truth.to_string()),
@@ -245,12 +266,18 @@ fn spread_hcl(
     leaves: &mut Leaves,
 ) -> Result<(), FormatError> {
     match data {
-        Data::Object(all) => all.iter().try_for_each(|member| {
-            spread_hcl(&member.value, lines, below(&path, &member.key), leaves)
-        }),
-        Data::List(all) => (0..)
-            .zip(all)
-            .try_for_each(|(at, item)| spread_hcl(item, lines, below(&path, at), leaves)),
+        Data::Object(members) => {
+            for member in members {
+                spread_hcl(&member.value, lines, child_path(&path, &member.key), leaves)?;
+            }
+            Ok(())
+        }
+        Data::List(items) => {
+            for (index, item) in items.iter().enumerate() {
+                spread_hcl(item, lines, child_path(&path, index), leaves)?;
+            }
+            Ok(())
+        }
         Data::Null => leaves.add(path, String::new()),
         Data::Text(text) => leaves.add(path, text.clone()),
         Data::Int(number) => leaves.add(path, number.to_string()),

@@ -1,4 +1,6 @@
-//! Finds the HTTP APIs of Consul's client agents, through which a move tests the new servers.
+//! Finds the HTTP APIs of Consul's client agents. A migration from Consul uses them to test whether
+//! those agents can reach the new Tribune servers. Throughout this file, `entry` is the client for
+//! the agent that the operator has named with `-http-addr`.
 //!
 //! Invariant: the HTTP clients made here carry no token. Any member of the pool can name any
 //! address, and a client machine must not learn the operator's token.
@@ -47,7 +49,7 @@ pub(super) async fn living(tribune: &Tribune) -> Result<Vec<Member>, Failure> {
 /// Finds reachable HTTP APIs among the agents named with `-agent-addr` and a sample of the others.
 /// For the sample, it assumes the same port as that of `entry`, the agent at `-http-addr`.
 pub(super) async fn find(entry: &Client, flags: &Parsed, agents: &[Member]) -> AgentApis {
-    let given: HashMap<&str, &str> = flags.map("agent-addr").collect();
+    let given_addresses: HashMap<&str, &str> = flags.map("agent-addr").collect();
     let entry_info = consul::get::<AgentInfo>(entry, "/v1/agent/self").await;
     let entry_name = entry_info.ok().map(|info| info.config.node_name);
     let mut apis = AgentApis::new();
@@ -58,9 +60,10 @@ pub(super) async fn find(entry: &Client, flags: &Parsed, agents: &[Member]) -> A
     }
     // An address from the operator replaces the guessed one.
     for agent in agents {
-        let api = if let Some(address) = given.get(agent.name.as_str()) {
+        let api = if let Some(address) = given_addresses.get(agent.name.as_str()) {
             at_address(entry, address, certificate_name(agent))
         } else if entry_name.as_ref() == Some(&agent.name) {
+            // This is the agent at `-http-addr`, for which the operator's TLS server name is right.
             at_address(entry, consul::address(entry), None)
         } else {
             None
@@ -71,7 +74,7 @@ pub(super) async fn find(entry: &Client, flags: &Parsed, agents: &[Member]) -> A
     }
     let probes = apis
         .into_iter()
-        .map(async |(name, api)| answers(&api).await.then_some((name, api)));
+        .map(async |(name, api)| is_reachable(&api).await.then_some((name, api)));
     join_some(probes).await.into_iter().collect()
 }
 
@@ -95,6 +98,7 @@ fn sample(agents: &[Member]) -> Vec<&Member> {
     sorted.into_iter().step_by(step).collect()
 }
 
+/// Guesses the API of `agent`: its gossip IP address, with the scheme and port that `entry` uses.
 fn on_own_host(entry: &Client, agent: &Member) -> Option<Client> {
     let address = servers::on_host(consul::address(entry), agent.gossip_address()?)?;
     at_address(entry, &address, certificate_name(agent))
@@ -109,6 +113,7 @@ fn certificate_name(agent: &Member) -> Option<String> {
         .map(|datacenter| format!("client.{datacenter}.consul"))
 }
 
+/// Returns a client for `address` that has the settings of `entry`, but no token or password.
 fn at_address(entry: &Client, address: &str, server_name: Option<String>) -> Option<Client> {
     let mut config = raw::config(entry).clone();
     config.address = address.to_owned();
@@ -124,9 +129,10 @@ fn at_address(entry: &Client, address: &str, server_name: Option<String>) -> Opt
 }
 
 /// Whether the HTTP API is reachable. An agent answers the path `/` without asking a server.
-async fn answers(api: &Client) -> bool {
+async fn is_reachable(api: &Client) -> bool {
     match api.get("/").timeout(CONNECT_TIME_MAX).await {
         Ok(_) => true,
+        // An error with an HTTP status is an answer too.
         Err(error) => error.status().is_some(),
     }
 }

@@ -1,4 +1,11 @@
-//! The configuration entries `ingress-gateway` and `terminating-gateway`.
+//! The configuration entries `ingress-gateway`, which lets traffic into the service mesh, and
+//! `terminating-gateway`, which lets the mesh call services outside of it.
+//!
+//! `objects!` declares structs with their JSON encoding. Each field is followed by its JSON key,
+//! and by optional flags:
+//! - `Always`: the field is encoded even if it is zero or empty.
+//! - `OnlyEnvoy`: Envoy applies the field, but the built-in proxy does not.
+//! - `NoEffect`: the field is stored, but no proxy applies it.
 
 use super::{HeaderEdits, KindOf, PassiveHealthCheck, StringMap, TlsVersion};
 use crate::Protocol;

@@ -1,4 +1,9 @@
 //! A discovery chain as the API returns it: a graph of named nodes.
+//!
+//! A discovery chain says where the requests for a service go. A request passes an optional router
+//! node, which picks a route, then an optional splitter node, which divides traffic by weight, and
+//! ends at a resolver node, which names the target: the group of instances to call. Each node
+//! refers to the next by its key, `type:name`.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +23,11 @@ use super::{
 };
 use crate::or;
 
+/// The name of the only namespace, and of the only partition.
 const DEFAULT: &str = "default";
+
+const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+const FNV_PRIME: u64 = 0x100_0000_01b3;
 
 /// Compiles a discovery chain, and converts it into the API's format. The virtual addresses are
 /// left empty for the caller to fill in.
@@ -42,7 +51,7 @@ pub fn shown(
     let targets = chain.targets.iter().map(|(id, target)| {
         (
             id.clone(),
-            shown_target(entries, &request.overrides, target, trust_domain),
+            convert_target(entries, &request.overrides, target, trust_domain),
         )
     });
     Ok(ApiChain {
@@ -71,6 +80,8 @@ fn customization_hash(overrides: &ChainOverrides) -> String {
     if !overrides.is_set() {
         return String::new();
     }
+    // The hash of a struct is the hash of its type's name, XORed with the hash of each field. The
+    // outer struct has no name.
     let mode = fnv1(overrides.mesh_gateway.mode.as_str().as_bytes());
     let gateway = fnv1(b"MeshGatewayConfig") ^ hash_field(b"Mode", mode);
     let protocol = fnv1(overrides.protocol.as_str().as_bytes());
@@ -93,8 +104,11 @@ fn hash_field(name: &[u8], value_hash: u64) -> u64 {
 
 /// The 64-bit FNV-1 hash.
 fn fnv1(bytes: &[u8]) -> u64 {
-    let add = |hash: u64, byte: &u8| hash.wrapping_mul(0x100_0000_01b3) ^ u64::from(*byte);
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, add)
+    let mut hash = FNV_OFFSET_BASIS;
+    for byte in bytes {
+        hash = hash.wrapping_mul(FNV_PRIME) ^ u64::from(*byte);
+    }
+    hash
 }
 
 /// Builds the nodes of a chain's response. Each `add` method returns the key of the node it adds.
@@ -117,10 +131,12 @@ impl Graph<'_> {
         key
     }
 
+    /// Adds all nodes of the chain, and returns the key of the first: the router, or if there is
+    /// none, the node that the chain's only route leads to.
     fn add_start(&mut self, service: &str) -> String {
         let mut routes = Vec::new();
         for route in &self.chain.routes {
-            let next_node = self.add_next(route);
+            let next_node = self.add_route_destination(route);
             routes.push(ApiRoute {
                 definition: route.definition.clone(),
                 next_node,
@@ -140,20 +156,22 @@ impl Graph<'_> {
         )
     }
 
-    fn add_next(&mut self, route: &ChainRoute) -> String {
+    /// Adds the node that a route leads to: a splitter with its resolvers, or a single resolver.
+    fn add_route_destination(&mut self, route: &ChainRoute) -> String {
         let mut node = ApiNode::default();
         for split in &route.splits {
             let next_node = self.add_resolver(split).unwrap_or_default();
             let Some(definition) = split.definitions.last().cloned() else {
+                // No splitter is involved, so the route leads straight to the resolver.
                 return next_node;
             };
             // A splitter node shows the first hash-based load balancing policy among its resolvers.
             if node.load_balancer.is_none() {
-                let of_resolver = self
+                let resolver_balancing = self
                     .nodes
                     .get(&next_node)
                     .and_then(|next| next.load_balancer.clone());
-                node.load_balancer = of_resolver.filter(Balancing::uses_hash);
+                node.load_balancer = resolver_balancing.filter(Balancing::uses_hash);
             }
             let weight = Percent::from_hundredths(hundredths(split.percent));
             node.splits.push(ApiSplit {
@@ -170,20 +188,20 @@ impl Graph<'_> {
     }
 
     fn add_resolver(&mut self, split: &ChainSplit) -> Option<String> {
-        let (id, others) = split.targets.split_first()?;
+        let (id, failover_ids) = split.targets.split_first()?;
         let ChainTarget {
             resolver,
             connect_timeout,
             ..
         } = self.chain.targets.get(id)?;
-        let failover = if others.is_empty() {
+        let failover = if failover_ids.is_empty() {
             None
         } else {
             Some(ApiFailover {
-                targets: others.to_vec(),
+                targets: failover_ids.to_vec(),
             })
         };
-        let shown = ApiResolver {
+        let api_resolver = ApiResolver {
             connect_timeout: *connect_timeout,
             is_default: resolver.is_default(),
             request_timeout: Nanos(resolver.request_timeout),
@@ -192,7 +210,7 @@ impl Graph<'_> {
         };
         let load_balancer = resolver.load_balancer.clone();
         let node = ApiNode {
-            resolver: Some(shown),
+            resolver: Some(api_resolver),
             load_balancer,
             ..ApiNode::default()
         };
@@ -200,7 +218,9 @@ impl Graph<'_> {
     }
 }
 
-fn shown_target(
+/// Converts a target into the API's format. Its settings come from the service's `service-defaults`
+/// entry, and otherwise from the global `proxy-defaults` entry.
+fn convert_target(
     entries: &EntryTables,
     overrides: &ChainOverrides,
     target: &ChainTarget,
@@ -209,7 +229,7 @@ fn shown_target(
     let defaults = entries.find_or_empty::<ServiceDefaults>(&target.service);
     let global = entries.proxy_defaults();
     let name = target.server_name() + trust_domain;
-    let mut shown = ApiTarget {
+    let mut api_target = ApiTarget {
         connect_timeout: target.connect_timeout,
         id: target.id(),
         service: target.service.clone(),
@@ -224,17 +244,17 @@ fn shown_target(
         name,
         ..ApiTarget::default()
     };
-    if !shown.is_external {
+    if !api_target.is_external {
         let mode = defaults.mesh_gateway.mode.or(global.mesh_gateway.mode);
-        shown.mesh_gateway = MeshGateway {
+        api_target.mesh_gateway = MeshGateway {
             mode: overrides.mesh_gateway.mode.or(mode),
         };
         let dialed_directly =
             defaults.transparent_proxy.dialed_directly || global.transparent_proxy.dialed_directly;
-        shown.transparent_proxy = TransparentProxy {
+        api_target.transparent_proxy = TransparentProxy {
             dialed_directly,
             ..Default::default()
         };
     }
-    shown
+    api_target
 }

@@ -1,4 +1,9 @@
 //! Turns discovery chains into the routes and the targets of a plan.
+//!
+//! A discovery chain says where the requests for one service go. A plan is the whole configuration
+//! of one mesh proxy. In a plan, each route divides its requests among weighted splits. A split
+//! lists its targets (groups of instances) in failover order, by their positions in one list that
+//! all routes share. The memory of a plan is counted as it grows, and is limited.
 
 use std::ops::RangeInclusive;
 
@@ -15,6 +20,9 @@ use crate::chain::{
     self, Chain, ChainError, ChainRequest, ChainRoute, ChainTarget, PLAN_BYTES_MAX, hundredths,
 };
 
+/// A plan may use the agent's memory divided by this number, if that exceeds `PLAN_BYTES_MAX`.
+const AGENT_MEMORY_DIVISOR: usize = 32;
+
 /// Collects the targets (the groups of instances that routes send traffic to) while a proxy's
 /// configuration is built. It also tracks how much memory the configuration uses.
 pub(super) struct Routing<'a> {
@@ -24,6 +32,7 @@ pub(super) struct Routing<'a> {
     pub targets: Vec<Target>,
     /// The positions in `targets`, by the name of the service or query that they call.
     positions_by_name: SortedMap<String, Vec<usize>>,
+    /// The estimated memory of the configuration so far.
     bytes: usize,
     pub bytes_max: usize,
 }
@@ -34,7 +43,7 @@ impl<'a> Routing<'a> {
         agent_memory_bytes: usize,
         needs_tls13: bool,
     ) -> Routing<'a> {
-        let bytes_max = PLAN_BYTES_MAX.max(agent_memory_bytes / 32);
+        let bytes_max = PLAN_BYTES_MAX.max(agent_memory_bytes / AGENT_MEMORY_DIVISOR);
         Routing {
             entries,
             needs_tls13,
@@ -45,6 +54,7 @@ impl<'a> Routing<'a> {
         }
     }
 
+    /// Compiles a discovery chain, which may take up to half of the configuration's memory limit.
     pub fn compile(&self, request: &ChainRequest<'_>) -> Result<Chain, ChainError> {
         chain::compile_within(self.entries, request, self.bytes_max / 2)
     }
@@ -117,6 +127,7 @@ impl<'a> Routing<'a> {
         config: &UpstreamConfig,
     ) -> Result<Site, ChainError> {
         let chain = match kind {
+            // Configuration entries do not apply to prepared queries.
             SourceKind::PreparedQuery => chain::compile(&EntryTables::default(), request)?,
             _ => self.compile(request)?,
         };
@@ -132,13 +143,13 @@ impl<'a> Routing<'a> {
             ..Target::default()
         };
 
-        let earlier_targets = self.targets.len();
+        let earlier_target_count = self.targets.len();
         let mut routes = Vec::new();
         for route in &chain.routes {
             match self.route(request, &chain, route, &shared) {
                 Ok(route) => routes.push(route),
                 Err(error) => {
-                    self.keep_first_targets(earlier_targets);
+                    self.keep_first_targets(earlier_target_count);
                     return Err(error);
                 }
             }
@@ -162,21 +173,25 @@ impl<'a> Routing<'a> {
         shared: &Target,
     ) -> Result<Route, ChainError> {
         let destination = route.definition.destination.clone().unwrap_or_default();
-        let of_route =
+        let route_headers =
             HeaderRules::new(&destination.request_headers, &destination.response_headers);
         let mut splits = Vec::with_capacity(route.splits.len());
         for split in &route.splits {
             let mut targets = Vec::new();
-            for found in chain.targets_of(split) {
-                let mut target = target(found, chain.protocol, shared.clone());
+            for chain_target in chain.targets_of(split) {
+                let mut target = target(chain_target, chain.protocol, shared.clone());
                 if destination.request_timeout.is_set() {
                     target.response_timeout = destination.request_timeout;
                 }
                 targets.push(self.add(target));
             }
-            let of_splitters = (split.definitions.iter().rev())
-                .filter_map(|step| HeaderRules::new(&step.request_headers, &step.response_headers));
-            let headers = of_splitters.chain(of_route.clone()).collect();
+            // Header rules apply from the inside out: the innermost splitter's first, and the
+            // route's last.
+            let splitter_headers =
+                split.definitions.iter().rev().filter_map(|step| {
+                    HeaderRules::new(&step.request_headers, &step.response_headers)
+                });
+            let headers = splitter_headers.chain(route_headers.clone()).collect();
             let split = Split {
                 weight: hundredths(split.percent).into(),
                 targets,
@@ -186,7 +201,8 @@ impl<'a> Routing<'a> {
             splits.push(split);
         }
 
-        let bare = Route {
+        // The memory of the splits has been counted above, so the route is measured without them.
+        let without_splits = Route {
             service: request.service.to_owned(),
             condition: route.definition.http_match(),
             prefix_rewrite: destination.prefix_rewrite.clone(),
@@ -195,16 +211,23 @@ impl<'a> Routing<'a> {
             destination,
             ..Route::default()
         };
-        self.reserve(size::of_route(&bare, &[]))?;
-        Ok(Route { splits, ..bare })
+        self.reserve(size::of_route(&without_splits, &[]))?;
+        Ok(Route {
+            splits,
+            ..without_splits
+        })
     }
 }
 
 /// Converts a target of a discovery chain into a `Target`, which tells a proxy which instances to
 /// call and how. The fields that the chain does not determine are taken from `rest`.
-pub(super) fn target(found: &ChainTarget, protocol: Protocol, rest: Target) -> Target {
-    let subset = found.subset_definition();
-    let mut balancing = found.resolver.load_balancer.clone().unwrap_or_default();
+pub(super) fn target(chain_target: &ChainTarget, protocol: Protocol, rest: Target) -> Target {
+    let subset = chain_target.subset_definition();
+    let mut balancing = chain_target
+        .resolver
+        .load_balancer
+        .clone()
+        .unwrap_or_default();
     if !protocol.is_http() {
         // A TCP connection has no headers, cookies or query parameters that could be hashed.
         balancing
@@ -213,18 +236,18 @@ pub(super) fn target(found: &ChainTarget, protocol: Protocol, rest: Target) -> T
     }
     let source = Source {
         kind: rest.source.kind,
-        name: found.service.clone(),
-        datacenter: found.datacenter.clone(),
+        name: chain_target.service.clone(),
+        datacenter: chain_target.datacenter.clone(),
         filter: subset.filter,
         only_passing: subset.only_passing,
     };
     Target {
         source,
-        server_name: found.server_name(),
-        subset: found.subset.clone(),
+        server_name: chain_target.server_name(),
+        subset: chain_target.subset.clone(),
         is_http2: protocol.is_http2(),
-        connect_timeout: found.connect_timeout,
-        response_timeout: found.resolver.request_timeout,
+        connect_timeout: chain_target.connect_timeout,
+        response_timeout: chain_target.resolver.request_timeout,
         balancing,
         ..rest
     }
@@ -278,12 +301,14 @@ fn retry_statuses(destination: &RouteDestination) -> Vec<u64> {
         .collect()
 }
 
+/// Returns the HTTP or gRPC status codes that a retry condition stands for.
 fn statuses_of(condition: RetryCondition) -> Option<RangeInclusive<u64>> {
     Some(match condition {
         RetryCondition::ServerError => 500..=599,
         RetryCondition::GatewayError => 502..=504,
         RetryCondition::Reset => RETRY_ON_RESET..=RETRY_ON_RESET,
         RetryCondition::Retriable4xx => 409..=409,
+        // The next five are gRPC status codes.
         RetryCondition::Cancelled => 1..=1,
         RetryCondition::DeadlineExceeded => 4..=4,
         RetryCondition::ResourceExhausted => 8..=8,

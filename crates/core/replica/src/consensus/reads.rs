@@ -1,3 +1,5 @@
+//! Tracks the reads that wait until this server may answer them.
+//!
 //! A server cannot tell by itself whether its state is current. So a read that must see all earlier
 //! writes waits until a quorum confirms the leader, and then until the state of this server
 //! contains all entries that were committed at that time.
@@ -38,14 +40,24 @@ const QUERIES_BYTES_MAX: usize = 16 << 20;
 pub(crate) struct Reads {
     /// Identifies this start of the server.
     process: u64,
+    /// The number of the latest request that asks Raft to confirm the leader.
     last_number: u64,
     /// The reads that have not been submitted to Raft yet.
     new: Vec<UnconfirmedRead>,
-    /// The reads that wait for Raft's confirmation, by request number, with the time of submission.
-    unconfirmed: BTreeMap<u64, (Duration, Vec<UnconfirmedRead>)>,
-    /// The confirmed reads, each with the index that must be applied before the answer.
+    /// The reads that wait for Raft's confirmation, by request number.
+    unconfirmed: BTreeMap<u64, ReadBatch>,
+    /// The confirmed reads. Each key starts with the log index that must be applied before the
+    /// answer, so the first entry is the first to become ready.
     confirmed: BTreeMap<(u64, RequestId), PendingRead>,
+    /// The total size of the queries in `new`, `unconfirmed` and `confirmed`.
     queries_bytes: usize,
+}
+
+/// Reads that share one request to Raft for a confirmation of the leader.
+#[derive(Debug)]
+struct ReadBatch {
+    sent_at: Duration,
+    reads: Vec<UnconfirmedRead>,
 }
 
 #[derive(Debug)]
@@ -55,6 +67,7 @@ struct UnconfirmedRead {
     query: Bytes,
 }
 
+/// A confirmed read that waits for this server's state to catch up, or for the leader's answer.
 #[derive(Debug)]
 struct PendingRead {
     /// The encoded query. It is empty if the query must not be sent to the leader.
@@ -70,7 +83,8 @@ impl Reads {
     pub fn new(random: u64) -> Reads {
         Reads {
             process: random,
-            last_number: random >> 1,
+            // Halving leaves room to count upwards without an overflow.
+            last_number: random / 2,
             ..Reads::default()
         }
     }
@@ -110,8 +124,11 @@ impl Reads {
             return None;
         }
         let number = self.next_number();
-        self.unconfirmed
-            .insert(number, (now, std::mem::take(&mut self.new)));
+        let batch = ReadBatch {
+            sent_at: now,
+            reads: std::mem::take(&mut self.new),
+        };
+        self.unconfirmed.insert(number, batch);
         Some(number)
     }
 
@@ -120,10 +137,10 @@ impl Reads {
     /// get that far. The queries are then sent to the leader without delay.
     pub fn confirm(&mut self, now: Duration, number: u64, committed: u64, is_stuck: bool) {
         let ask_at = if is_stuck { now } else { now + OWN_STATE_WAIT };
-        let Some((_, reads)) = self.unconfirmed.remove(&number) else {
+        let Some(batch) = self.unconfirmed.remove(&number) else {
             return;
         };
-        for read in reads {
+        for read in batch.reads {
             let UnconfirmedRead {
                 request,
                 query,
@@ -143,14 +160,16 @@ impl Reads {
 
     /// Answers each confirmed read whose index is applied.
     pub fn answer_ready(&mut self, applied: u64, effects: &mut Vec<Effect>) {
-        while let Some(first) = self.confirmed.first_entry()
-            && first.key().0 <= applied
-        {
-            let ((at, request), read) = first.remove_entry();
+        while let Some(first) = self.confirmed.first_entry() {
+            let (needed_index, request) = *first.key();
+            if needed_index > applied {
+                break;
+            }
+            let read = first.remove();
             self.queries_bytes -= read.query.len();
             effects.push(Effect::ReadReady {
                 request,
-                result: Ok(ConfirmedRead::State(at)),
+                result: Ok(ConfirmedRead::State(needed_index)),
             });
         }
     }
@@ -159,7 +178,7 @@ impl Reads {
     pub fn take_queries(&mut self, now: Duration) -> Vec<QueryRequest> {
         let remaining_ms = u64::try_from(QUERY_WAIT.as_millis()).unwrap_or(u64::MAX);
         let mut requests = Vec::new();
-        for ((at, request), read) in &mut self.confirmed {
+        for ((needed_index, request), read) in &mut self.confirmed {
             if read.ask_at > now || read.query.is_empty() {
                 continue;
             }
@@ -167,7 +186,7 @@ impl Reads {
             requests.push(QueryRequest {
                 process: self.process,
                 number: request.0,
-                at: *at,
+                at: *needed_index,
                 remaining_ms,
                 query: read.query.clone(),
             });
@@ -183,6 +202,7 @@ impl Reads {
             at,
             answer,
         } = response;
+        // Ignore an answer to a query that was sent before this server restarted.
         if process != self.process {
             return;
         }
@@ -198,16 +218,16 @@ impl Reads {
     /// Queues all unconfirmed reads to be submitted again, since another server may lead now.
     pub fn restart(&mut self) {
         let unconfirmed = std::mem::take(&mut self.unconfirmed).into_values();
-        self.new.extend(unconfirmed.flat_map(|(_, reads)| reads));
+        self.new.extend(unconfirmed.flat_map(|batch| batch.reads));
     }
 
     /// Fails the reads whose deadline has passed. If Raft has taken too long to confirm a read,
     /// queues that read for another attempt.
     pub fn tick(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        let lost = self
+        let overdue = self
             .unconfirmed
-            .extract_if(.., |_, (sent_at, _)| *sent_at + RESEND_AFTER <= now);
-        self.new.extend(lost.flat_map(|(_, (_, reads))| reads));
+            .extract_if(.., |_, batch| batch.sent_at + RESEND_AFTER <= now);
+        self.new.extend(overdue.flat_map(|(_, batch)| batch.reads));
 
         let expired_new = self
             .new

@@ -1,10 +1,10 @@
 //! Keeps the nodes of the catalog in step with the gossip pool. The leader registers the agents in
 //! the pool with a passing `serfHealth` check, makes the check of a failed agent critical, and
-//! deregisters agents that have left. The last two also end the sessions of the node.
+//! deregisters agents that have left. Agents of other clusters are ignored.
 //!
-//! An agent writes the other fields of its node itself, and a server writes its `consul` service.
-//! Only the leader knows all nodes, so it updates them after the datacenter has been renamed.
-//! Agents of other clusters are ignored.
+//! Changes in the pool, writes to nodes, and a periodic timer put node names into a queue. Each
+//! `tick` compares a batch of them with the catalog, and returns one command with the corrections.
+//! The leader also updates all nodes after the datacenter has been renamed.
 //!
 //! Invariants: apart from such a rename, a node that has no `serfHealth` check and is not in the
 //! pool never changes. The leader does not remove its own node.
@@ -79,7 +79,7 @@ impl PoolMember {
             || self
                 .cluster
                 .cluster()
-                .is_none_or(|known| known.id == cluster)
+                .is_none_or(|announced| announced.id == cluster)
     }
 }
 
@@ -282,7 +282,10 @@ impl PoolNodes {
             let Some(member) = self.member(view, &name) else {
                 continue;
             };
-            if commands_for_member(view, member, "").is_empty() {
+            // The commands are discarded, so the datacenter in them does not matter.
+            let any_datacenter = "";
+            let agrees_with_pool = commands_for_member(view, member, any_datacenter).is_empty();
+            if agrees_with_pool {
                 continue;
             }
             let has_other_id = view
@@ -291,6 +294,7 @@ impl PoolNodes {
                 .is_some_and(|node| !may_be_node_of(node, member));
             let may_be_replaced = member.is_server && has_other_id;
             if member.status == PoolStatus::Left || may_be_replaced {
+                // The next tick sets the due time.
                 self.returning.entry(name).or_default();
             } else {
                 self.queue.insert(name);
@@ -311,7 +315,8 @@ impl PoolNodes {
             commands = rename_datacenter(view, &own_node.datacenter);
             self.is_datacenter_current = commands.is_empty();
         }
-        for _ in commands.len()..NODES_PER_TICK_MAX {
+        let nodes_max = NODES_PER_TICK_MAX.saturating_sub(commands.len());
+        for _ in 0..nodes_max {
             let Some(name) = self.queue.pop_first() else {
                 break;
             };
@@ -347,12 +352,12 @@ impl PoolNodes {
                 .extend(view.catalog().all_nodes().map(|node| node.node.folded()));
             self.queue.extend(self.members.keys().cloned());
         }
-        for at in self.returning.values_mut() {
-            at.get_or_insert(now + RETURN_TIME);
+        for due_at in self.returning.values_mut() {
+            due_at.get_or_insert(now + RETURN_TIME);
         }
         let due = self
             .returning
-            .remove_if(|_, at| at.is_some_and(|at| at <= now));
+            .remove_if(|_, due_at| due_at.is_some_and(|at| at <= now));
         self.queue.extend(due.map(|(name, _)| name));
     }
 
@@ -420,31 +425,19 @@ fn commands_for_member(view: &View, member: &PoolMember, datacenter: &str) -> Ve
         member.status
     };
     match (status, node) {
-        (PoolStatus::Alive, Some(node)) if is_same(node) => {
-            set_health(view, node, true, member.certificate_end.as_deref())
-        }
+        (PoolStatus::Alive, Some(node)) if is_same(node) => mark_alive(view, node, member),
         (PoolStatus::Alive, previous) => {
+            let mut commands = Vec::new();
             // A node with another id belongs to an agent that had this name before. That agent is
             // gone, because names in the pool are unique.
-            let mut commands = Vec::new();
             if let Some(node) = previous {
                 commands.push(deregister(&node.node));
             }
-            let node = NodeRow {
-                id: member.node_id.clone(),
-                node: member.name.clone(),
-                address: member.address.to_string(),
-                datacenter: datacenter.to_owned(),
-                // A node with `meta: None` counts as new, and any holder of a token that several
-                // agents share may claim it as its own. A node that replaces an earlier one must
-                // not count as new, so it gets an empty map.
-                meta: previous.map(|_| Default::default()),
-                ..NodeRow::default()
-            };
-            commands.push(register(node, true, member.certificate_end.as_deref()));
+            let replaces_node = previous.is_some();
+            commands.push(register_member(member, datacenter, replaces_node));
             commands
         }
-        (PoolStatus::Failed, Some(node)) if is_same(node) => set_health(view, node, false, None),
+        (PoolStatus::Failed, Some(node)) if is_same(node) => mark_failed(view, node),
         // A node with neither an id nor a `serfHealth` check was registered by hand, and stays.
         (PoolStatus::Left, Some(node))
             if node.id.is_empty() && health(view, &node.node).is_none() =>
@@ -454,6 +447,23 @@ fn commands_for_member(view: &View, member: &PoolMember, datacenter: &str) -> Ve
         (PoolStatus::Left, Some(node)) if is_same(node) => vec![deregister(&node.node)],
         _ => Vec::new(),
     }
+}
+
+/// Returns the command that creates the node of a living member, with a passing `serfHealth` check.
+fn register_member(member: &PoolMember, datacenter: &str, replaces_node: bool) -> CatalogCommand {
+    let node = NodeRow {
+        id: member.node_id.clone(),
+        node: member.name.clone(),
+        address: member.address.to_string(),
+        datacenter: datacenter.to_owned(),
+        // A node with `meta: None` counts as new, and any holder of a token that several agents
+        // share may claim it as its own. A node that replaces an earlier one must not count as
+        // new, so it gets an empty map.
+        meta: replaces_node.then(Default::default),
+        ..NodeRow::default()
+    };
+    let is_alive = true;
+    register(node, is_alive, member.certificate_end.as_deref())
 }
 
 /// False if the node and the member both have an id, and these differ.
@@ -477,16 +487,30 @@ fn commands_for_absent_node(view: &View, name: &NodeName) -> Vec<CatalogCommand>
     match health(view, name) {
         None => Vec::new(),
         Some(CheckStatus::Critical) => vec![deregister(name)],
-        Some(_) => set_health(view, node, false, None),
+        Some(_) => mark_failed(view, node),
     }
 }
 
+/// Returns the status of a node's `serfHealth` check, or `None` if the node has no such check.
 fn health<'a>(view: &'a View, node: &NodeName) -> Option<&'a CheckStatus> {
     view.catalog()
         .check(node, &SERF_HEALTH.into())
         .map(|check| &check.status)
 }
 
+fn mark_alive(view: &View, node: &NodeRow, member: &PoolMember) -> Vec<CatalogCommand> {
+    let is_alive = true;
+    set_health(view, node, is_alive, member.certificate_end.as_deref())
+}
+
+/// Makes the node's `serfHealth` check critical, which also ends the sessions that depend on it.
+fn mark_failed(view: &View, node: &NodeRow) -> Vec<CatalogCommand> {
+    let is_alive = false;
+    let certificate_end = None;
+    set_health(view, node, is_alive, certificate_end)
+}
+
+/// Returns the command that updates a node's `serfHealth` check, unless the check is up to date.
 fn set_health(
     view: &View,
     node: &NodeRow,
@@ -520,7 +544,7 @@ fn set_health(
 const CERTIFICATE_NOTE: &str = "; a certificate expires on ";
 
 /// Returns the command that writes a node's `serfHealth` check. It also creates the node if that
-/// does not exist.
+/// does not exist. An existing node is left as it is, because its agent writes its fields.
 fn register(node: NodeRow, is_alive: bool, certificate_end: Option<&str>) -> CatalogCommand {
     let mut check = serf_health(node.node.clone(), is_alive);
     if let Some(day) = certificate_end {

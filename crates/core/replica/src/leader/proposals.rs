@@ -1,6 +1,6 @@
-//! Writes that are not committed yet. An entry in the log cannot be withdrawn, even if the disk
-//! turns out to be full. So the log takes only a limited amount ahead of the disk. Further writes
-//! wait in a queue, where they can still be refused.
+//! The leader's record of the writes that are not committed yet. An entry in the log cannot be
+//! withdrawn, even if the disk turns out to be full. So the log takes only a limited amount ahead
+//! of the disk. Further writes wait in a queue, where they can still be refused.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -30,8 +30,15 @@ pub(crate) struct Proposals {
     /// The writes in the log, by index.
     in_log: BTreeMap<u64, LoggedWrite>,
     in_log_bytes: usize,
-    queue: VecDeque<(usize, PendingWrite)>,
+    /// The writes that wait for room in the log, oldest first.
+    queue: VecDeque<QueuedWrite>,
     queue_bytes: usize,
+}
+
+#[derive(Debug)]
+struct QueuedWrite {
+    bytes: usize,
+    write: PendingWrite,
 }
 
 impl Proposals {
@@ -51,19 +58,19 @@ impl Proposals {
     /// Queues a write until the log may accept it.
     pub fn queue(&mut self, write: PendingWrite, bytes: usize) {
         self.queue_bytes += bytes;
-        self.queue.push_back((bytes, write));
+        self.queue.push_back(QueuedWrite { bytes, write });
     }
 
     /// The size and the command of the first write in the queue.
     pub fn peek(&self) -> Option<(usize, &Command)> {
         self.queue
             .front()
-            .map(|(bytes, write)| (*bytes, &write.command))
+            .map(|queued| (queued.bytes, &queued.write.command))
     }
 
     /// Removes the first write from the queue.
     pub fn next(&mut self) -> Option<PendingWrite> {
-        let (bytes, write) = self.queue.pop_front()?;
+        let QueuedWrite { bytes, write } = self.queue.pop_front()?;
         self.queue_bytes -= bytes;
         Some(write)
     }
@@ -74,9 +81,9 @@ impl Proposals {
         mut check: impl FnMut(&PendingWrite) -> Result<(), ClusterError>,
     ) -> Vec<(PendingWrite, ClusterError)> {
         let mut refused = Vec::new();
-        for (bytes, write) in std::mem::take(&mut self.queue) {
+        for QueuedWrite { bytes, write } in std::mem::take(&mut self.queue) {
             match check(&write) {
-                Ok(()) => self.queue.push_back((bytes, write)),
+                Ok(()) => self.queue.push_back(QueuedWrite { bytes, write }),
                 Err(error) => {
                     self.queue_bytes -= bytes;
                     refused.push((write, error));
@@ -124,7 +131,7 @@ impl Proposals {
         self.queue_bytes = 0;
         let queued = std::mem::take(&mut self.queue)
             .into_iter()
-            .map(|(_, write)| write);
+            .map(|queued| queued.write);
         (
             std::mem::take(&mut self.in_log).into_values().collect(),
             queued.collect(),

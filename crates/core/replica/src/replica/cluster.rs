@@ -1,6 +1,10 @@
 //! Decides which cluster this server announces, and whether it starts, joins or leaves a cluster.
 //! The `bootstrap` module has the rules; this module finds the facts for them in the state and in
 //! the gossip pool.
+//!
+//! A server that starts without data can create a new cluster next to an existing one. So a cluster
+//! that is only minutes old and has no user data may be abandoned: its server "gives way", which
+//! means that it stops, drops its data and joins the existing cluster.
 
 use tribune_state::catalog::{SERF_HEALTH, SERVER_SERVICE};
 use tribune_state::level::LEVEL_STANDBY;
@@ -18,10 +22,21 @@ use crate::fatal::Fatal;
 use crate::foreign_servers::Refusal;
 use crate::leader::node_reconciliation::PoolStatus;
 
+/// The id that Raft reports as the leader's while it knows no leader.
+const NO_LEADER: u64 = 0;
+
+/// True if this server knows neither the Raft members of a cluster nor a leader.
+fn has_no_cluster(replica: &ReplicaState, members: &Members) -> bool {
+    members.is_empty() && replica.log.consensus.leader() == NO_LEADER
+}
+
 /// Collects what a server without a cluster needs to know to decide whether to join or start one.
 /// Returns `None` if this server already knows the Raft members or a leader.
-fn formation<'a>(replica: &'a ReplicaState, members: &Members) -> Option<ClusterDiscovery<'a>> {
-    if !members.is_empty() || replica.log.consensus.leader() != 0 {
+fn cluster_discovery<'a>(
+    replica: &'a ReplicaState,
+    members: &Members,
+) -> Option<ClusterDiscovery<'a>> {
+    if !has_no_cluster(replica, members) {
         return None;
     }
     Some(ClusterDiscovery {
@@ -36,8 +51,8 @@ fn formation<'a>(replica: &'a ReplicaState, members: &Members) -> Option<Cluster
 /// Returns the cluster that this server wants to belong to. A new server that is still copying its
 /// leader's data names that leader's cluster, so that no other cluster adds the server.
 pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster {
-    if let Some(forming) = formation(replica, members) {
-        return forming.wanted_cluster();
+    if let Some(discovery) = cluster_discovery(replica, members) {
+        return discovery.wanted_cluster();
     }
     let own_cluster = replica.log.view().system().cluster_id;
     // A server with data stays in the cluster whose id is in its state.
@@ -59,7 +74,7 @@ pub(super) fn wanted(replica: &ReplicaState, members: &Members) -> WantedCluster
 /// Returns the reason, if any, why a server without data must not start a cluster now.
 pub(super) fn obstacle(replica: &ReplicaState, members: &Members) -> Option<Obstacle> {
     let membership = &replica.membership;
-    formation(replica, members)?
+    cluster_discovery(replica, members)?
         .obstacle(membership.introduced(), |name| membership.met.has_met(name))
 }
 
@@ -83,8 +98,7 @@ pub(super) fn tag(replica: &ReplicaState, members: &Members) -> ClusterTag {
     // `Empty` means that this server has not joined or started any cluster. A missing cluster id
     // does not prove that: the id is also missing while a cluster forms, and while a new member
     // copies the data.
-    let is_empty = members.is_empty() && replica.log.consensus.leader() == 0;
-    if is_empty {
+    if has_no_cluster(replica, members) {
         ClusterTag::Empty
     } else {
         ClusterTag::Unknown
@@ -97,15 +111,17 @@ fn is_disposable(replica: &ReplicaState) -> bool {
     if !is_young(replica) {
         return false;
     }
-    let moving = knows_larger_cluster(replica).then_some(replica.config.id);
+    let moving_server = knows_larger_cluster(replica).then_some(replica.config.id);
     let view = replica.log.view();
-    let automatic = &replica.config.automatic_entries;
-    !has_user_data(view, moving)
-        && view
-            .entries()
-            .list("")
-            .into_iter()
-            .all(|row| automatic.contains(row))
+    if has_user_data(view, moving_server) {
+        return false;
+    }
+    let any_kind = "";
+    let entries = view.entries().list(any_kind);
+    let automatic_entries = &replica.config.automatic_entries;
+    entries
+        .into_iter()
+        .all(|row| automatic_entries.contains(row))
 }
 
 /// True if the cluster was created only recently, judged by the age of its first CA root.
@@ -145,7 +161,8 @@ pub(super) fn stand_by_if_new(replica: &mut ReplicaState) {
 /// True if no user has stored anything in the cluster.
 fn is_unused(replica: &ReplicaState) -> bool {
     let view = replica.log.view();
-    if has_user_data(view, None) {
+    let moving_server = None;
+    if has_user_data(view, moving_server) {
         return false;
     }
     // If the cluster is only a few minutes old, do not count configuration entries as user data.
@@ -174,27 +191,42 @@ fn knows_larger_cluster(replica: &ReplicaState) -> bool {
 /// True if the state contains more than what Tribune writes by itself, which is the nodes of agents
 /// with their `serfHealth` check, the service of each server, and the initial settings.
 ///
-/// `moving` is the Raft id of a server that is about to move to another cluster. Its services and
-/// checks do not count, because its agent keeps them and registers them there. Configuration
-/// entries are not examined here.
-fn has_user_data(view: &View, moving: Option<u64>) -> bool {
-    let catalog = view.catalog();
-    let moving = moving.and_then(|id| view.server(id)).map(|row| &row.name);
-    let settings = view.answer(&Query::Autopilot, &Permissions::All).body;
-    let mut gates = view
-        .feature_gates()
-        .into_iter()
-        .flat_map(|policy| policy.gates.values());
+/// `moving_server` is the Raft id of a server that is about to move to another cluster. Its
+/// services and checks do not count, because its agent keeps them and registers them there.
+/// Configuration entries are not examined here.
+fn has_user_data(view: &View, moving_server: Option<u64>) -> bool {
     !view.kv().is_empty()
         || view.kv().oldest_tombstone().is_some()
         || view.acl().all().any(|row| !view.acl().is_built_in(row))
         || view.sessions().iter().next().is_some()
-        || matches!(settings, Body::Autopilot(Some(row)) if row.modify_index > row.create_index)
-        || gates.any(|gate| gate.source == GateSource::Operator)
-        || catalog
-            .all_nodes()
-            .any(|row| Some(&row.node) != moving && !is_automatic_node(view, &row.node))
+        || has_changed_autopilot_settings(view)
+        || has_operator_feature_gate(view)
+        || has_user_registration(view, moving_server)
         || has_prepared_queries(view)
+}
+
+fn has_changed_autopilot_settings(view: &View) -> bool {
+    let settings = view.answer(&Query::Autopilot, &Permissions::All).body;
+    matches!(settings, Body::Autopilot(Some(row)) if row.modify_index > row.create_index)
+}
+
+fn has_operator_feature_gate(view: &View) -> bool {
+    let mut gates = view
+        .feature_gates()
+        .into_iter()
+        .flat_map(|policy| policy.gates.values());
+    gates.any(|gate| gate.source == GateSource::Operator)
+}
+
+/// True if a user has registered a node, service or check, other than on the node of the server
+/// with the Raft id `moving_server`.
+fn has_user_registration(view: &View, moving_server: Option<u64>) -> bool {
+    let catalog = view.catalog();
+    let moving_node = moving_server
+        .and_then(|id| view.server(id))
+        .map(|row| &row.name);
+    let mut nodes = catalog.all_nodes();
+    nodes.any(|row| Some(&row.node) != moving_node && !is_automatic_node(view, &row.node))
 }
 
 /// True if this node and all of its services and checks were registered by Tribune, not by a user.
@@ -240,7 +272,9 @@ pub(super) fn give_way(
     let (ClusterTag::New(cluster), Some(hello)) = (tag, replica.membership.hello()) else {
         return Ok(());
     };
-    if !decides || cluster.is_temporary || consensus.last_index() > replica.log.apply.at() {
+    // Entries that are not applied yet may contain user data.
+    let has_unapplied_entries = consensus.last_index() > replica.log.apply.at();
+    if !decides || cluster.is_temporary || has_unapplied_entries {
         return Ok(());
     }
     let own_cluster = NewCluster {
@@ -272,10 +306,7 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
         && members.voters == [replica.config.id]
         && log.consensus.is_elected()
         && log.applied_own_term()
-        && !members
-            .learners
-            .iter()
-            .any(|id| log.consensus.has_entries(*id, u64::MAX));
+        && !has_learner_with_entries(replica, members);
     // If `is_alone` is false, this server may be a valid member of the cluster that has formed, and
     // merely lag behind. So it drops its data only after that cluster's leader has refused it.
     let is_refused = membership.refused_by == Some(Refusal::Unformed)
@@ -298,6 +329,15 @@ pub(super) fn give_up_forming(replica: &ReplicaState, members: &Members) -> Resu
     })
 }
 
+/// True if a learner (a member without a vote) has received any part of the log.
+fn has_learner_with_entries(replica: &ReplicaState, members: &Members) -> bool {
+    let missing_max = u64::MAX;
+    members
+        .learners
+        .iter()
+        .any(|id| replica.log.consensus.has_entries(*id, missing_max))
+}
+
 /// The number of servers in this server's cluster. A learner does not count if its gossip tag names
 /// a different cluster. It was added before it had any data, and may have joined that cluster
 /// instead.
@@ -311,7 +351,8 @@ pub(super) fn own_servers(replica: &ReplicaState) -> usize {
             .and_then(|row| pool.get(&row.name.folded()));
         member.is_none_or(|member| member.may_be_of(view.system().cluster_id))
     };
-    (members.voters.len() + members.learners.iter().filter(stays).count()).max(1)
+    let staying_learners = members.learners.iter().filter(stays).count();
+    (members.voters.len() + staying_learners).max(1)
 }
 
 /// The number of servers that the gossip pool lists for a cluster, including those that failed.
@@ -329,7 +370,7 @@ pub(super) fn servers_of(replica: &ReplicaState, cluster: uuid::Uuid) -> usize {
             server
                 .cluster
                 .cluster()
-                .is_some_and(|known| known.id == cluster)
+                .is_some_and(|announced| announced.id == cluster)
         })
         .count()
         .max(1)

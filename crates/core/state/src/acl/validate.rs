@@ -1,4 +1,5 @@
-//! Validates an ACL row against the tables before it is stored, and fills in omitted fields.
+//! Validates an ACL row (a token, policy, role, auth method or binding rule) against the tables
+//! before it is stored, and fills in omitted fields.
 //!
 //! Source: recordings acl/basic, acl/login; Consul 2.1 documentation, "ACL HTTP API".
 
@@ -38,6 +39,7 @@ fn is_name_part(part: &str) -> bool {
 
 /// True for a valid name in a service identity, a node identity or a templated policy.
 pub fn is_identity_name(name: &str) -> bool {
+    // The rules are those for a role, plus: lower case only, and no `-` or `_` at either end.
     is_name(AclKind::Role, name) && name == name.trim_matches(['-', '_']).to_lowercase()
 }
 
@@ -65,6 +67,7 @@ pub(super) fn completed(
         (Details::Policy(policy), Some(Details::Policy(old)))
             if [MANAGEMENT_ID, READ_ONLY_ID].contains(&row.id.as_str()) =>
         {
+            // The rules and datacenters of the two built-in policies cannot be changed.
             if policy.text != old.text || !policy.datacenters.is_empty() {
                 return Err(AclWriteError::BuiltInPolicyChanged);
             }
@@ -74,14 +77,7 @@ pub(super) fn completed(
         _ => {}
     }
 
-    let method = row.method();
-    let is_method_valid = method.is_empty() || tables.get(AclKind::Method, method).is_some();
-    // After this datacenter is promoted to primary, the auth method that created a global token
-    // still exists only in the former primary.
-    let may_be_elsewhere = level >= LEVEL_EXPIRY && !is_new && row.is_global();
-    if !is_method_valid && !may_be_elsewhere {
-        return Err(AclWriteError::UnknownMethod(method.to_owned()));
-    }
+    check_method_exists(tables, &row, is_new, level)?;
 
     if let Some(grants) = row.grants_mut() {
         for grant in grants.iter_mut() {
@@ -92,6 +88,25 @@ pub(super) fn completed(
         grants.retain(|grant| seen.insert(grant.clone()));
     }
     Ok(row)
+}
+
+/// Checks that the auth method that a row refers to, if any, exists. `level` is the version of the
+/// cluster's data format, on which the exception for global tokens depends.
+fn check_method_exists(
+    tables: &AclTables,
+    row: &AclRow,
+    is_new: bool,
+    level: Level,
+) -> Result<(), AclWriteError> {
+    let method = row.method();
+    let is_method_valid = method.is_empty() || tables.get(AclKind::Method, method).is_some();
+    // After this datacenter is promoted to primary, the auth method that created a global token
+    // still exists only in the former primary.
+    let may_be_elsewhere = level >= LEVEL_EXPIRY && !is_new && row.is_global();
+    if !is_method_valid && !may_be_elsewhere {
+        return Err(AclWriteError::UnknownMethod(method.to_owned()));
+    }
+    Ok(())
 }
 
 /// Checks that a new row has an unused id, and that an update refers to a row that exists. `old`
@@ -111,6 +126,7 @@ fn check_row_id(
     };
     check_id(&row.id, field, is_new)?;
 
+    // Ids are public, so an id must not equal the secret of any token.
     let is_secret = tables.token(&row.id.as_str().into()).is_some();
     let is_taken = old.is_some() || is_secret;
     if is_new && is_taken {
@@ -184,7 +200,8 @@ fn complete_new_token(
     now_ms: u64,
 ) -> Result<(), AclWriteError> {
     let secret = token.secret.expose();
-    check_id(secret, "SecretID", true).map_err(AclWriteError::Secret)?;
+    let is_new = true;
+    check_id(secret, "SecretID", is_new).map_err(AclWriteError::Secret)?;
     // Accessor ids are public, so a secret must differ from all of them, and from other secrets.
     let holder = tables
         .token(&token.secret)
@@ -194,10 +211,12 @@ fn complete_new_token(
         return Err(AclWriteError::IdInUse { field: "SecretID" });
     }
 
+    // A request may give a TTL (0 if absent) or an expiration time, but not both.
     let requested_ttl_ns = std::mem::take(&mut token.ttl_ns);
     let ttl_ns = match (requested_ttl_ns, token.expires_ms) {
         (0, None) => return Ok(()),
-        (0, Some(at_ms)) => at_ms
+        // The difference is negative for an expiration time in the past.
+        (0, Some(expires_ms)) => expires_ms
             .wrapping_sub(now_ms)
             .cast_signed()
             .saturating_mul(NS_PER_MS),
@@ -266,9 +285,9 @@ fn complete_grant(tables: &AclTables, grant: &mut Grant) -> Result<(), AclWriteE
     let Some((template, name, datacenters)) = grant.template() else {
         return Ok(());
     };
-    let found = Template::named(template)
+    let definition = Template::named(template)
         .ok_or_else(|| AclWriteError::UnknownTemplate(template.to_owned()))?;
-    if found.needs_name && !is_identity_name(name) {
+    if definition.needs_name && !is_identity_name(name) {
         return Err(AclWriteError::IdentityNameInvalid(name.to_owned()));
     }
     if datacenters.contains(&String::new()) {

@@ -74,6 +74,7 @@ fn try_apply(writer: &mut Writer<'_>, command: &BackupCommand) -> Result<(), Res
     match command {
         BackupCommand::Schedule(schedule) => backup.history.schedule.clone_from(schedule),
         BackupCommand::Cancel { id } => {
+            // `take` removes the staged tables of this restore, which are then dropped.
             backup.take(*id);
         }
         // A command that is repeated after its restore has finished succeeds without an effect.
@@ -106,7 +107,7 @@ fn finish_restore(
         None if bytes == 0 => StagedRestore::default(),
         None => return Err(RestoreError::Cancelled),
     };
-    let (tables, highest) = staged.end(bytes)?;
+    let (restored, highest_index) = staged.end(bytes)?;
 
     match scope {
         RestoreScope::All(saved_at) | RestoreScope::Acl(saved_at) => {
@@ -115,15 +116,19 @@ fn finish_restore(
                     index_max: INDEX_MAX,
                 });
             }
-            let lineage = tables.copies.clone();
-            let families = replace_tables(writer, tables, scope, highest.max(*saved_at));
+            // `copies` tracks the replication between datacenters, which must learn of the restore
+            // for each kind of data that it has replaced.
+            let backup_copies = restored.copies.clone();
+            let families = replace_tables(writer, restored, scope, highest_index.max(*saved_at));
             for family in families {
-                copies::restore(writer, &lineage, family, *saved_at, id);
+                copies::restore(writer, &backup_copies, family, *saved_at, id);
             }
         }
         RestoreScope::Keys(prefix) => {
-            push::rules::allow_push(writer.tables, prefix, None)?;
-            finish::keys(writer, &tables.kv, prefix);
+            // Refuse the restore while a change to these keys is being rolled out to the nodes.
+            let cas_index = None;
+            push::rules::allow_push(writer.tables, prefix, cas_index)?;
+            finish::keys(writer, &restored.kv, prefix);
         }
     }
     writer.tables.backup.history.finished = Some(id);
@@ -136,7 +141,7 @@ fn replace_tables(
     writer: &mut Writer<'_>,
     staged: Tables,
     scope: &RestoreScope,
-    highest: Index,
+    highest_index: Index,
 ) -> Vec<RowFamily> {
     let mut families = Vec::new();
     if finish::has_tokens(&staged.acl) {
@@ -145,13 +150,13 @@ fn replace_tables(
 
     if let RestoreScope::All(saved_at) = scope {
         copies::forget_undone_deletions(writer);
-        finish::all(writer, staged, highest);
-        if let Some(row) = &mut writer.tables.settings.mode {
-            row.restored_backup = Some(*saved_at);
+        finish::all(writer, staged, highest_index);
+        if let Some(mode) = &mut writer.tables.settings.mode {
+            mode.restored_backup = Some(*saved_at);
         }
         families.extend([RowFamily::Entries, RowFamily::Keys]);
     } else {
-        finish::only_acl(writer, staged.acl, highest);
+        finish::only_acl(writer, staged.acl, highest_index);
     }
     families
 }

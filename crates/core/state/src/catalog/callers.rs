@@ -7,26 +7,31 @@ use super::rows::ServiceRow;
 use crate::ids::ServiceName;
 use crate::table::Table;
 
-/// The number of upstreams for each pair of destination and calling service, both in lower case.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Callers(Table<(ServiceName, ServiceName), usize>);
+pub(crate) struct Callers {
+    /// The number of upstreams for each pair `(destination, caller)`, both in lower case. The table
+    /// is sorted, so the callers of one destination are adjacent.
+    upstream_counts: Table<(ServiceName, ServiceName), usize>,
+}
 
 impl Callers {
-    /// Records the upstreams of `endpoint`, which is a mesh endpoint of the service `caller`.
+    /// Records the upstreams of `endpoint`, a sidecar or other mesh instance of the service
+    /// `caller`.
     pub fn add(&mut self, endpoint: &ServiceRow, caller: &ServiceName) {
         for destination in destinations(endpoint) {
             let pair = (destination, caller.clone());
-            let count = self.0.get(&pair).copied().unwrap_or_default();
-            self.0.insert(pair, count + 1);
+            let count = self.upstream_counts.get(&pair).copied().unwrap_or_default();
+            self.upstream_counts.insert(pair, count + 1);
         }
     }
 
+    /// Undoes one call of `add` with the same arguments.
     pub fn remove(&mut self, endpoint: &ServiceRow, caller: &ServiceName) {
         for destination in destinations(endpoint) {
             let pair = (destination, caller.clone());
-            let count = self.0.remove(&pair).unwrap_or(0);
+            let count = self.upstream_counts.remove(&pair).unwrap_or(0);
             if count > 1 {
-                self.0.insert(pair, count - 1);
+                self.upstream_counts.insert(pair, count - 1);
             }
         }
     }
@@ -35,14 +40,19 @@ impl Callers {
     /// refer to a prepared query of that name, or to the service in another datacenter.
     pub fn of(&self, service: &ServiceName) -> impl Iterator<Item = &ServiceName> + use<'_> {
         let service = service.folded();
-        let first = (service.clone(), ServiceName::default());
-        let pairs = self.0.starting_at(&first).map(|(pair, _)| pair);
+        // The empty name sorts before every caller.
+        let first_pair = (service.clone(), ServiceName::default());
+        let pairs = self
+            .upstream_counts
+            .starting_at(&first_pair)
+            .map(|(pair, _)| pair);
         pairs
             .take_while(move |(destination, _)| *destination == service)
             .map(|(_, caller)| caller)
     }
 }
 
+/// Returns the lower-case destination of each upstream of a sidecar.
 fn destinations(endpoint: &ServiceRow) -> impl Iterator<Item = ServiceName> {
     let upstreams = endpoint
         .other

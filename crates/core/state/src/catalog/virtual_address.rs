@@ -1,5 +1,9 @@
-//! The virtual addresses of services in the mesh. Each service with mesh endpoints has one, and
-//! transparent proxies route traffic for that address to those endpoints.
+//! The virtual addresses of services in the mesh. Each service with mesh endpoints (sidecars, or
+//! instances that speak the mesh's TLS themselves) has one, and transparent proxies route traffic
+//! for that address to those endpoints.
+//!
+//! An address is stored as its "number": its offset from 240.0.0.0. A configuration entry can "pin"
+//! a service, which then keeps its address even without endpoints.
 //!
 //! Invariants: no two services share an address. A service's endpoints and configuration entries
 //! store its address, so loading a snapshot restores it.
@@ -17,16 +21,17 @@ pub const VIRTUAL_TAG: &str = "consul-virtual";
 
 /// The network 240.0.0.0/4, from which virtual addresses are assigned, starting with 240.0.0.1.
 const NETWORK: u32 = 0xf000_0000;
-/// The highest host number that can be assigned. The next one is the broadcast address.
+/// The highest offset from `NETWORK` that can be assigned. The next one is the broadcast address.
 const NUMBER_MAX: u32 = 0x0fff_fffe;
+const NUMBER_MIN: u32 = 1;
 
-/// Assigns virtual addresses to services. Each address is stored as its host number in `NETWORK`.
+/// Assigns virtual addresses to services. Each address is stored as its offset from `NETWORK`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct VirtualAddresses {
     numbers: HotTable<ServiceName, u32>,
     /// The assigned addresses, stored as ranges of consecutive offsets from `NETWORK`. Maps the
     /// first offset of each range to its last.
-    runs: Table<u32, u32>,
+    used_ranges: Table<u32, u32>,
     /// How many times configuration entries refer to each service. A service in this table keeps
     /// its virtual IP address even if it has no instances in the mesh.
     pinned: HotTable<ServiceName, u32>,
@@ -44,9 +49,9 @@ impl VirtualAddresses {
         if let Some(number) = self.numbers.get(service) {
             return Some(*number);
         }
-        let lowest = match self.runs.get(&1) {
-            Some(last) => last + 1,
-            None => 1,
+        let lowest = match self.used_ranges.get(&NUMBER_MIN) {
+            Some(end_of_first_range) => end_of_first_range + 1,
+            None => NUMBER_MIN,
         };
         (lowest <= NUMBER_MAX).then_some(lowest)
     }
@@ -54,7 +59,7 @@ impl VirtualAddresses {
     /// Reserves the virtual address stored in an endpoint's row. Call it for every mesh endpoint.
     pub fn add_endpoint(&mut self, row: &ServiceRow, service: &ServiceName) {
         if let Some(number) = stored_number(row) {
-            self.take(service, number);
+            self.assign(service, number);
         }
     }
 
@@ -62,13 +67,13 @@ impl VirtualAddresses {
     /// the address as an offset from `NETWORK`, or 0 if no address is left. A service that has no
     /// address yet gets the offset `wanted` if that is free.
     pub fn pin(&mut self, service: &ServiceName, wanted: u32) -> u32 {
-        if (1..=NUMBER_MAX).contains(&wanted) {
-            self.take(service, wanted);
+        if (NUMBER_MIN..=NUMBER_MAX).contains(&wanted) {
+            self.assign(service, wanted);
         }
         let Some(number) = self.number_for(service) else {
             return 0;
         };
-        self.take(service, number);
+        self.assign(service, number);
         let count = self.pinned.entry(service.clone()).or_default();
         *count = count.saturating_add(1);
         number
@@ -88,7 +93,7 @@ impl VirtualAddresses {
 
     /// Assigns the virtual IP address `NETWORK + number` to a service, unless the service already
     /// has an address or this one is in use.
-    fn take(&mut self, service: &ServiceName, number: u32) {
+    fn assign(&mut self, service: &ServiceName, number: u32) {
         if self.numbers.contains_key(service) || self.is_used(number) {
             return;
         }
@@ -98,16 +103,16 @@ impl VirtualAddresses {
         // just before it or start just after it.
         let mut first = number;
         let mut last = number;
-        if let Some((previous_first, previous_last)) = self.run_up_to(number)
+        if let Some((previous_first, previous_last)) = self.range_at_or_before(number)
             && previous_last + 1 == number
         {
-            self.runs.remove(&previous_first);
+            self.used_ranges.remove(&previous_first);
             first = previous_first;
         }
-        if let Some(next_last) = self.runs.remove(&(number + 1)) {
+        if let Some(next_last) = self.used_ranges.remove(&(number + 1)) {
             last = next_last;
         }
-        self.runs.insert(first, last);
+        self.used_ranges.insert(first, last);
     }
 
     /// Frees the virtual IP address of a service that has no instances left in the mesh, unless a
@@ -122,27 +127,27 @@ impl VirtualAddresses {
 
         // Remove the freed address from its range of assigned addresses, which may split that range
         // in two.
-        let Some((first, last)) = self.run_up_to(number) else {
+        let Some((first, last)) = self.range_at_or_before(number) else {
             return;
         };
-        self.runs.remove(&first);
+        self.used_ranges.remove(&first);
         if first < number {
-            self.runs.insert(first, number - 1);
+            self.used_ranges.insert(first, number - 1);
         }
         if number < last {
-            self.runs.insert(number + 1, last);
+            self.used_ranges.insert(number + 1, last);
         }
     }
 
     fn is_used(&self, number: u32) -> bool {
-        self.run_up_to(number)
+        self.range_at_or_before(number)
             .is_some_and(|(_, last)| number <= last)
     }
 
     /// Finds the last range of assigned addresses that starts at or before `number`, and returns
     /// its first and last address. Addresses are given as offsets from `NETWORK`.
-    fn run_up_to(&self, number: u32) -> Option<(u32, u32)> {
-        self.runs
+    fn range_at_or_before(&self, number: u32) -> Option<(u32, u32)> {
+        self.used_ranges
             .last_before(&(number + 1))
             .map(|(first, last)| (*first, *last))
     }
@@ -171,7 +176,9 @@ fn stored_number(row: &ServiceRow) -> Option<u32> {
     let tagged = row.tagged_addresses.as_ref()?.get(VIRTUAL_TAG)?;
     let address: Ipv4Addr = tagged.address.parse().ok()?;
     let number = u32::from(address).checked_sub(NETWORK)?;
-    (1..=NUMBER_MAX).contains(&number).then_some(number)
+    (NUMBER_MIN..=NUMBER_MAX)
+        .contains(&number)
+        .then_some(number)
 }
 
 #[cfg(test)]
@@ -194,15 +201,15 @@ mod tests {
         ) {
             let mut found = VirtualAddresses::default();
             let mut plain: BTreeMap<ServiceName, u32> = BTreeMap::new();
-            for (service, comes, foreign) in steps {
+            for (service, is_added, stored) in steps {
                 let service = name(service);
                 let free = (1..).find(|number| !plain.values().any(|used| used == number)).unwrap();
                 let number = plain.get(&service).copied().unwrap_or(free);
                 prop_assert_eq!(found.number_for(&service), Some(number));
-                if comes {
+                if is_added {
                     // A snapshot loads rows in any order, so a number need not be the lowest free.
-                    let number = if foreign == 8 { number } else { foreign };
-                    found.take(&service, number);
+                    let number = if stored == 8 { number } else { stored };
+                    found.assign(&service, number);
                     let is_free = !plain.values().any(|used| *used == number);
                     if !plain.contains_key(&service) && is_free {
                         plain.insert(service.clone(), number);

@@ -1,4 +1,5 @@
-//! The rows of configuration entries. Their names are case-insensitive, like service names.
+//! How the state stores configuration entries, such as `service-defaults`: one row for each entry,
+//! keyed by its kind and name. Names are case-insensitive, like service names.
 
 use std::sync::Arc;
 
@@ -79,9 +80,11 @@ impl EntryRow {
         if self.kind == kind {
             return true;
         }
-        kind.is_empty() && !kind::OWN.contains(&self.kind.as_str())
+        let exists_only_in_tribune = kind::OWN.contains(&self.kind.as_str());
+        kind.is_empty() && !exists_only_in_tribune
     }
 
+    /// True if the reader's token, which `filter` represents, may read this entry.
     pub(crate) fn is_shown(&self, filter: &RowFilter<'_>) -> bool {
         kind::need(&self.kind, &self.name, Access::Read).is_none_or(|need| filter.allows(need))
     }
@@ -118,6 +121,7 @@ impl EntryTables {
 
     /// Returns the entries of one kind, ordered by name. An empty `kind` selects all entries.
     pub fn list(&self, kind: &str) -> Vec<&Arc<EntryRow>> {
+        // Rows are sorted by kind and then by name, and the empty name sorts first.
         let rows = self
             .rows
             .starting_at(&EntryKey::new(kind, ""))

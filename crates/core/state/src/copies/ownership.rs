@@ -1,4 +1,8 @@
-//! Which datacenter owns the tokens, policies, roles and configuration entries.
+//! Records which datacenter is the primary: the one that owns the tokens, policies, roles and
+//! configuration entries, which the other datacenters replicate.
+//!
+//! The `primary_datacenter` setting names the primary, but an operator can promote another
+//! datacenter. That one then issues a `Claim`, which the datacenters pass on to each other.
 
 use std::collections::BTreeSet;
 
@@ -44,6 +48,7 @@ pub struct Claim {
     /// The accessor id of an ACL token for replicating from the new primary. A datacenter uses this
     /// token if it has no replication token configured.
     pub token: Option<String>,
+    /// Hashes of token secrets, by which a receiver can tell that this announcement is genuine.
     pub proofs: BTreeSet<SecretProof>,
 }
 
@@ -54,6 +59,8 @@ pub struct Claim {
 pub struct SecretProof([u8; 32]);
 
 impl Claim {
+    /// Hashes the secret of an ACL token together with this claim, so that the resulting proof is
+    /// valid for no other claim.
     pub fn proof(&self, secret: &str) -> SecretProof {
         SecretProof(digest(&(
             self.term,

@@ -29,6 +29,8 @@ use crate::watch::Topic;
 
 /// The maximum number of rows on one page.
 pub const ROWS_MAX: usize = 1_000;
+/// The number of rows on a page if the request sets no limit.
+const ROWS_DEFAULT: usize = 50;
 /// The size limit of a page. The row that reaches this size is the last one on the page.
 pub const PAGE_BYTES_MAX: usize = 512 << 10;
 
@@ -107,14 +109,15 @@ impl ListSource {
     /// Returns the index of the last change to the tables. ACL changes count too, because they can
     /// change which rows a token sees.
     pub(crate) fn index(self, tables: &Tables) -> Index {
-        let all = tables.catalog.indexes.all;
+        let latest = tables.catalog.indexes.all;
         let rows_index = match self {
-            ListSource::Catalog => all.nodes.max(all.services).max(all.checks),
+            ListSource::Catalog => latest.nodes.max(latest.services).max(latest.checks),
             ListSource::Keys => tables.kv.index,
         };
         tables.acl.index().max(rows_index)
     }
 
+    /// Returns the kinds of changes that wake a blocking query on these tables.
     pub(crate) fn topics(self) -> Vec<Topic> {
         match self {
             ListSource::Catalog => vec![Topic::Nodes, Topic::Services, Topic::Checks, Topic::Acl],
@@ -134,7 +137,7 @@ impl ListQuery {
             node: None,
             service: None,
             offset: 0,
-            limit: 50,
+            limit: ROWS_DEFAULT,
             now_s: 0,
         }
     }

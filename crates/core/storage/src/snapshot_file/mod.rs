@@ -1,7 +1,12 @@
-//! Snapshot files: a header, chunks with a checksum each, and an end with a checksum of everything.
+//! Writes and reads snapshot files. A file has three sections:
 //!
-//! The functions accept any handle of the directory, so that another thread can write a snapshot
-//! while the log keeps appending. They do not interpret the chunks.
+//! - a header: the snapshot's log index and term, the caller's `extra` bytes, and a checksum;
+//! - any number of chunks, each with its length and checksum, whose content is not interpreted;
+//! - an end marker with a checksum of all chunks.
+//!
+//! Each function takes the `Disk` as an argument, so that another thread can write a snapshot
+//! through its own handle while the log keeps appending.
+//!
 //! Invariant: a file with its final name was complete and durable when it got that name.
 
 mod download;
@@ -32,7 +37,12 @@ const NAME_PREFIX: &str = "snap-";
 const TEMPORARY_NAME: &str = "tmp-snap";
 /// The size of the header's fixed part: magic, version, padding, index, term and length of `extra`.
 const HEAD_FIXED_BYTES: usize = 36;
+/// The zero bytes that follow the version in the header.
+const PADDING_BYTES: usize = 7;
+const CRC_BYTES: usize = 4;
+/// The first byte of a chunk.
 const KIND_CHUNK: u8 = 1;
+/// The first byte of the end marker.
 const KIND_END: u8 = 2;
 /// The size of a chunk's header: its kind, its length and its checksum.
 const CHUNK_HEAD_BYTES: usize = 9;
@@ -122,7 +132,8 @@ pub fn write(
     chunks: impl IntoIterator<Item = Vec<u8>>,
 ) -> Result<u64, SnapshotError> {
     remove_if_there(disk, TEMPORARY_NAME)?;
-    disk.create(TEMPORARY_NAME, 0)?;
+    let reserved_bytes = 0;
+    disk.create(TEMPORARY_NAME, reserved_bytes)?;
     let bytes = match write_temporary(disk, meta, chunks) {
         Ok(bytes) => bytes,
         Err(error) => {
@@ -270,11 +281,10 @@ impl SnapshotReader {
         }
         let head = self.read_exact(disk, CHUNK_HEAD_BYTES, "it ends within a chunk")?;
         let mut rest = head.as_slice();
-        match (
-            rest.try_get_u8(),
-            rest.try_get_u32_le(),
-            rest.try_get_u32_le(),
-        ) {
+        let kind = rest.try_get_u8();
+        let len = rest.try_get_u32_le();
+        let crc = rest.try_get_u32_le();
+        match (kind, len, crc) {
             (Ok(KIND_CHUNK), Ok(len), Ok(crc)) => {
                 let len = to_usize(u64::from(len));
                 if len > CHUNK_BYTES_MAX {
@@ -299,40 +309,32 @@ impl SnapshotReader {
     /// Reads the header, and checks that its index and term match the final file name `name`.
     fn read_head(&mut self, disk: &dyn Disk, name: &str) -> Result<SnapshotMeta, SnapshotError> {
         let truncated = "it ends within its header";
-        let file = self.file.clone();
         let mut head = self.read_exact(disk, HEAD_FIXED_BYTES, truncated)?;
-        let FixedHead {
+        let Some(FixedHead {
             version,
             index,
             term,
             extra_bytes,
-        } = match read_fixed_head(&head) {
-            Some(fixed) if fixed.version > SNAPSHOT_VERSION => {
-                return Err(SnapshotError::NewerVersion {
-                    file,
-                    found: fixed.version,
-                });
-            }
-            Some(fixed) if fixed.extra_bytes <= EXTRA_BYTES_MAX => fixed,
-            _ => {
-                return Err(SnapshotError::Corrupt {
-                    file,
-                    offset: 0,
-                    reason: "its header is invalid",
-                });
-            }
+        }) = read_fixed_head(&head)
+        else {
+            return Err(self.corrupt_head("its header is invalid"));
         };
+        if version > SNAPSHOT_VERSION {
+            return Err(SnapshotError::NewerVersion {
+                file: self.file.clone(),
+                found: version,
+            });
+        }
+        if extra_bytes > EXTRA_BYTES_MAX {
+            return Err(self.corrupt_head("its header is invalid"));
+        }
 
         let extra = self.read_exact(disk, extra_bytes, truncated)?;
         head.extend_from_slice(&extra);
-        let crc = self.read_exact(disk, 4, truncated)?;
+        let crc = self.read_exact(disk, CRC_BYTES, truncated)?;
         let is_valid = version == SNAPSHOT_VERSION && crc == crc32c::crc32c(&head).to_le_bytes();
         if !is_valid || file_name(index, term) != name {
-            return Err(SnapshotError::Corrupt {
-                file,
-                offset: 0,
-                reason: "its header does not match its checksum or its name",
-            });
+            return Err(self.corrupt_head("its header does not match its checksum or its name"));
         }
         let meta = SnapshotMeta { index, term, extra };
         self.checksums = Checksums::new(&meta);
@@ -370,6 +372,15 @@ impl SnapshotReader {
         Ok(bytes)
     }
 
+    fn corrupt_head(&self, reason: &'static str) -> SnapshotError {
+        SnapshotError::Corrupt {
+            file: self.file.clone(),
+            offset: 0,
+            reason,
+        }
+    }
+
+    /// Returns an error for damage at the current offset.
     fn corrupt(&self, reason: &'static str) -> SnapshotError {
         SnapshotError::Corrupt {
             file: self.file.clone(),
@@ -396,6 +407,7 @@ impl Writer<'_> {
         }
     }
 
+    /// Writes the buffer, and syncs if the file has grown past a multiple of `UNSYNCED_BYTES`.
     fn flush(&mut self) -> Result<(), DiskError> {
         self.disk.write(TEMPORARY_NAME, self.offset, &self.buffer)?;
         let syncs_due_before = self.offset / UNSYNCED_BYTES;
@@ -439,10 +451,10 @@ fn write_temporary(
 
 fn encode_head(meta: &SnapshotMeta) -> Result<Vec<u8>, SnapshotError> {
     let extra_bytes = checked_length("extra", meta.extra.len(), EXTRA_BYTES_MAX)?;
-    let mut out = Vec::with_capacity(HEAD_FIXED_BYTES + meta.extra.len() + 4);
+    let mut out = Vec::with_capacity(HEAD_FIXED_BYTES + meta.extra.len() + CRC_BYTES);
     out.extend_from_slice(&MAGIC);
     out.put_u8(SNAPSHOT_VERSION);
-    out.extend_from_slice(&[0; 7]);
+    out.extend_from_slice(&[0; PADDING_BYTES]);
     out.put_u64_le(meta.index);
     out.put_u64_le(meta.term);
     out.put_u32_le(extra_bytes);
@@ -461,7 +473,8 @@ struct FixedHead {
 }
 
 fn read_fixed_head(head: &[u8]) -> Option<FixedHead> {
-    let ([version, ..], mut rest) = head.strip_prefix(&MAGIC)?.split_first_chunk::<8>()?;
+    let (version, after_version) = head.strip_prefix(&MAGIC)?.split_first()?;
+    let mut rest = after_version.get(PADDING_BYTES..)?;
     let index = rest.try_get_u64_le().ok()?;
     let term = rest.try_get_u64_le().ok()?;
     let extra_bytes = to_usize(u64::from(rest.try_get_u32_le().ok()?));
@@ -494,7 +507,8 @@ impl Checksums {
         }
     }
 
-    /// Adds the next chunk and returns its checksum.
+    /// Adds the next chunk and returns its checksum. That includes the chunk's position, so that
+    /// reordered chunks are detected.
     fn add(&mut self, payload: &[u8]) -> u32 {
         let seed = crc32c::crc32c_append(self.seed, &self.chunks.to_le_bytes());
         self.chunks += 1;
@@ -538,6 +552,7 @@ fn parse_name(file: &str) -> Option<SnapshotName> {
     let (index, term) = file.strip_prefix(NAME_PREFIX)?.split_once('-')?;
     let index = index.parse().ok()?;
     let term = term.parse().ok()?;
+    // Refuse other spellings of the numbers, such as those without leading zeros.
     if file_name(index, term) != file {
         return None;
     }

@@ -1,5 +1,7 @@
 //! The JSON types of `/v1/agent/host`: the machine of an agent.
-//! Invariant: fields stand in the order Consul prints them. Sizes are bytes, times seconds.
+//! Unless a field says otherwise, sizes are in bytes and times in seconds.
+//!
+//! Invariant: the fields are declared in the order in which Consul prints them.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +21,7 @@ pub struct HostInfo {
     pub errors: Option<Vec<String>>,
 }
 
+/// The memory of the machine. Most fields mirror a line of Linux's `/proc/meminfo`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HostMemory {
@@ -29,7 +32,9 @@ pub struct HostMemory {
     pub free: u64,
     pub active: u64,
     pub inactive: u64,
+    /// Memory that cannot be paged out. Always 0 on Linux.
     pub wired: u64,
+    /// FreeBSD's dirty pages that wait to be written out. Always 0 on Linux.
     pub laundry: u64,
     pub buffers: u64,
     pub cached: u64,
@@ -38,7 +43,9 @@ pub struct HostMemory {
     pub write_back_tmp: u64,
     pub shared: u64,
     pub slab: u64,
+    /// The part of `slab`, the kernel's own caches, that can be freed.
     pub sreclaimable: u64,
+    /// The part of `slab` that cannot be freed.
     pub sunreclaim: u64,
     pub page_tables: u64,
     pub swap_cached: u64,

@@ -12,6 +12,7 @@ use tribune_api::time::GoTime;
 use super::Transport;
 use crate::error::AcmeError;
 
+/// The document in which an ACME CA lists the URLs of its endpoints.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Directory {
@@ -34,16 +35,14 @@ struct Window {
 /// the CA offers no renewal information.
 pub(crate) async fn renewal_window(
     transport: &Transport,
-    directory: &str,
+    directory_url: &str,
     renewal_id: &str,
 ) -> Result<Option<Range<u64>>, AcmeError> {
-    let Directory {
-        renewal_info: Some(url),
-    } = get(transport, directory).await?
-    else {
+    let directory: Directory = get(transport, directory_url).await?;
+    let Some(base_url) = directory.renewal_info else {
         return Ok(None);
     };
-    let url = format!("{}/{renewal_id}", url.trim_end_matches('/'));
+    let url = format!("{}/{renewal_id}", base_url.trim_end_matches('/'));
     let Window { start, end } = get::<RenewalInfo>(transport, &url).await?.suggested_window;
     Ok(start
         .unix_ms()

@@ -1,4 +1,7 @@
-//! The parts of the OTLP messages that a proxy uses. Concatenating protobuf messages merges them,
+//! The protobuf messages with which a proxy exports traces over OTLP, the OpenTelemetry protocol.
+//! Only the fields that a proxy uses are declared.
+//!
+//! Concatenating protobuf messages merges them,
 //! so each span is encoded once, and a batch is simply the bytes of its spans.
 //!
 //! Source: the numbers and types of the fields in opentelemetry-proto 1.5.
@@ -158,6 +161,9 @@ pub(super) fn encode_request(resource: Vec<Attribute>, spans: &[u8]) -> Vec<u8> 
     .encode_to_vec()
 }
 
+/// The `Span::kind` of a request that the proxy has received.
 pub(super) const KIND_SERVER: i32 = 2;
+/// The `Span::kind` of a request that the proxy has sent.
 pub(super) const KIND_CLIENT: i32 = 3;
+/// The `Status::code` of a span that has failed.
 pub(super) const STATUS_ERROR: i32 = 2;

@@ -1,4 +1,4 @@
-//! The methods `Health.*`.
+//! The RPC methods `Health.*`, with which Consul's agents read service instances and health checks.
 
 use std::sync::Arc;
 
@@ -39,13 +39,14 @@ async fn instances(context: Context, request: CatalogRequest) -> Result<Reply, R
             .await?;
     }
 
-    let wanted = if request.ingress {
+    let selection = if request.ingress {
         query::ingress(read)
     } else {
         query::instances(read)
     };
     if request.health_filter_type == HealthFilter::WithoutCritical {
-        let Some(found) = request.read(&context, wanted, &INSTANCE).await? else {
+        let Some(found) = request.read(&context, selection, &INSTANCE).await? else {
+            // The request is for a cluster peer, and Tribune has none.
             return without_rows(&context).await;
         };
         let encode = |found: &Vec<Instance>| {
@@ -57,12 +58,13 @@ async fn instances(context: Context, request: CatalogRequest) -> Result<Reply, R
             .await;
     }
     request
-        .answer(&context, wanted, &INSTANCE, |found| {
+        .answer(&context, selection, &INSTANCE, |found| {
             list_field("Nodes", found.iter().map(rows::instance))
         })
         .await
 }
 
+/// True if no check of the instance is critical. DNS applies the same rule by default.
 fn is_usable(instance: &Instance) -> bool {
     let dns = Consumer::Dns {
         only_passing: false,
@@ -74,27 +76,27 @@ fn is_usable(instance: &Instance) -> bool {
 }
 
 async fn checks_of_node(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
-    let wanted = query::node_checks(request.node.as_str().into());
+    let selection = query::node_checks(request.node.as_str().into());
     request
-        .answer(&context, wanted, &CHECK, |found| checks(found))
+        .answer(&context, selection, &CHECK, |found| encode_checks(found))
         .await
 }
 
 async fn checks_of_service(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
-    let wanted = query::service_checks(request.service_read()?.service);
+    let selection = query::service_checks(request.service_read()?.service);
     request
-        .answer(&context, wanted, &CHECK, |found| checks(found))
+        .answer(&context, selection, &CHECK, |found| encode_checks(found))
         .await
 }
 
 async fn checks_in_state(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
-    let wanted = query::checks_in(request.state.clone());
+    let selection = query::checks_in(request.state.clone());
     request
-        .answer(&context, wanted, &CHECK, |found| checks(found))
+        .answer(&context, selection, &CHECK, |found| encode_checks(found))
         .await
 }
 
-fn checks(rows: &[Arc<CheckRow>]) -> Result<Bytes, CodecError> {
+fn encode_checks(rows: &[Arc<CheckRow>]) -> Result<Bytes, CodecError> {
     list_field(
         "HealthChecks",
         rows.iter().map(|row| HealthCheck::from(row.as_ref())),

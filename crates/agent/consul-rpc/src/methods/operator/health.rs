@@ -1,4 +1,6 @@
-//! The health of the servers, for `Operator.ServerHealth` and `Operator.AutopilotState`.
+//! The RPC methods `Operator.ServerHealth` and `Operator.AutopilotState`, which report the health
+//! of the servers. Both read the autopilot state from the HTTP API (the `wire` types), and convert
+//! it into the structs of this file, which have the layout that Consul's agents expect.
 
 use std::collections::BTreeMap;
 
@@ -68,6 +70,7 @@ impl From<wire::ServerState> for ServerHealth {
     }
 }
 
+/// Answers `Operator.ServerHealth`, which takes no arguments.
 pub(super) async fn of_servers(context: Context, (): ()) -> Result<Reply, RpcError> {
     let wire::AutopilotState {
         healthy,
@@ -120,6 +123,7 @@ struct ServerIdentity {
     meta: BTreeMap<String, String>,
     raft_version: u8,
     is_leader: bool,
+    /// Only Consul Enterprise uses this field, so it is always nil.
     ext: (),
 }
 
@@ -168,6 +172,7 @@ impl From<wire::ServerState> for ServerState {
     }
 }
 
+/// Answers `Operator.AutopilotState`, which takes no arguments.
 pub(super) async fn autopilot_state(context: Context, (): ()) -> Result<Reply, RpcError> {
     let wire::AutopilotState {
         healthy,

@@ -1,4 +1,5 @@
-//! Parses the head of a response, and works out where its body ends.
+//! Parses the head (status line and header fields) of an HTTP/1 response, and works out its
+//! framing: how the end of its body is recognised.
 //!
 //! Source: RFC 9112, sections 6.3 and 9.3.
 
@@ -19,10 +20,12 @@ use crate::proxy::head::headers::list_items;
 pub const FIELDS_MAX: usize = 100;
 
 pub enum Head {
+    /// A 1xx response other than 101, which the final response will follow.
     Interim(StatusCode, HeaderMap),
     Final {
         response: Response<()>,
         framing: Framing,
+        /// True if the connection can carry another request after this response.
         keeps_alive: bool,
     },
 }
@@ -37,13 +40,14 @@ pub fn take<B>(
     request: &mut Request<B>,
     fields_max: usize,
 ) -> Result<Option<Head>, Http1Error> {
-    let mut usual = [const { MaybeUninit::uninit() }; FIELDS_MAX];
-    let mut many = Vec::new();
-    let fields = match usual.get_mut(..fields_max) {
+    // httparse needs room for the fields, which is on the stack unless `fields_max` is too large.
+    let mut stack_fields = [const { MaybeUninit::uninit() }; FIELDS_MAX];
+    let mut heap_fields = Vec::new();
+    let fields = match stack_fields.get_mut(..fields_max) {
         Some(fields) => fields,
         None => {
-            many.resize(fields_max, MaybeUninit::uninit());
-            many.as_mut_slice()
+            heap_fields.resize(fields_max, MaybeUninit::uninit());
+            heap_fields.as_mut_slice()
         }
     };
     let mut parsed = httparse::Response::new(&mut []);
@@ -57,7 +61,8 @@ pub fn take<B>(
     };
     // httparse skips invalid lines. That is harmless for a line without a valid name, but a client
     // would miss a header that was dropped for a control character in its value.
-    if has_control_character(unread.split_at(length).0) {
+    let (head_bytes, _) = unread.split_at(length);
+    if has_control_character(head_bytes) {
         return Err(Http1Error::Invalid("a control character in its head"));
     }
 
@@ -67,10 +72,7 @@ pub fn take<B>(
         Head::Interim(status, header_map(HeaderMap::new(), parsed.headers, unread))
     } else {
         let framing = framing(request.method(), status, parsed.headers)?;
-        let mut options = items_of(parsed.headers, "connection");
-        let keeps_alive = parsed.version == Some(1)
-            && framing != Framing::UntilClose
-            && !options.any(|option| option.eq_ignore_ascii_case(b"close"));
+        let keeps_alive = keeps_alive(&parsed, framing);
         let mut response = Response::new(());
         *response.status_mut() = status;
         *response.headers_mut() = header_map(
@@ -78,9 +80,7 @@ pub fn take<B>(
             parsed.headers,
             unread,
         );
-        if parsed.reason != status.canonical_reason()
-            && let Ok(reason) = ReasonPhrase::try_from(parsed.reason.unwrap_or_default().as_bytes())
-        {
+        if let Some(reason) = custom_reason(&parsed, status) {
             response.extensions_mut().insert(reason);
         }
         Head::Final {
@@ -91,6 +91,26 @@ pub fn take<B>(
     };
     unread.advance(length);
     Ok(Some(head))
+}
+
+/// True if the connection can carry another request after this response.
+#[inline]
+fn keeps_alive(parsed: &httparse::Response<'_, '_>, framing: Framing) -> bool {
+    // httparse reports only the minor version.
+    let is_http_1_1 = parsed.version == Some(1);
+    let mut options = items_of(parsed.headers, "connection");
+    is_http_1_1
+        && framing != Framing::UntilClose
+        && !options.any(|option| option.eq_ignore_ascii_case(b"close"))
+}
+
+/// Returns the reason phrase of the status line, if it is valid and not the standard one.
+#[inline]
+fn custom_reason(parsed: &httparse::Response<'_, '_>, status: StatusCode) -> Option<ReasonPhrase> {
+    if parsed.reason == status.canonical_reason() {
+        return None;
+    }
+    ReasonPhrase::try_from(parsed.reason.unwrap_or_default().as_bytes()).ok()
 }
 
 /// Checks every byte without stopping early, so that the compiler can vectorize the loop.
@@ -121,12 +141,13 @@ fn framing(
         });
     }
     let mut lengths = items_of(fields, "content-length").map(parse_length);
-    match lengths.next() {
-        None => Ok(Framing::UntilClose),
-        Some(Some(first)) if lengths.all(|length| length == Some(first)) => {
-            Ok(Framing::Length(first))
-        }
-        Some(_) => Err(Http1Error::Invalid("an invalid Content-Length")),
+    let Some(first_length) = lengths.next() else {
+        return Ok(Framing::UntilClose);
+    };
+    // The length may be repeated, but all values must be valid and equal.
+    match first_length {
+        Some(length) if lengths.all(|other| other == Some(length)) => Ok(Framing::Length(length)),
+        _ => Err(Http1Error::Invalid("an invalid Content-Length")),
     }
 }
 
@@ -164,6 +185,7 @@ fn unfolded(value: &[u8]) -> Result<HeaderValue, InvalidHeaderValue> {
     )
 }
 
+/// Returns the comma-separated items of all header fields with this name.
 fn items_of<'a>(fields: &[Header<'a>], name: &str) -> impl Iterator<Item = &'a [u8]> {
     let named = fields
         .iter()

@@ -1,6 +1,7 @@
 //! Finds the default routes portably, by asking the system which source address it would use for a
 //! distant network. It connects a UDP socket for that, which sends no packet.
-//! Source: RFC 5737 and RFC 3849, whose addresses belong to no network.
+//!
+//! Source: RFC 5737 and RFC 3849, which reserve the distant addresses used here for documentation.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
@@ -22,8 +23,10 @@ struct Sources {
     ipv6: Option<IpAddr>,
 }
 
+/// Returns the local address from which a packet to `distant` would leave, or `None` if there is no
+/// route. `wildcard` is the unspecified address of the same family.
 fn source_for(wildcard: IpAddr, distant: IpAddr) -> Option<IpAddr> {
-    let socket = UdpSocket::bind((wildcard, 0)).ok()?;
+    let socket = UdpSocket::bind((wildcard, ANY_PORT)).ok()?;
     socket.connect((distant, DISCARD_PORT)).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }
@@ -49,6 +52,7 @@ fn interface_with(addresses: &[InterfaceAddress], address: Option<IpAddr>) -> Op
 
 const DISTANT_IPV4: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
 const DISTANT_IPV6: Ipv6Addr = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1);
+const ANY_PORT: u16 = 0;
 const DISCARD_PORT: u16 = 9;
 
 #[cfg(test)]
