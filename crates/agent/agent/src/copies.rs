@@ -47,8 +47,9 @@ pub async fn run(server: Server, handle: Arc<ApiHandle>) {
     let mut tokens = access.tokens.subscribe();
     let follow_settings = async {
         loop {
-            let new = settings(&config.borrow_and_update(), access);
-            copies::state(&server).set_settings(new);
+            let current = settings(&config.borrow_and_update(), access);
+            copies::state(&server).set_settings(current);
+            // Wait for either change. `else` is reached once both senders have been dropped.
             tokio::select! {
                 Ok(()) = config.changed() => {}
                 Ok(()) = tokens.changed() => {}

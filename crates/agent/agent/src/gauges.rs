@@ -85,12 +85,18 @@ impl GaugeWriter<'_> {
         });
     }
 
-    /// Adds a gauge with a `datacenter` label, and with a `kind` label if one is given.
-    fn local(&mut self, name: &'static str, kind: Option<&str>, value: f64) {
-        let mut labels = vec![("datacenter", self.datacenter.to_owned())];
-        if let Some(kind) = kind {
-            labels.push(("kind", kind.to_owned()));
-        }
+    /// Adds a gauge with a `datacenter` label.
+    fn of_datacenter(&mut self, name: &'static str, value: f64) {
+        let labels = vec![("datacenter", self.datacenter.to_owned())];
+        self.labelled(name, labels, value);
+    }
+
+    /// Adds a gauge with a `datacenter` label and a `kind` label.
+    fn of_kind(&mut self, name: &'static str, kind: &str, value: f64) {
+        let labels = vec![
+            ("datacenter", self.datacenter.to_owned()),
+            ("kind", kind.to_owned()),
+        ];
         self.labelled(name, labels, value);
     }
 }
@@ -99,19 +105,15 @@ fn add_pool_gauges(writer: &mut GaugeWriter<'_>, cluster: &dyn Cluster, pool: &L
     let mut members = pool.members();
     members.retain(|member| member.status != MemberStatus::Left);
     let servers = members.iter().filter(|member| is_server(member)).count();
-    writer.local("members.servers", None, count(servers));
-    writer.local("members.clients", None, count(members.len() - servers));
-    writer.local(
-        "raft.leader_known",
-        None,
-        cluster.contact().known_leader.into(),
-    );
-    let (version, pre) = CONSUL_VERSION
+    writer.of_datacenter("members.servers", to_f64(servers));
+    writer.of_datacenter("members.clients", to_f64(members.len() - servers));
+    writer.of_datacenter("raft.leader_known", cluster.contact().known_leader.into());
+    let (version, pre_release) = CONSUL_VERSION
         .split_once('-')
         .unwrap_or((CONSUL_VERSION, ""));
     let labels = vec![
         ("version", version.to_owned()),
-        ("pre_release", pre.to_owned()),
+        ("pre_release", pre_release.to_owned()),
     ];
     writer.labelled("version", labels, 1.0);
 }
@@ -128,10 +130,12 @@ fn estimate_autopilot(writer: &mut GaugeWriter<'_>, cluster: &dyn Cluster, pool:
     } else {
         0
     };
-    writer.plain("autopilot.healthy", (alive > 0 && alive == voters).into());
+    let is_healthy = alive > 0 && alive == voters;
+    let quorum = voters / 2 + 1;
+    writer.plain("autopilot.healthy", is_healthy.into());
     writer.plain(
         "autopilot.failure_tolerance",
-        count(alive.saturating_sub(voters / 2 + 1)),
+        to_f64(alive.saturating_sub(quorum)),
     );
 }
 
@@ -183,7 +187,7 @@ fn add_runtime_gauges(writer: &mut GaugeWriter<'_>) {
     }
     let tasks = tokio::runtime::Handle::try_current()
         .map_or(0, |handle| handle.metrics().num_alive_tasks());
-    writer.plain("runtime.num_goroutines", count(tasks));
+    writer.plain("runtime.num_goroutines", to_f64(tasks));
     writer.plain("runtime.heap_objects", 0.0);
     writer.plain("runtime.total_gc_pause_ns", 0.0);
     writer.plain("runtime.total_gc_runs", 0.0);
@@ -192,6 +196,7 @@ fn add_runtime_gauges(writer: &mut GaugeWriter<'_>) {
 /// Caches the gauges of the replicated state, because counting a large catalog takes milliseconds.
 #[derive(Default)]
 struct StateGauges {
+    /// The gauges that were computed last, with the time of that computation.
     last: Option<(Instant, Vec<ComputedGauge>)>,
     /// The index at which `usage` was counted.
     catalog_index: Option<Index>,
@@ -231,33 +236,29 @@ impl StateGauges {
 }
 
 fn add_state_gauges(writer: &mut GaugeWriter<'_>, view: &View, usage: &CatalogUsage) {
-    writer.local("state.nodes", None, count(usage.nodes));
-    writer.local("state.services", None, count(usage.services));
-    writer.local(
-        "state.service_instances",
-        None,
-        count(usage.service_instances),
-    );
-    writer.local("state.kv_entries", None, count(view.kv().len()));
+    writer.of_datacenter("state.nodes", to_f64(usage.nodes));
+    writer.of_datacenter("state.services", to_f64(usage.services));
+    writer.of_datacenter("state.service_instances", to_f64(usage.service_instances));
+    writer.of_datacenter("state.kv_entries", to_f64(view.kv().len()));
     for (kind, number) in &usage.connect_service_instances {
-        writer.local("state.connect_instances", Some(kind), count(*number));
+        writer.of_kind("state.connect_instances", kind, to_f64(*number));
     }
     for kind in ENTRY_KINDS {
-        writer.local(
+        writer.of_kind(
             "state.config_entries",
-            Some(kind),
-            count(view.entries().list(kind).len()),
+            kind,
+            to_f64(view.entries().list(kind).len()),
         );
     }
     // The agent does not support peering.
-    writer.local("state.peerings", None, 0.0);
+    writer.of_datacenter("state.peerings", 0.0);
     let with_ttl = view.sessions().iter().filter(|row| row.ttl_ms > 0).count();
-    writer.plain("session_ttl.active", count(with_ttl));
+    writer.plain("session_ttl.active", to_f64(with_ttl));
     if let Some(root) = view.connect().active() {
         let seconds_left = seconds_until(root.not_after_s);
-        writer.local("mesh.active-root-ca.expiry", None, seconds_left);
+        writer.of_datacenter("mesh.active-root-ca.expiry", seconds_left);
         // The root signs certificates itself: there is no intermediate.
-        writer.local("mesh.active-signing-ca.expiry", None, seconds_left);
+        writer.of_datacenter("mesh.active-signing-ca.expiry", seconds_left);
     }
 }
 
@@ -269,17 +270,17 @@ fn add_host_gauges(
     let memory = tribune_os::machine::memory();
     let disk = tribune_os::machine::disk(data_path);
     if let Ok(memory) = memory {
-        writer.plain("host.memory.total", count(memory.total));
-        writer.plain("host.memory.available", count(memory.available));
-        writer.plain("host.memory.used", count(memory.used));
+        writer.plain("host.memory.total", to_f64(memory.total));
+        writer.plain("host.memory.available", to_f64(memory.available));
+        writer.plain("host.memory.used", to_f64(memory.used));
         writer.plain("host.memory.used_percent", memory.used_percent);
-        writer.plain("host.memory.free", count(memory.free));
+        writer.plain("host.memory.free", to_f64(memory.free));
     }
     if let Ok(disk) = disk {
         let labels = || vec![("path", disk.path.clone())];
-        writer.labelled("host.disk.size", labels(), count(disk.total));
-        writer.labelled("host.disk.used", labels(), count(disk.used));
-        writer.labelled("host.disk.available", labels(), count(disk.free));
+        writer.labelled("host.disk.size", labels(), to_f64(disk.total));
+        writer.labelled("host.disk.used", labels(), to_f64(disk.used));
+        writer.labelled("host.disk.available", labels(), to_f64(disk.free));
         writer.labelled("host.disk.used_percent", labels(), disk.used_percent);
         writer.labelled(
             "host.disk.inodes_percent",
@@ -287,7 +288,7 @@ fn add_host_gauges(
             disk.inodes_used_percent,
         );
     }
-    writer.plain("host.uptime", count(tribune_os::machine::uptime_s()));
+    writer.plain("host.uptime", to_f64(tribune_os::machine::uptime_s()));
     let mut times = cpu.lock().unwrap_or_else(PoisonError::into_inner);
     for (processor, shares) in times.shares_since_last() {
         let CpuShares {
@@ -309,11 +310,11 @@ fn add_host_gauges(
 
 fn seconds_until(unix_s: i64) -> f64 {
     let unix_s = u64::try_from(unix_s).unwrap_or(0);
-    count(unix_s.saturating_sub(unix_time().as_secs()))
+    to_f64(unix_s.saturating_sub(unix_time().as_secs()))
 }
 
 /// Converts an integer to the value of a gauge. Integers beyond 2^53 are rounded.
-fn count<T: TryInto<u64>>(number: T) -> f64 {
+fn to_f64<T: TryInto<u64>>(number: T) -> f64 {
     count_as_f64(number.try_into().unwrap_or(u64::MAX))
 }
 

@@ -23,7 +23,9 @@ const STATE: &str = "state.bin";
 const SUMS: &str = "SHA256SUMS";
 /// The size limit for `meta.json`, for `SHA256SUMS`, and for the padding after the last file.
 const SMALL_BYTES_MAX: u64 = 1 << 20;
+/// A tar file consists of blocks of this size.
 const BLOCK_BYTES: u64 = 512;
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 const BUFFER_BYTES: usize = 128 << 10;
 
 /// The content of `meta.json`.
@@ -42,9 +44,10 @@ pub struct Meta {
 /// Writes an archive. The bytes passed to its `Write` implementation become `state.bin`.
 pub struct ArchiveWriter<W: Write> {
     out: GzEncoder<W>,
+    /// The size that `state.bin` must reach, as announced in its tar header.
     size: u64,
-    meta: Checksum,
-    state: Checksum,
+    meta_checksum: Checksum,
+    state_checksum: Checksum,
 }
 
 impl<W: Write> ArchiveWriter<W> {
@@ -56,15 +59,15 @@ impl<W: Write> ArchiveWriter<W> {
         }
         let mut out = GzEncoder::new(out, Compression::fast());
         let text = serde_json::to_string(meta)? + "\n";
-        let mut sum = Checksum::new();
-        sum.add(text.as_bytes());
+        let mut meta_checksum = Checksum::new();
+        meta_checksum.add(text.as_bytes());
         put_file(&mut out, META, text.as_bytes())?;
         put_header(&mut out, STATE, meta.size)?;
         Ok(ArchiveWriter {
             out,
             size: meta.size,
-            meta: sum,
-            state: Checksum::new(),
+            meta_checksum,
+            state_checksum: Checksum::new(),
         })
     }
 
@@ -78,7 +81,7 @@ impl<W: Write> ArchiveWriter<W> {
     /// # Errors
     /// If the size of `state.bin` differs from the announced one, or writing to the output fails.
     pub fn finish(mut self) -> io::Result<W> {
-        let have = self.state.bytes;
+        let have = self.state_checksum.bytes;
         let want = self.size;
         if have != want {
             return Err(invalid(format!(
@@ -88,10 +91,11 @@ impl<W: Write> ArchiveWriter<W> {
         put_padding(&mut self.out, self.size)?;
         let sums = format!(
             "{}  {META}\n{}  {STATE}\n",
-            self.meta.hex(),
-            self.state.hex()
+            self.meta_checksum.hex(),
+            self.state_checksum.hex()
         );
         put_file(&mut self.out, SUMS, sums.as_bytes())?;
+        // A tar file ends with two blocks of zeroes.
         io::copy(&mut io::repeat(0).take(2 * BLOCK_BYTES), &mut self.out)?;
         self.out.finish()
     }
@@ -99,7 +103,7 @@ impl<W: Write> ArchiveWriter<W> {
 
 impl<W: Write> Write for ArchiveWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.state.add(bytes);
+        self.state_checksum.add(bytes);
         self.out.write_all(bytes)?;
         Ok(bytes.len())
     }
@@ -125,6 +129,7 @@ fn put_header(out: &mut dyn Write, name: &str, size: u64) -> io::Result<()> {
     out.write_all(header.as_bytes())
 }
 
+/// Fills the last block of a file of `size` bytes with zeroes.
 fn put_padding(out: &mut dyn Write, size: u64) -> io::Result<()> {
     let padding_bytes = size.next_multiple_of(BLOCK_BYTES) - size;
     io::copy(&mut io::repeat(0).take(padding_bytes), out)?;
@@ -133,11 +138,11 @@ fn put_padding(out: &mut dyn Write, size: u64) -> io::Result<()> {
 
 type StateReader<'a> = dyn FnMut(&mut dyn BufRead) -> io::Result<()> + 'a;
 
-/// Reads and verifies a whole archive, and calls `state` with the content of `state.bin`.
-pub(crate) fn read(input: &mut dyn Read, state: &mut StateReader<'_>) -> io::Result<Meta> {
+/// Reads and verifies a whole archive, and calls `read_state` with the content of `state.bin`.
+pub(crate) fn read(input: &mut dyn Read, read_state: &mut StateReader<'_>) -> io::Result<Meta> {
     let mut start = Vec::new();
     input.take(2).read_to_end(&mut start)?;
-    if start != [0x1f, 0x8b] {
+    if start != GZIP_MAGIC {
         // The input is not gzipped. The message about the invalid header is worded as in Consul.
         // Source: transcripts/status/basic.txt.
         let reason = if start.is_empty() {
@@ -150,8 +155,8 @@ pub(crate) fn read(input: &mut dyn Read, state: &mut StateReader<'_>) -> io::Res
 
     let mut archive = tar::Archive::new(Gzip(MultiGzDecoder::new(start.chain(input))));
     let mut meta = Meta::default();
-    let mut listed = Vec::new();
-    let mut files = HashMap::new();
+    let mut sums_file = Vec::new();
+    let mut checksums = HashMap::new();
     for entry in archive.entries()?.raw(true) {
         // The tar crate's own errors quote raw bytes of the input, so we replace them.
         let entry = entry.map_err(|error| match error.kind() {
@@ -160,7 +165,7 @@ pub(crate) fn read(input: &mut dyn Read, state: &mut StateReader<'_>) -> io::Res
         })?;
         let name = checked_name(&entry)?;
         let size = entry.size();
-        if files.contains_key(name) {
+        if checksums.contains_key(name) {
             return Err(invalid(format!("{name} is in the snapshot twice")));
         }
         let reader = ChecksumReader {
@@ -170,31 +175,36 @@ pub(crate) fn read(input: &mut dyn Read, state: &mut StateReader<'_>) -> io::Res
         let mut file = BufReader::with_capacity(BUFFER_BYTES, reader);
         match name {
             META => meta = read_meta(&mut file)?,
-            SUMS => _ = file.read_to_end(&mut listed)?,
-            _ => state(&mut file)?,
+            SUMS => {
+                file.read_to_end(&mut sums_file)?;
+            }
+            _ => read_state(&mut file)?,
         }
+        // Read the rest of the file, so that the checksum covers all of it.
         io::copy(&mut file, &mut io::sink())?;
-        let sum = file.into_inner().checksum;
-        if sum.bytes != size {
+        let checksum = file.into_inner().checksum;
+        if checksum.bytes != size {
             return Err(invalid(format!(
                 "the snapshot ends in the middle of {name}"
             )));
         }
-        files.insert(name, sum);
+        checksums.insert(name, checksum);
     }
 
     // The gzip checksum comes last, and is only verified if the stream is read to its end.
-    let rest = io::copy(
+    let trailing_bytes = io::copy(
         &mut archive.into_inner().take(SMALL_BYTES_MAX),
         &mut io::sink(),
     )?;
-    if rest == SMALL_BYTES_MAX {
+    if trailing_bytes == SMALL_BYTES_MAX {
         return Err(invalid("the snapshot has extra data after its last file"));
     }
-    check_files(&meta, &String::from_utf8_lossy(&listed), &files)?;
+    check_files(&meta, &String::from_utf8_lossy(&sums_file), &checksums)?;
     Ok(meta)
 }
 
+/// Returns the name of a tar entry. Fails unless it is one of the three expected files, within its
+/// size limit.
 fn checked_name(entry: &tar::Entry<'_, impl Read>) -> io::Result<&'static str> {
     let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
     let name = [META, STATE, SUMS].into_iter().find(|name| *name == path);
@@ -235,27 +245,32 @@ fn read_meta(file: &mut dyn Read) -> io::Result<Meta> {
     Ok(meta)
 }
 
-fn check_files(meta: &Meta, listed: &str, files: &HashMap<&str, Checksum>) -> io::Result<()> {
-    let file = |name| {
-        files
+/// Compares the `checksums` of the files that were read with `SHA256SUMS` and with `meta.json`.
+fn check_files(
+    meta: &Meta,
+    sums_file: &str,
+    checksums: &HashMap<&str, Checksum>,
+) -> io::Result<()> {
+    let checksum_of = |name| {
+        checksums
             .get(name)
             .ok_or_else(|| invalid(format!("the snapshot lacks {name}")))
     };
-    file(SUMS)?;
+    checksum_of(SUMS)?;
     for name in [META, STATE] {
-        let wanted = format!("{}  {name}", file(name)?.hex());
-        if !listed.lines().any(|line| line == wanted) {
+        let wanted = format!("{}  {name}", checksum_of(name)?.hex());
+        if !sums_file.lines().any(|line| line == wanted) {
             return Err(invalid(format!(
                 "the checksum of {name} in {SUMS} is wrong or missing"
             )));
         }
     }
-    if listed.lines().count() != 2 {
+    if sums_file.lines().count() != 2 {
         return Err(invalid(format!(
             "{SUMS} has a line that is not a checksum of its two files"
         )));
     }
-    let size = file(STATE)?.bytes;
+    let size = checksum_of(STATE)?.bytes;
     if size != meta.size {
         return Err(invalid(format!(
             "the size of {STATE} is {size}, but {META} says {}",

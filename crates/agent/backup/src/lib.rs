@@ -48,26 +48,36 @@ pub fn archive(export: Export, long_work: Handle) -> io::Result<ArchiveParts> {
             size,
             index,
             term,
+            // `begin` fills in the version.
             version: 0,
         },
     )?;
-    let parts = stream::try_unfold(Some((writer, export.parts)), move |state| {
+    // Each step yields some compressed bytes and the state for the next step. That state is the
+    // writer with the remaining rows, or `None` once the archive is complete.
+    let first_state = Some((writer, export.parts));
+    let parts = stream::try_unfold(first_state, move |state| {
         let compress = async move {
             let Some((mut writer, mut rows)) = state else {
                 return Ok(None);
             };
+            // The compressor buffers its input, so feed it rows until it produces some output.
             while writer.output().is_empty() {
                 match rows.next().await {
                     Some(part) => writer.write_all(&part.map_err(io::Error::other)?)?,
-                    None => return Ok(Some((writer.finish()?.into(), None))),
+                    None => {
+                        let last_bytes = writer.finish()?;
+                        let next_state = None;
+                        return Ok(Some((last_bytes.into(), next_state)));
+                    }
                 }
             }
             let compressed = std::mem::take(writer.output());
-            Ok(Some((compressed.into(), Some((writer, rows)))))
+            let next_state = Some((writer, rows));
+            Ok(Some((compressed.into(), next_state)))
         };
-        let (done, next) = oneshot::channel();
-        long_work.spawn(boxed(async move { drop(done.send(compress.await)) }));
-        async { next.await.map_err(io::Error::other)? }
+        let (step_sender, step_receiver) = oneshot::channel();
+        long_work.spawn(boxed(async move { drop(step_sender.send(compress.await)) }));
+        async { step_receiver.await.map_err(io::Error::other)? }
     });
     Ok(parts.boxed())
 }

@@ -29,13 +29,15 @@ pub(super) enum ConnectError {
 /// Connects to `host:port`. If the name has several addresses, they are tried with staggered
 /// starts.
 pub(super) async fn dial(address: &str, resolver: &Resolver) -> Result<TcpStream, ConnectError> {
-    let found = resolver.find(address).await?;
-    race::connect(found).await.map_err(|last| match last {
-        Some((address, error)) => ConnectError::Unreachable { address, error },
-        None => ConnectError::NoAddress {
-            host: host(address).to_owned(),
-        },
-    })
+    let candidates = resolver.find(address).await?;
+    race::connect(candidates)
+        .await
+        .map_err(|last_failure| match last_failure {
+            Some((address, error)) => ConnectError::Unreachable { address, error },
+            None => ConnectError::NoAddress {
+                host: host(address).to_owned(),
+            },
+        })
 }
 
 /// The host of `host:port`, without the brackets of an IPv6 address.

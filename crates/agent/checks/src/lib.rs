@@ -33,12 +33,16 @@ use self::dial::ConnectError;
 pub use self::tls::{TlsError, TlsFiles};
 pub use self::url::without_password;
 
+/// A running probe. Its error is the output of the failed check.
+type ProbeFuture<'a> = BoxFuture<'a, Result<ProbeOutcome, String>>;
+
 /// Runs checks on this machine's sockets. The default trusts the system's roots and presents no
 /// client certificate. Clones share the resolver's cache.
 #[derive(Clone, Default)]
 pub struct SocketProber {
     resolver: resolve::Resolver,
     trust: Arc<tls::Trust>,
+    /// The Docker daemon that runs Docker checks.
     engine: docker::Engine,
     /// True to refuse redirects to another host.
     stays_at_host: bool,
@@ -83,53 +87,64 @@ impl SocketProber {
         Box::pin(async move { prober.run(&request).await })
     }
 
+    /// Runs one probe until its timeout. Any error becomes a critical outcome.
     async fn run(&self, request: &ProbeRequest) -> ProbeOutcome {
-        let limit = GoDuration::from(request.timeout);
+        let timeout = GoDuration::from(request.timeout);
         let bytes_max = request.output_bytes_max;
-        let end = Instant::now() + request.timeout;
-        let timed_out = || critical(format!("Timed out ({limit}) running check"));
+        let deadline = Instant::now() + request.timeout;
+        let timed_out = || critical(format!("Timed out ({timeout}) running check"));
 
         // Each arm gives the target's address, the outcome on a timeout, and the probe's future.
         // The futures are boxed, so that each takes only its own size and not that of the largest
         // kind.
-        let (target, overdue, probing): (&str, _, BoxFuture<Result<_, _>>) = match &*request.spec {
+        let (target, on_timeout, probing): (&str, _, ProbeFuture<'_>) = match &*request.spec {
             ProbeSpec::Http(probe) => {
-                let body = http::BodyLimits { bytes_max, end };
-                let overdue = critical(http::failure(probe, &http::RequestError::Overdue));
+                let body_limits = http::BodyLimits {
+                    bytes_max,
+                    end: deadline,
+                };
+                let on_timeout = critical(http::failure(probe, &http::RequestError::Overdue));
                 let failed = |error| http::failure(probe, &error);
                 (
                     &probe.url,
-                    overdue,
-                    Box::pin(http::probe(probe, self, body).map_err(failed)),
+                    on_timeout,
+                    Box::pin(http::probe(probe, self, body_limits).map_err(failed)),
                 )
             }
             ProbeSpec::Tcp(probe) => {
-                let overdue = critical(format!("dial tcp {}: i/o timeout", probe.address));
+                let on_timeout = critical(format!("dial tcp {}: i/o timeout", probe.address));
                 (
                     &probe.address,
-                    overdue,
+                    on_timeout,
                     Box::pin(self.tcp(probe).map_err(|error| error.to_string())),
                 )
             }
             ProbeSpec::Udp(address) => {
-                let probing = udp::probe(address, &self.resolver, request.timeout / 2);
+                let lookup_time_max = request.timeout / 2;
+                // A UDP service need not reply, so a timeout counts as a success.
+                let on_timeout = udp::success(address);
+                let probing = udp::probe(address, &self.resolver, lookup_time_max);
                 (
                     address,
-                    udp::success(address),
+                    on_timeout,
                     Box::pin(probing.map_err(|error| error.to_string())),
                 )
             }
             ProbeSpec::Grpc(probe) => {
-                let overdue = critical(
+                let on_timeout = critical(
                     grpc_health::error(grpc_health::DEADLINE_EXCEEDED, "context deadline exceeded")
                         .to_string(),
                 );
-                (&probe.address, overdue, Box::pin(h2::grpc(probe, self)))
+                (&probe.address, on_timeout, Box::pin(h2::grpc(probe, self)))
             }
             ProbeSpec::H2ping(probe) => {
                 let address = &probe.address;
-                let overdue = format!("HTTP/2 ping {address}: no answer within {limit}");
-                (address, critical(overdue), Box::pin(h2::ping(probe, self)))
+                let on_timeout = format!("HTTP/2 ping {address}: no answer within {timeout}");
+                (
+                    address,
+                    critical(on_timeout),
+                    Box::pin(h2::ping(probe, self)),
+                )
             }
             ProbeSpec::Script(args) => ("", timed_out(), Box::pin(script::probe(args, bytes_max))),
             ProbeSpec::Docker(probe) => {
@@ -139,8 +154,11 @@ impl SocketProber {
             }
         };
 
-        let ended = timeout_at(end, probing).await.unwrap_or(Ok(overdue));
-        let ProbeOutcome { status, output } = ended.unwrap_or_else(critical);
+        let ProbeOutcome { status, output } = match timeout_at(deadline, probing).await {
+            Ok(Ok(outcome)) => outcome,
+            Ok(Err(message)) => critical(message),
+            Err(_elapsed) => on_timeout,
+        };
         // API clients can read the output, so it must not contain a password from the target's URL.
         ProbeOutcome {
             status,
@@ -149,15 +167,17 @@ impl SocketProber {
     }
 
     async fn tcp(&self, probe: &TcpProbe) -> Result<ProbeOutcome, ConnectError> {
+        let is_h2 = false;
         let mut stream = self
-            .connect(&probe.address, probe.tls.as_ref(), false)
+            .connect(&probe.address, probe.tls.as_ref(), is_h2)
             .await?;
         // Close TLS cleanly, or the checked program would log an error at every check.
         let _ = stream.shutdown().await;
         Ok(passing(format!("TCP connect {}: Success", probe.address)))
     }
 
-    /// Connects to `host:port`, with TLS if there are settings for it.
+    /// Connects to `host:port`, with TLS if there are settings for it. If `is_h2` is true, the TLS
+    /// handshake asks for HTTP/2.
     async fn connect(
         &self,
         address: &str,

@@ -2,7 +2,7 @@
 //! Source: Consul 2.1 documentation, "Define health checks"; transcripts/agent/runs.txt.
 
 use std::io;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use tokio::net::UdpSocket;
@@ -46,14 +46,14 @@ pub(super) async fn probe(
     resolver: &Resolver,
     lookup_time_max: Duration,
 ) -> Result<ProbeOutcome, UdpError> {
-    let overdue = |_| UdpError::LookupTimedOut {
+    let lookup_timed_out = |_| UdpError::LookupTimedOut {
         host: host(address).to_owned(),
     };
-    let found = timeout(lookup_time_max, resolver.find(address))
+    let resolved = timeout(lookup_time_max, resolver.find(address))
         .await
-        .map_err(overdue)??;
+        .map_err(lookup_timed_out)??;
     let mut first_failure = None;
-    for target in targets(&found) {
+    for target in targets(&resolved) {
         match exchange(target).await {
             Ok(()) => return Ok(success(address)),
             Err(error) => first_failure = first_failure.or(Some(error)),
@@ -66,14 +66,18 @@ pub(super) fn success(address: &str) -> ProbeOutcome {
     passing(format!("UDP connect {address}: Success"))
 }
 
+/// Sends an empty datagram, and waits without a time limit for a reply or a refusal.
 async fn exchange(to: SocketAddr) -> Result<(), UdpError> {
-    let any = if to.is_ipv4() {
-        IpAddr::from([0; 4])
+    let any_local_ip = if to.is_ipv4() {
+        IpAddr::from(Ipv4Addr::UNSPECIFIED)
     } else {
         Ipv6Addr::UNSPECIFIED.into()
     };
+    let any_port = 0;
     let dial_failed = |error| UdpError::Dial { to, error };
-    let socket = UdpSocket::bind((any, 0)).await.map_err(dial_failed)?;
+    let socket = UdpSocket::bind((any_local_ip, any_port))
+        .await
+        .map_err(dial_failed)?;
     socket.connect(to).await.map_err(dial_failed)?;
     let from = socket.local_addr().map_err(dial_failed)?;
     let failed = |verb, error| UdpError::Exchange {

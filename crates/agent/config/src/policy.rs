@@ -11,8 +11,12 @@ use tribune_state::acl::{Access, AclRow, Details, Resource, Rule};
 use crate::hcl;
 use crate::value::{Data, Member, Position, Value};
 
+/// The end of the warning about a repeated field, or a repeated rule such as `acl = "read"`.
 const TWICE: &str = "is set twice, and only the last one counts";
+/// The end of the warning about a repeated block, such as `key "a" { .. }`.
 const MERGED: &str = "is set twice: deny overrides write, which overrides list and read";
+/// Marks a rule for all names with a given prefix, as in `key_prefix`.
+const PREFIX_SUFFIX: &str = "_prefix";
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ParsedPolicy {
@@ -58,61 +62,78 @@ pub fn compile(row: &mut AclRow) -> Result<(), PolicyError> {
 /// If the syntax or a rule is invalid. The error's message is meant for the API client.
 pub fn parse(text: &str) -> Result<ParsedPolicy, PolicyError> {
     let text = text.trim_start_matches('\u{feff}');
-    let root = hcl::parse(text).map_err(|error| unreadable(error.position, &error.message))?;
+    let root = hcl::parse(text).map_err(|error| syntax_error(error.position, &error.message))?;
     let mut policy = ParsedPolicy::default();
     let mut seen_blocks = HashSet::new();
     for Member { key, value, .. } in members(&root)? {
         let key = key.to_lowercase();
-        let prefix_kind = key.strip_suffix("_prefix");
-        let resource = Resource::parse(prefix_kind.unwrap_or(&key));
+        let is_prefix = key.ends_with(PREFIX_SUFFIX);
+        let resource = Resource::parse(key.strip_suffix(PREFIX_SUFFIX).unwrap_or(&key));
+        // Rules for intentions are written inside `service` blocks, never at the top level.
         match resource.filter(|resource| *resource != Resource::Intention) {
             Some(resource) if resource.has_names() => {
-                for block in members(value)? {
-                    for body in items(&block.value) {
-                        let base_rule = Rule {
-                            is_prefix: prefix_kind.is_some(),
-                            ..resource.read(&block.key).rule()
-                        };
-                        policy.rules.extend(rules_of(&key, &base_rule, body)?);
-                        let is_first = seen_blocks.insert((key.clone(), &block.key));
-                        if !is_first {
-                            let at = body.position;
-                            let name = &block.key;
-                            policy
-                                .warnings
-                                .push(format!("at {at}: {key} {name:?} {MERGED}"));
-                        }
-                        policy
-                            .warnings
-                            .extend(ignored_fields(&base_rule, &members(body)?));
-                    }
-                }
+                add_named_rules(&mut policy, &mut seen_blocks, &key, resource, value)?;
             }
-            Some(resource) if prefix_kind.is_none() => {
-                let rules_before = policy.rules.len();
-                policy.rules.retain(|rule| rule.resource != resource);
-                if policy.rules.len() < rules_before {
-                    policy
-                        .warnings
-                        .push(format!("at {}: {key:?} {TWICE}", value.position));
-                }
-                match (word(value)?, Access::parse(word(value)?, resource)) {
-                    (_, Some(access)) => policy.rules.push(resource.need(access, "").rule()),
-                    ("", None) => {}
-                    (word, None) => {
-                        return Err(PolicyError::InvalidRule(
-                            value.position,
-                            format!("{key} policy: {word:?}"),
-                        ));
-                    }
-                }
-            }
+            Some(resource) if !is_prefix => set_unnamed_rule(&mut policy, &key, resource, value)?,
             _ => policy
                 .warnings
                 .push(format!("{key:?} is not a kind of rule, and has no effect")),
         }
     }
     Ok(policy)
+}
+
+/// Adds the rules of blocks such as `key_prefix "a/" { .. }`, where `key` is the first word.
+/// `seen_blocks` holds the first word and the name of each earlier block, to detect repetitions.
+fn add_named_rules<'a>(
+    policy: &mut ParsedPolicy,
+    seen_blocks: &mut HashSet<(String, &'a str)>,
+    key: &str,
+    resource: Resource,
+    blocks: &'a Value,
+) -> Result<(), PolicyError> {
+    for block in members(blocks)? {
+        let name = block.key.as_str();
+        for body in items(&block.value) {
+            let base_rule = Rule {
+                is_prefix: key.ends_with(PREFIX_SUFFIX),
+                ..resource.read(name).rule()
+            };
+            policy.rules.extend(rules_of(key, &base_rule, body)?);
+            let is_first = seen_blocks.insert((key.to_owned(), name));
+            if !is_first {
+                let warning = format!("at {}: {key} {name:?} {MERGED}", body.position);
+                policy.warnings.push(warning);
+            }
+            let field_warnings = ignored_fields(&base_rule, &members(body)?);
+            policy.warnings.extend(field_warnings);
+        }
+    }
+    Ok(())
+}
+
+/// Sets a rule such as `operator = "read"`, which replaces any earlier rule for that resource.
+fn set_unnamed_rule(
+    policy: &mut ParsedPolicy,
+    key: &str,
+    resource: Resource,
+    value: &Value,
+) -> Result<(), PolicyError> {
+    let rules_before = policy.rules.len();
+    policy.rules.retain(|rule| rule.resource != resource);
+    if policy.rules.len() < rules_before {
+        let warning = format!("at {}: {key:?} {TWICE}", value.position);
+        policy.warnings.push(warning);
+    }
+
+    let access_text = text_of(value)?;
+    if let Some(access) = Access::parse(access_text, resource) {
+        policy.rules.push(resource.need(access, "").rule());
+    } else if !access_text.is_empty() {
+        let message = format!("{key} policy: {access_text:?}");
+        return Err(PolicyError::InvalidRule(value.position, message));
+    }
+    Ok(())
 }
 
 /// Returns the rules of one block, such as `service "web" { .. }`. `base_rule` supplies the
@@ -128,9 +149,12 @@ fn rules_of(key: &str, base_rule: &Rule, body: &Value) -> Result<Vec<Rule>, Poli
     }
 
     let mut rules = Vec::new();
-    for (resource, word, label) in requested {
-        let Some(access) = Access::parse(word, resource) else {
-            let message = format!("{key} {label}: {}", go_value(base_rule, policy, intentions));
+    for (resource, access_text, label) in requested {
+        let Some(access) = Access::parse(access_text, resource) else {
+            let message = format!(
+                "{key} {label}: {}",
+                in_go_syntax(base_rule, policy, intentions)
+            );
             return Err(PolicyError::InvalidRule(body.position, message));
         };
         rules.push(Rule {
@@ -149,7 +173,7 @@ fn last_field_value<'a>(fields: &[&'a Member], name: &str) -> Result<&'a str, Po
         .iter()
         .rfind(|field| field.key.eq_ignore_ascii_case(name))
     {
-        Some(field) => word(&field.value),
+        Some(field) => text_of(&field.value),
         None => Ok(""),
     }
 }
@@ -157,7 +181,7 @@ fn last_field_value<'a>(fields: &[&'a Member], name: &str) -> Result<&'a str, Po
 /// Returns a warning for each unknown or repeated field of a rule. A misplaced brace can turn a
 /// whole rule into a field of the previous rule, which would otherwise go unnoticed.
 fn ignored_fields(rule: &Rule, fields: &[&Member]) -> Vec<String> {
-    let known: &[&str] = if rule.resource == Resource::Service {
+    let valid_keys: &[&str] = if rule.resource == Resource::Service {
         &["policy", "intentions"]
     } else {
         &["policy"]
@@ -166,7 +190,7 @@ fn ignored_fields(rule: &Rule, fields: &[&Member]) -> Vec<String> {
     let mut warnings = Vec::new();
     for field in fields {
         let key = field.key.to_lowercase();
-        let problem = if !known.contains(&key.as_str()) {
+        let problem = if !valid_keys.contains(&key.as_str()) {
             "is not a field of a rule, and has no effect"
         } else if seen.contains(&key) {
             TWICE
@@ -184,7 +208,7 @@ fn ignored_fields(rule: &Rule, fields: &[&Member]) -> Vec<String> {
 
 /// Formats a rule as Consul prints it in errors. Only the forms for keys, nodes and sessions are
 /// confirmed by recordings.
-fn go_value(Rule { resource, name, .. }: &Rule, policy: &str, intentions: &str) -> String {
+fn in_go_syntax(Rule { resource, name, .. }: &Rule, policy: &str, intentions: &str) -> String {
     let enterprise = ", EnterpriseRule:acl.EnterpriseRule{}";
     let of_service = format!(", Intentions:{intentions:?}{enterprise}");
     let (kind, field, rest) = match resource {
@@ -199,7 +223,8 @@ fn go_value(Rule { resource, name, .. }: &Rule, policy: &str, intentions: &str) 
     format!("&acl.{kind}Rule{{{field}:{name:?}, Policy:{policy:?}{rest}}}")
 }
 
-/// JSON may have a list of objects wherever HCL repeats a block.
+/// Returns the items of a list, or else the value itself. JSON may have a list of objects wherever
+/// HCL repeats a block.
 fn items(value: &Value) -> &[Value] {
     if let Data::List(items) = &value.data {
         items
@@ -208,35 +233,37 @@ fn items(value: &Value) -> &[Value] {
     }
 }
 
+/// Returns the members of an object, or of all objects in a list.
 fn members(value: &Value) -> Result<Vec<&Member>, PolicyError> {
-    let mut all = Vec::new();
+    let mut collected = Vec::new();
     for item in items(value) {
         match &item.data {
-            Data::Object(members) => all.extend(members),
+            Data::Object(members) => collected.extend(members),
             Data::Null => {}
             _ => {
-                return Err(unreadable(
+                return Err(syntax_error(
                     item.position,
                     "expected a name and a block, as in key \"a\" { policy = \"read\" }",
                 ));
             }
         }
     }
-    Ok(all)
+    Ok(collected)
 }
 
-fn word(value: &Value) -> Result<&str, PolicyError> {
+/// Returns the string in `value`. Null counts as an empty string.
+fn text_of(value: &Value) -> Result<&str, PolicyError> {
     match &value.data {
         Data::Text(text) => Ok(text),
         Data::Null => Ok(""),
-        _ => Err(unreadable(
+        _ => Err(syntax_error(
             value.position,
             "expected a string, such as \"read\"",
         )),
     }
 }
 
-fn unreadable(at: Position, reason: &str) -> PolicyError {
+fn syntax_error(at: Position, reason: &str) -> PolicyError {
     PolicyError::Syntax(at, reason.to_owned())
 }
 

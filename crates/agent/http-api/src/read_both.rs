@@ -31,6 +31,7 @@ pub async fn read_both<A, B>(
     let first_query: Query = first.query.into();
     let second_query: Query = second.query.into();
     if options.read.wait.is_some() {
+        // These two reads only serve to wait. Their answers are discarded, and read again below.
         tokio::select! {
             changed = api.ask(first_query.clone(), options) => changed?,
             changed = api.ask(second_query.clone(), options) => changed?,
@@ -44,29 +45,30 @@ pub async fn read_both<A, B>(
         },
         ..*options
     };
-    let first = Rows::of(
+    let first_rows = Rows::of(
         api.ask(first_query.clone(), &without_wait).await?,
         first.rows,
     )?;
-    let second = Rows::of(api.ask(second_query, &without_wait).await?, second.rows)?;
+    let second_rows = Rows::of(api.ask(second_query, &without_wait).await?, second.rows)?;
 
-    let first_index = first.shared().answer().index.0;
-    let mut index = second.shared().answer().index.0.max(first_index);
-    if index > first_index {
+    let first_index = first_rows.shared().answer().index.0;
+    let second_index = second_rows.shared().answer().index.0;
+    let mut index = first_index.max(second_index);
+    if second_index > first_index {
         // The result of `first_query` may have changed while the second query ran. If so, report an
         // index below that change, so that the client's next blocking query returns the change.
-        let newest = api.ask(first_query, &without_wait).await?.answer().index.0;
-        if newest > first_index {
-            index = index.min(newest - 1);
+        let first_index_now = api.ask(first_query, &without_wait).await?.answer().index.0;
+        if first_index_now > first_index {
+            index = index.min(first_index_now - 1);
         }
     }
     let meta = Meta {
         index,
-        ..api.meta(first.shared(), options)
+        ..api.meta(first_rows.shared(), options)
     };
     Ok(BothAnswers {
-        first,
-        second,
+        first: first_rows,
+        second: second_rows,
         meta,
     })
 }

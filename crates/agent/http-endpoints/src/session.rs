@@ -28,6 +28,8 @@ use tribune_state::{Command, NodeName, Outcome, query};
 const CHECK_DEFAULT: &str = SERF_HEALTH;
 /// The limit of a request body: a session has a few names and lists of checks.
 const BODY_BYTES_MAX: usize = 1 << 20;
+/// The number by which `encode` tells JSON forms of an answer apart. Sessions have only one form.
+const VIEW: usize = 0;
 
 pub async fn create(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let write = options::write(&call, &api.config)?;
@@ -35,13 +37,7 @@ pub async fn create(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let body = call.body.read(BODY_BYTES_MAX, too_large).await?;
     let request = decode_request(&body, &api.config.node.name).map_err(undecodable)?;
     options::own_datacenter(&call.params, &api.config)?;
-    let delay_max = GoDuration::from(Duration::from_nanos(LOCK_DELAY_NS_MAX));
-    let long_delay = request
-        .lock_delay
-        .map(|delay| delay.0)
-        .filter(|delay| *delay > delay_max);
-    let warning =
-        long_delay.map(|delay| format!("LockDelay is {delay}, but servers use {delay_max}"));
+    let warning = lock_delay_warning(&request);
     let id = begin(&api, with_default_checks(request), write).await?;
     call.notes.name("session", &id.to_string());
     let reply = Reply::json(&SessionCreated { id: id.to_string() }, layout);
@@ -51,24 +47,32 @@ pub async fn create(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     }
 }
 
+/// Returns a warning if the request asks for a longer lock delay than servers allow.
+fn lock_delay_warning(request: &SessionRequest) -> Option<String> {
+    let delay = request.lock_delay?.0;
+    let delay_max = GoDuration::from(Duration::from_nanos(LOCK_DELAY_NS_MAX));
+    (delay > delay_max).then(|| format!("LockDelay is {delay}, but servers use {delay_max}"))
+}
+
 /// Decodes a request to create a session, and fills in defaults as Consul does: an absent field
 /// gets its default, but an empty or `null` list of checks does not.
 ///
 /// Source: recordings random/session1, random/session5, random/session7.
 fn decode_request(body: &[u8], own_node: &str) -> Result<SessionRequest, DecodeError> {
-    let value = if body.is_empty() {
+    let mut value = if body.is_empty() {
         Value::Null
     } else {
         parse(body)?
     };
-    let mut value = if value.is_null() {
-        Value::Object(Map::new())
-    } else {
-        value
-    };
+    if value.is_null() {
+        value = Value::Object(Map::new());
+    }
     if let Value::Object(fields) = &mut value {
         // A `Node` of `null` is treated as absent.
-        fields.retain(|name, value| !value.is_null() || !name.eq_ignore_ascii_case("Node"));
+        fields.retain(|name, value| {
+            let is_null_node = value.is_null() && name.eq_ignore_ascii_case("Node");
+            !is_null_node
+        });
         let checks = Value::from(vec![CHECK_DEFAULT]);
         let defaults = [
             ("Node", own_node.into()),
@@ -115,6 +119,7 @@ pub async fn destroy(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // Consul answers success for an invalid id, as for an unknown one.
     if let Some(id) = parse_id(&id) {
         let command = Command::Session(SessionCommand::Destroy(id));
+        // The audit log names the keys that are deleted together with the session.
         let cause = || Some(EndCause::Session(id));
         let ending = EndingSessions::before(&api, &call.notes, &call.caller, cause).await;
         let outcome = api.cluster.propose(command, write).await;
@@ -128,12 +133,10 @@ pub async fn destroy(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 pub async fn renew(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::refuse_tenancy(&call)?;
-    let text = call.rest_or(messages::MISSING_SESSION)?;
+    let id = call.rest_or(messages::MISSING_SESSION)?;
     options::own_datacenter(&call.params, &api.config)?;
-    let missing = || HttpError::new(StatusCode::NOT_FOUND, messages::session_not_found(&text));
-    let row = extend(&api, &text, &call.caller)
-        .await?
-        .ok_or_else(missing)?;
+    let missing = || HttpError::new(StatusCode::NOT_FOUND, messages::session_not_found(&id));
+    let row = extend(&api, &id, &call.caller).await?.ok_or_else(missing)?;
     Ok(Reply::json(&sessions_of(&[row]), api.layout(&call.params)))
 }
 
@@ -174,7 +177,7 @@ async fn list_of(
         .map_err(HttpError::with_meta)?;
     let meta = api.meta(rows.shared(), options);
     let layout = api.layout(&call.params);
-    let reply = encode(rows.shared(), 0, layout, || sessions_of(&rows));
+    let reply = encode(rows.shared(), VIEW, layout, || sessions_of(&rows));
     Ok(meta.put(reply))
 }
 

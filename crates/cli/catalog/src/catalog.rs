@@ -98,7 +98,8 @@ fn nodes(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if nodes.is_empty() {
         console.error("No nodes match the given query - try expanding your search.");
     } else {
-        console.print(&table(&rows(&nodes, flags.bool("detailed"))));
+        let node_rows = rows(&nodes, flags.bool("detailed"));
+        console.print(&table(&node_rows));
     }
     require_all_datacenters(&meta)
 }
@@ -146,6 +147,7 @@ fn node_of(instance: ServiceNode) -> Node {
     }
 }
 
+/// Returns the cells of the table of nodes, starting with the header.
 fn rows(nodes: &[Node], detailed: bool) -> Vec<Vec<String>> {
     let head: &[&str] = if detailed {
         &["Node", "ID", "Address", "DC", "TaggedAddresses", "Meta"]
@@ -166,15 +168,15 @@ fn rows(nodes: &[Node], detailed: bool) -> Vec<Vec<String>> {
             node.datacenter.clone(),
         ];
         if detailed {
-            row.push(pairs(node.tagged_addresses.as_ref()));
-            row.push(pairs(node.meta.as_ref()));
+            row.push(format_pairs(node.tagged_addresses.as_ref()));
+            row.push(format_pairs(node.meta.as_ref()));
         }
         rows.push(row);
     }
     rows
 }
 
-fn pairs(map: Option<&BTreeMap<String, String>>) -> String {
+fn format_pairs(map: Option<&BTreeMap<String, String>>) -> String {
     let pairs = map
         .into_iter()
         .flatten()
@@ -256,10 +258,11 @@ async fn name_of(client: &Client, id: &str) -> Result<Option<String>, Error> {
 
 /// Whether `text` has the form of a node id. Only such a string is safe to insert into a filter.
 fn is_id(text: &str) -> bool {
-    let groups: Vec<usize> = text.split('-').map(str::len).collect();
-    groups == [8, 4, 4, 4, 12] && text.chars().all(|c| c.is_ascii_hexdigit() || c == '-')
+    let group_lengths: Vec<usize> = text.split('-').map(str::len).collect();
+    group_lengths == [8, 4, 4, 4, 12] && text.chars().all(|c| c.is_ascii_hexdigit() || c == '-')
 }
 
+/// Returns the name of each selected service, with its sorted, distinct tags.
 async fn find_services(
     client: &Client,
     flags: &Parsed,

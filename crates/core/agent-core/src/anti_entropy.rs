@@ -2,6 +2,9 @@
 //! change the rows, so sending each change once is not enough. The agent's registrations are the
 //! truth: it queues each change, and from time to time reads its rows back and writes what differs.
 //!
+//! The queue holds only ids (`Item`). A write takes the current local row, or removes the row from
+//! the catalog if there is no local one. A *full sync* compares all of the node's rows.
+//!
 //! Invariants: at most one write is under way; the catalog is not read during a write; the `consul`
 //! service of a server and the check `serfHealth` are never removed; the rows of another agent with
 //! the same name never change.
@@ -51,12 +54,15 @@ pub(crate) type QueuePosition = u64;
 /// The changes that are not in the catalog yet.
 #[derive(Debug, Default)]
 pub(crate) struct AntiEntropy {
+    /// The items that wait to be written, the oldest first.
     queue: SortedMap<QueuePosition, Item>,
+    /// The inverse of `queue`: the position of each queued item.
     positions: SortedMap<Item, QueuePosition>,
     /// The position of the newest change. Once it is written, all earlier changes are too.
     pub last_position: QueuePosition,
     /// The items of the write under way.
     under_way: Vec<(QueuePosition, Item)>,
+    /// The read of the catalog that is under way.
     reading: Option<Reading>,
     /// True if writes to the catalog are paused after a failure. They resume with the next full
     /// sync, or when an API request changes a service or check.
@@ -64,6 +70,7 @@ pub(crate) struct AntiEntropy {
     /// True if a full sync with the catalog is overdue, because this agent was reading or writing
     /// the catalog when the sync should have started.
     is_comparison_postponed: bool,
+    /// The number of failed reads and writes since the last successful write.
     failures: u32,
     /// Incremented whenever the node, a service or a check is queued for a write to the catalog.
     /// Comparing the value before and after an API request shows whether the request has queued
@@ -72,6 +79,7 @@ pub(crate) struct AntiEntropy {
     /// The maximum number of items in the next write. A failure halves it, so that one item that
     /// the cluster refuses cannot block the others forever.
     pub items_max: usize,
+    /// True if the catalog is known to have the current version of the node's own row.
     node_is_synced: bool,
     /// True if the agent must read the catalog before its next write, and write only what differs.
     /// The catalog may already be up to date, or it may have tags that must be kept because of
@@ -132,6 +140,14 @@ impl AntiEntropy {
         }
     }
 
+    /// Puts an item in the queue at `position`. An item that is already queued is moved there.
+    fn queue_at(&mut self, position: QueuePosition, item: Item) {
+        if let Some(old_position) = self.positions.insert(item.clone(), position) {
+            self.queue.remove(&old_position);
+        }
+        self.queue.insert(position, item);
+    }
+
     /// True if the item is in the queue.
     pub fn is_queued(&self, item: &Item) -> bool {
         self.positions.contains_key(item)
@@ -185,7 +201,8 @@ pub(crate) fn on_full_sync(state: &mut State) {
         return;
     }
     state.sync.is_held = false;
-    read_catalog(state, true);
+    let is_full = true;
+    read_catalog(state, is_full);
     let interval = state.settings.sync_interval;
     let wait = interval + state.schedule.random(interval);
     state.schedule.timers.set(Timer::FullSync, state.now + wait);
@@ -209,15 +226,23 @@ pub(crate) fn flush(state: &mut State) {
     if sync.is_comparison_postponed && !is_busy && !sync.is_held && sync.queue.is_empty() {
         return on_full_sync(state);
     }
+    // An agent that replaces a Consul agent takes over the statuses of its checks before it writes.
+    // It reads them from the catalog, or waits for the results of the checks.
     let awaits_results = matches!(state.inheritance, Inheritance::AwaitsResults(_));
     if is_busy || awaits_results || sync.is_held || sync.queue.is_empty() {
         return;
     }
     let awaits_catalog = matches!(state.inheritance, Inheritance::AwaitsCatalog(_));
     if awaits_catalog || sync.reads_first || sync.name_holder.is_some() {
-        read_catalog(state, false);
+        let is_full = false;
+        read_catalog(state, is_full);
         return;
     }
+    begin_write(state);
+}
+
+/// Moves items from the front of the queue to `under_way`, and proposes a command that writes them.
+fn begin_write(state: &mut State) {
     // A write to the catalog carries a single ACL token. So take services and checks from the front
     // of the queue only as long as they use the same token as the first one.
     let mut callers = state
@@ -226,35 +251,40 @@ pub(crate) fn flush(state: &mut State) {
         .values()
         .map(|item| catalog_tokens::caller_of(state, item));
     let caller = callers.next().unwrap_or_default();
-    let items_with_caller = 1 + callers
+    let further_items = callers
         .take(state.sync.items_max - 1)
         .take_while(|next| *next == caller)
         .count();
+    let items_with_caller = 1 + further_items;
     state.tokens.of_write = caller;
 
-    let sync = &mut state.sync;
     let mut bytes = 0;
-    while sync.under_way.len() < items_with_caller && bytes < ENTRY_BYTES_MAX {
-        let Some((position, item)) = sync.queue.pop_first() else {
+    while state.sync.under_way.len() < items_with_caller && bytes < ENTRY_BYTES_MAX {
+        let Some((position, item)) = state.sync.queue.pop_first() else {
             break;
         };
-        bytes += match &item {
-            Item::Service(id) => state
-                .services
-                .get(id)
-                .map_or(0, |service| size_limits::in_entry(&service.row)),
-            Item::Check(id) => state
-                .checks
-                .get(id)
-                .map_or(0, |check| size_limits::in_entry(&check.row)),
-            Item::Node => 0,
-        };
-        sync.positions.remove(&item);
-        sync.under_way.push((position, item));
+        bytes += bytes_in_entry(state, &item);
+        state.sync.positions.remove(&item);
+        state.sync.under_way.push((position, item));
     }
 
     let command = Command::Catalog(CatalogCommand::Batch(commands(state)));
     state.effects.push(Effect::Propose(Box::new(command)));
+}
+
+/// Estimates how many bytes an item adds to a Raft log entry. The node and removals count as 0.
+fn bytes_in_entry(state: &State, item: &Item) -> usize {
+    match item {
+        Item::Service(id) => state
+            .services
+            .get(id)
+            .map_or(0, |service| size_limits::in_entry(&service.row)),
+        Item::Check(id) => state
+            .checks
+            .get(id)
+            .map_or(0, |check| size_limits::in_entry(&check.row)),
+        Item::Node => 0,
+    }
 }
 
 /// Changes the metadata of the node.
@@ -345,10 +375,7 @@ fn on_denied(state: &mut State, written: Vec<(QueuePosition, Item)>) {
     // Return the items to their old positions in the queue.
     sync.items_max = written.len() / 2;
     for (position, item) in written {
-        if let Some(later) = sync.positions.insert(item.clone(), position) {
-            sync.queue.remove(&later);
-        }
-        sync.queue.insert(position, item);
+        sync.queue_at(position, item);
     }
 }
 
@@ -372,8 +399,8 @@ fn compare_after_failure(state: &mut State) {
     let sync = &mut state.sync;
     sync.is_held = true;
     sync.failures = sync.failures.saturating_add(1);
-    let doubled = RETRY_FIRST * 2_u32.saturating_pow(sync.failures.min(8) - 1);
-    let wait = doubled.min(RETRY_LONGEST);
+    let doublings = sync.failures.min(8) - 1;
+    let wait = (RETRY_FIRST * 2_u32.saturating_pow(doublings)).min(RETRY_LONGEST);
     state.effects.push(Effect::Note(Note::SyncFailed {
         waiting: sync.queue.len(),
     }));
@@ -398,14 +425,7 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
             other_agent(&state.settings.node, snapshot).map(|node| node.address.clone())
         });
     if let Some(address) = name_holder {
-        let taken_since = *state.sync.name_taken_since.get_or_insert(state.now);
-        if state.now >= taken_since + NAME_TAKEN_GRACE {
-            state
-                .effects
-                .push(Effect::Note(Note::NameTaken { address }));
-        }
-        state.sync.reads_first = true;
-        return compare_after_failure(state);
+        return on_name_taken(state, address);
     }
     state.sync.name_taken_since = None;
 
@@ -438,23 +458,33 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     }
 }
 
+/// Pauses writes because the agent at `address` uses this node's name. Reports the conflict once it
+/// has lasted for `NAME_TAKEN_GRACE`.
+fn on_name_taken(state: &mut State, address: String) {
+    let taken_since = *state.sync.name_taken_since.get_or_insert(state.now);
+    if state.now >= taken_since + NAME_TAKEN_GRACE {
+        state
+            .effects
+            .push(Effect::Note(Note::NameTaken { address }));
+    }
+    state.sync.reads_first = true;
+    compare_after_failure(state);
+}
+
 /// Makes sure that the node is written to the catalog first, if the next queued service or check
 /// uses a different ACL token than the node. That token may lack the permission to create the node.
 fn queue_node_first(state: &mut State) {
-    let Some((first, item)) = state.sync.queue.first_key_value() else {
+    let Some((first_position, item)) = state.sync.queue.first_key_value() else {
         return;
     };
     let has_own_token = catalog_tokens::caller_of(state, item) != state.tokens.of_node();
     if !has_own_token {
         return;
     }
-    let Some(position) = first.checked_sub(1) else {
+    let Some(position) = first_position.checked_sub(1) else {
         return;
     };
-    if let Some(later) = state.sync.positions.insert(Item::Node, position) {
-        state.sync.queue.remove(&later);
-    }
-    state.sync.queue.insert(position, Item::Node);
+    state.sync.queue_at(position, Item::Node);
 }
 
 /// Returns the catalog's node if it belongs to another live agent with the same name. This agent
@@ -476,6 +506,8 @@ fn node_is_synced(own_node: &NodeRow, in_catalog: &NodeRow) -> bool {
         && own_node.locality == in_catalog.locality
 }
 
+/// Adds each service to `differs` that is not the same locally and in the catalog. A service whose
+/// tags the catalog may override takes the catalog's tags first.
 fn compare_services(
     state: &mut State,
     snapshot: &CatalogSnapshot,
@@ -516,6 +548,7 @@ fn compare_services(
     differs.extend(missing.into_iter().map(Item::Service));
 }
 
+/// Adds each check to `differs` that is not the same locally and in the catalog.
 fn compare_checks(state: &mut State, snapshot: &CatalogSnapshot, differs: &mut SortedSet<Item>) {
     let mut missing: SortedSet<CheckId> = state.checks.by_id().keys().cloned().collect();
     for in_catalog in &snapshot.checks {
@@ -548,7 +581,9 @@ fn compare_checks(state: &mut State, snapshot: &CatalogSnapshot, differs: &mut S
         }
         // If the check has not run yet, the catalog may still show its output from before a
         // restart. If nothing else differs, updating the catalog is not urgent, so defer it.
-        if check.history.results == 0 && check.is_synced(in_catalog, true) {
+        let has_run = check.history.results != 0;
+        let ignores_output = true;
+        if !has_run && check.is_synced(in_catalog, ignores_output) {
             state.defer_output(&in_catalog.id);
         } else {
             differs.insert(item);
@@ -574,6 +609,7 @@ fn commands(state: &State) -> Vec<CatalogCommand> {
         ..Deregister::default()
     };
 
+    // The registrations by service id. The empty id stands for the node and its own checks.
     let mut registers: SortedMap<ServiceId, Register> = SortedMap::new();
     let mut deregisters = Vec::new();
     for (_, item) in &state.sync.under_way {
@@ -613,9 +649,9 @@ fn commands(state: &State) -> Vec<CatalogCommand> {
     let with_service = registers
         .values_mut()
         .filter(|registration| skip_node_update && registration.service.is_some());
-    for Register { node, .. } in with_service.skip(1) {
-        node.meta = None;
-        node.tagged_addresses = None;
+    for registration in with_service.skip(1) {
+        registration.node.meta = None;
+        registration.node.tagged_addresses = None;
     }
 
     // Deregistrations come first, because a check's id may have passed from a removed service to a

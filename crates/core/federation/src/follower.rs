@@ -1,4 +1,10 @@
-//! Keeps one scope of copied rows equal to its source, and tracks whether the copy is current.
+//! Replicates one *scope* (ACLs, configuration entries or a key prefix) from another datacenter,
+//! the *source*, and tracks whether the local copy is current.
+//!
+//! `Follower::step` does no I/O: it returns an action, and gets the result in the next call. The
+//! Raft state holds a `Stream` for each scope, whose *cursor* says how far the source's log has
+//! been copied. Names with *earlier* belong to a fallback for rolling upgrades, which compares all
+//! rows.
 //!
 //! Every server runs a `Follower` for each scope, so that every server can report the status. Only
 //! the leader fetches rows. The other servers only ask whether anything has changed, unless the
@@ -96,6 +102,7 @@ pub struct CopyStatus {
     pub index: Index,
     /// When replication was last up to date, in milliseconds since 1970, or 0 if it never was.
     pub last_success_ms: u64,
+    /// The most recent error, with its time in milliseconds since 1970.
     pub last_error: Option<(u64, CopyError)>,
 }
 
@@ -109,7 +116,9 @@ pub enum FollowInput {
     /// The source datacenter's response to `FollowStep::Ask`. It is `None` if that datacenter still
     /// runs an older version of Tribune, which records no write history.
     Changes(Option<Box<SourceChanges>>),
+    /// The source datacenter's response to `FollowStep::AskEarlier`.
     Earlier(EarlierRows),
+    /// The source datacenter's response to `FollowStep::AskStatus`.
     FederationStatus(FederationStatus),
     /// The commands in a `FollowStep::Store` were submitted. The value is false if one of them was
     /// rejected because its precondition did not hold.
@@ -129,6 +138,7 @@ pub enum FollowStep {
     /// Read all replicated rows from the other datacenter, with queries that older versions of
     /// Tribune understand. If the `bool` is true, wait for a change there first.
     AskEarlier(bool),
+    /// Read the source datacenter's status, to learn whether it has revoked the replication token.
     AskStatus,
     /// Write the commands in this datacenter, in order, and stop at the first one that fails.
     Store(Vec<Command>),
@@ -167,18 +177,25 @@ pub struct Follower {
     status: CopyStatus,
     /// The local state at the time of the last call to `step`. If that state changes, the action
     /// that the call returned is outdated.
-    basis: Option<StepInputs>,
+    last_inputs: Option<StepInputs>,
     /// How far replication had got when the last query was sent to the source datacenter.
     queried_cursor: Option<EpochIndex>,
     /// The position in the source datacenter's log that replication must reach to count as up to
     /// date.
     target_position: Option<EpochIndex>,
-    /// When this server began to wait for its Raft leader to store replicated changes, and the
-    /// index at which the local rows had last changed by then.
-    idle_since: Option<(Duration, Index)>,
+    /// Set while this server waits for its Raft leader to store replicated changes.
+    leader_wait: Option<LeaderWait>,
     /// The progress of replication in the mode for rolling upgrades, which compares all rows each
     /// time. It is `None` outside that mode.
     earlier: Option<EarlierRound>,
+}
+
+/// A server's wait for its Raft leader to store replicated changes.
+#[derive(Clone, Copy, Debug)]
+struct LeaderWait {
+    since: Duration,
+    /// The index at which the local rows had last changed when the wait began.
+    revision: Index,
 }
 
 /// The progress of one round of replication during a rolling upgrade. Older versions of Tribune
@@ -199,9 +216,12 @@ enum EarlierRound {
 /// The local state from which `Follower::step` chooses the next replication action.
 #[derive(Debug, PartialEq, Eq)]
 struct StepInputs {
+    /// The index at which the local rows last changed.
     revision: Index,
     is_leader: bool,
-    has_begun: bool,
+    /// True once this cluster tracks which writes it has made and replicated.
+    tracks_writes: bool,
+    /// The replication token.
     token: Caller,
 }
 
@@ -218,10 +238,10 @@ impl Follower {
         Follower {
             scope,
             status,
-            basis: None,
+            last_inputs: None,
             queried_cursor: None,
             target_position: None,
-            idle_since: None,
+            leader_wait: None,
             earlier: None,
         }
     }
@@ -244,14 +264,15 @@ impl Follower {
     /// then cut a pause short. If `is_interruptible` returns true, it must cancel any other action
     /// too.
     pub fn is_outdated(&self, context: ServerContext<'_>) -> bool {
-        self.basis.as_ref() != Some(&self.basis(context))
+        self.last_inputs.as_ref() != Some(&self.step_inputs(context))
     }
 
+    /// Takes the result of the previous action, and returns the next action.
     pub fn step(&mut self, context: ServerContext<'_>, input: FollowInput) -> FollowStep {
         if self.is_outdated(context) && matches!(self.earlier, Some(EarlierRound::Equal)) {
             self.earlier = Some(EarlierRound::Due);
         }
-        self.basis = Some(self.basis(context));
+        self.last_inputs = Some(self.step_inputs(context));
 
         let turn = RevocationTurn::after(&input);
         let step = match input {
@@ -272,12 +293,13 @@ impl Follower {
         }
     }
 
+    /// Returns the Raft state's record of this replication, unless it names another source.
     fn stream<'a>(&self, context: ServerContext<'a>) -> Option<&'a Stream> {
         let stream = context.view.copies().streams().get(&self.scope);
         stream.filter(|stream| stream.settings.source == self.status.source)
     }
 
-    fn basis(&self, context: ServerContext<'_>) -> StepInputs {
+    fn step_inputs(&self, context: ServerContext<'_>) -> StepInputs {
         let view = context.view;
         let is_leader = context.is_leader;
         let token = context.token();
@@ -292,7 +314,7 @@ impl Follower {
         StepInputs {
             revision,
             is_leader,
-            has_begun: view.copies().has_begun(),
+            tracks_writes: view.copies().has_begun(),
             token,
         }
     }
@@ -312,7 +334,8 @@ impl Follower {
         if self.scope == CopyScope::Access && context.token().is_anonymous() {
             return Err(CopyError::NoToken);
         }
-        if !context.view.copies().has_begun() {
+        let tracks_writes = context.view.copies().has_begun();
+        if !tracks_writes {
             return self.ask_earlier(context);
         }
         // If the Raft state has no record of this replication yet, the leader is about to create
@@ -357,6 +380,7 @@ impl Follower {
             .is_some_and(|target| target.epoch == cursor.epoch && target.index <= cursor.index)
     }
 
+    /// Handles the source datacenter's list of changes, and returns the action that stores them.
     fn use_changes(
         &mut self,
         context: ServerContext<'_>,
@@ -371,13 +395,12 @@ impl Follower {
         if stream.cursor != self.queried_cursor {
             return self.ask(context);
         }
-        if matches!(self.scope, CopyScope::Keys(_))
-            && answer
-                .head
-                .upstream
-                .iter()
-                .any(|name| name == context.name())
-        {
+        let source_copies_from_here = answer
+            .head
+            .upstream
+            .iter()
+            .any(|name| name == context.name());
+        if matches!(self.scope, CopyScope::Keys(_)) && source_copies_from_here {
             return Err(CopyError::Circle(self.status.source.clone()));
         }
         if !answer.has_news
@@ -402,12 +425,8 @@ impl Follower {
 
         self.target_position = Some(position);
         let plan = CopyPlan::new(context, &self.scope, &self.status.source, answer)?;
-        Ok(FollowStep::Store(commands(
-            context,
-            &self.scope,
-            plan,
-            answer,
-        )))
+        let commands = store_commands(context, &self.scope, plan, answer);
+        Ok(FollowStep::Store(commands))
     }
 
     fn after_store(
@@ -424,14 +443,19 @@ impl Follower {
         self.ask(context)
     }
 
+    /// Asks for all rows, with queries that older versions of Tribune understand. Fails if the
+    /// local rows are read-only copies, because this fallback stores rows with ordinary writes.
     fn ask_earlier(&mut self, context: ServerContext<'_>) -> Result<FollowStep, CopyError> {
         if context.view.copies().guarded(&self.scope).is_some() {
             return Err(CopyError::NoLineage);
         }
         let round = self.earlier.get_or_insert(EarlierRound::Due);
-        Ok(FollowStep::AskEarlier(matches!(round, EarlierRound::Equal)))
+        let wait_for_change = matches!(round, EarlierRound::Equal);
+        Ok(FollowStep::AskEarlier(wait_for_change))
     }
 
+    /// Compares all of the source's rows with the local ones, and has the leader store what
+    /// differs.
     fn use_earlier(
         &mut self,
         context: ServerContext<'_>,
@@ -465,15 +489,22 @@ impl Follower {
     /// Starts a timer for how long the Raft leader takes to store the replicated changes. The timer
     /// restarts if the replicated rows in this datacenter have changed since it was started.
     fn note_wait(&mut self, context: ServerContext<'_>) {
-        let revision = self.basis(context).revision;
-        if self.idle_since.is_none_or(|(_, known)| known != revision) {
-            self.idle_since = Some((context.now, revision));
+        let revision = self.step_inputs(context).revision;
+        if self
+            .leader_wait
+            .is_none_or(|wait| wait.revision != revision)
+        {
+            self.leader_wait = Some(LeaderWait {
+                since: context.now,
+                revision,
+            });
         }
     }
 
     fn is_leader_idle(&self, context: ServerContext<'_>) -> bool {
-        self.idle_since.is_some_and(|(since, revision)| {
-            revision == self.basis(context).revision && context.now >= since + LEADER_WAIT_MAX
+        self.leader_wait.is_some_and(|wait| {
+            wait.revision == self.step_inputs(context).revision
+                && context.now >= wait.since + LEADER_WAIT_MAX
         })
     }
 
@@ -534,9 +565,10 @@ impl Follower {
         Some(RowId::acl(AclKind::Token, &row.id))
     }
 
+    /// Records in the status that replication is up to date with the source's `index`.
     fn succeed(&mut self, context: ServerContext<'_>, index: Index) {
         self.target_position = None;
-        self.idle_since = None;
+        self.leader_wait = None;
         let status = &mut self.status;
         status.behind_since = None;
         status.index = index;
@@ -577,6 +609,7 @@ fn interleave_revocations(
     }
     match turn {
         RevocationTurn::Send => FollowStep::Revoke(revocations),
+        // Read without blocking, so that the deletions are soon sent again.
         RevocationTurn::Read => FollowStep::Ask(query, None),
         RevocationTurn::Pause => FollowStep::Pause(RETRY_PAUSE),
     }
@@ -595,19 +628,19 @@ fn cannot_read_secrets(context: ServerContext<'_>) -> bool {
 ///
 /// If the source datacenter has turned off or purged the history of some keys, the commands do that
 /// here too. History is turned off before the changes are stored, and purged afterwards.
-fn commands(
+fn store_commands(
     context: ServerContext<'_>,
     scope: &CopyScope,
     plan: CopyPlan,
     answer: &SourceChanges,
 ) -> Vec<Command> {
-    let seen = context.view.copies().seen(scope);
-    let is_followed = plan.learned.is_some();
+    let seen_writes = context.view.copies().seen(scope);
+    let shares_history = plan.learned.is_some();
     let mut parts = Parts::new(context, scope);
     let mut purges = Vec::new();
-    if is_followed {
+    if shares_history {
         for (target, write) in &answer.purges {
-            if !seen.knows(&RowId::Key(target.key.clone()), *write) {
+            if !seen_writes.knows(&RowId::Key(target.key.clone()), *write) {
                 purges.push(Command::History(HistoryCommand::Purge(target.clone())));
             }
         }

@@ -1,4 +1,5 @@
-//! The member list as operators see it. This is serf's layer, on top of the SWIM nodes.
+//! The member list as operators see it. This is serf's layer, on top of the SWIM failure
+//! detector, whose view of the other nodes is in `state.nodes`.
 //!
 //! A member that has failed or left stays listed until it is reaped. Before a node leaves, it
 //! broadcasts a leave intent, so that its silence is not mistaken for a failure. Join and leave
@@ -24,6 +25,9 @@ use crate::wire::WireError;
 use crate::wire::serf::{JoinIntent, LamportTime, LeaveIntent, SerfState};
 use crate::wire::stream::NODES_MAX;
 
+/// The Lamport time of a member about which no intent is known. Every intent is later.
+const NO_INTENT_TIME: LamportTime = 0;
+
 #[derive(Debug)]
 pub(crate) struct Members {
     listed: SortedMap<NodeName, ListedMember>,
@@ -34,7 +38,9 @@ pub(crate) struct Members {
     early_intents: SortedMap<NodeName, EarlyIntent>,
     /// The clock that orders join and leave intents.
     pub clock: LamportClock,
+    /// The user events that this node has seen recently.
     pub events: SeenMessages,
+    /// The serf queries that this node has seen recently.
     pub queries: SeenMessages,
 }
 
@@ -61,8 +67,14 @@ struct EarlyIntent {
 pub(crate) struct LamportClock(LamportTime);
 
 impl LamportClock {
+    /// Moves the clock past `time`, unless it is already later.
     pub fn observe(&mut self, time: LamportTime) {
         self.0 = self.0.max(time.saturating_add(1));
+    }
+
+    /// Moves the clock to the current time of another node's clock, unless it is already later.
+    fn catch_up(&mut self, other_now: LamportTime) {
+        self.observe(other_now.saturating_sub(1));
     }
 
     pub fn now(&self) -> LamportTime {
@@ -85,7 +97,11 @@ impl LamportClock {
     /// so that a leave and a join never tie, even if two nodes send them at the same moment.
     pub fn advance(&mut self, is_leaving: bool) -> LamportTime {
         let is_odd = self.0 % 2 == 1;
-        let time = self.0.saturating_add(u64::from(is_odd != is_leaving));
+        let time = if is_odd == is_leaving {
+            self.0
+        } else {
+            self.0.saturating_add(1)
+        };
         self.observe(time);
         time
     }
@@ -103,7 +119,7 @@ pub(crate) struct SeenMessages {
     pub clock: LamportClock,
     /// The Lamport time and the hash of each recent event or query, by which duplicates are
     /// recognized.
-    known: SortedSet<(LamportTime, u64)>,
+    recent: SortedSet<(LamportTime, u64)>,
 }
 
 impl SeenMessages {
@@ -118,13 +134,14 @@ impl SeenMessages {
         let mut hasher = DefaultHasher::new();
         bytes.hash(&mut hasher);
         let message = (time, hasher.finish());
-        let is_new = self.known.insert(message);
-        let forgotten = if self.known.len() > KNOWN_MAX {
-            self.known.pop_first()
+        let is_new = self.recent.insert(message);
+        let forgotten = if self.recent.len() > RECENT_MESSAGES_MAX {
+            self.recent.pop_first()
         } else {
             None
         };
-        is_new && forgotten != Some(message)
+        let is_remembered = forgotten != Some(message);
+        is_new && is_remembered
     }
 }
 
@@ -136,7 +153,10 @@ impl Members {
             status: MemberStatus::Alive,
         };
         let mut listed = SortedMap::new();
-        listed.insert(local.name.clone(), ListedMember::new(member, 0));
+        listed.insert(
+            local.name.clone(),
+            ListedMember::new(member, NO_INTENT_TIME),
+        );
         let mut events = SeenMessages::default();
         // As in Consul, the first user event gets the Lamport time 2.
         events.clock.observe(1);
@@ -162,26 +182,26 @@ impl Members {
 
     /// Returns serf's part of a push/pull message. Members beyond the size limit are left out.
     pub fn describe(&self) -> SerfState<'_> {
-        let mut free = NAMES_BYTES_MAX;
+        let mut free_bytes = NAMES_BYTES_MAX;
         let mut status_times = Vec::new();
         for (name, listed) in self.listed.iter() {
-            free = free.saturating_sub(name.len() + NAME_BYTES);
-            if free == 0 {
+            free_bytes = free_bytes.saturating_sub(name.len() + MEMBER_OVERHEAD_BYTES);
+            if free_bytes == 0 {
                 break;
             }
             status_times.push((&**name, listed.status_time));
         }
 
-        let mut left = Vec::new();
+        let mut departed = Vec::new();
         for member in self
             .iter()
             .filter(|member| member.status == MemberStatus::Left)
         {
-            free = free.saturating_sub(member.name.len() + NAME_BYTES);
-            if free == 0 {
+            free_bytes = free_bytes.saturating_sub(member.name.len() + MEMBER_OVERHEAD_BYTES);
+            if free_bytes == 0 {
                 break;
             }
-            left.push(&*member.name);
+            departed.push(&*member.name);
         }
 
         SerfState {
@@ -189,7 +209,7 @@ impl Members {
             event_time: self.events.clock.now(),
             query_time: self.queries.clock.now(),
             status_times,
-            left,
+            left: departed,
         }
     }
 
@@ -263,7 +283,7 @@ pub(crate) fn on_alive(state: &mut State, name: &NodeName) {
             if intent.is_some_and(|intent| intent.is_leaving) {
                 member.status = MemberStatus::Leaving;
             }
-            let time = intent.map_or(0, |intent| intent.time);
+            let time = intent.map_or(NO_INTENT_TIME, |intent| intent.time);
             evict_if_full(state);
             state
                 .members
@@ -289,7 +309,7 @@ pub(crate) fn recall(state: &mut State, description: NodeDescription) {
     state.members.gone_at.insert(name.clone(), state.now);
     let listed = ListedMember {
         is_recalled: true,
-        ..ListedMember::new(member.clone(), 0)
+        ..ListedMember::new(member.clone(), NO_INTENT_TIME)
     };
     state.members.listed.insert(name, listed);
     state
@@ -399,7 +419,8 @@ pub(crate) fn on_join_intent(state: &mut State, intent: &JoinIntent<'_>) -> bool
 
 /// Broadcasts a join intent for this node, which overrides any earlier leave intent about it.
 pub(crate) fn spread_join_intent(state: &mut State) {
-    let time = state.members.clock.advance(false);
+    let is_leaving = false;
+    let time = state.members.clock.advance(is_leaving);
     let name = state.local.name.clone();
     if let Some(listed) = state.members.listed.get_mut(&name) {
         listed.status_time = time;
@@ -420,21 +441,13 @@ pub(crate) fn merge(state: &mut State, other: &SerfState<'_>) -> Result<(), Wire
         state.members.clock.check(*time)?;
     }
 
-    state.members.clock.observe(other.time.saturating_sub(1));
-    state
-        .members
-        .events
-        .clock
-        .observe(other.event_time.saturating_sub(1));
-    state
-        .members
-        .queries
-        .clock
-        .observe(other.query_time.saturating_sub(1));
+    state.members.clock.catch_up(other.time);
+    state.members.events.clock.catch_up(other.event_time);
+    state.members.queries.clock.catch_up(other.query_time);
 
-    let left: SortedSet<&str> = other.left.iter().copied().collect();
+    let departed: SortedSet<&str> = other.left.iter().copied().collect();
     for &(node, time) in &other.status_times {
-        if !left.contains(node) {
+        if !departed.contains(node) {
             on_join_intent(state, &JoinIntent { time, node });
             continue;
         }
@@ -535,13 +548,13 @@ fn remove(state: &mut State, name: &str) {
 /// Sets the timer for the next attempt to reconnect to a failed member. A node that has recently
 /// lost all other members may be cut off itself, so it tries again sooner.
 pub(crate) fn schedule_reconnect(state: &mut State) {
-    let since = state.now.saturating_sub(CUT_OFF_TIME_MAX);
+    let recent_since = state.now.saturating_sub(CUT_OFF_TIME_MAX);
     let is_cut_off = state.nodes.present_count() == 0
         && state
             .members
             .gone_at
             .values()
-            .any(|gone_at| *gone_at >= since);
+            .any(|gone_at| *gone_at >= recent_since);
     let interval = state.timing.reconnect_interval;
     let after = if is_cut_off {
         interval.min(CUT_OFF_INTERVAL)
@@ -569,8 +582,10 @@ pub(crate) fn on_reconnect_due(state: &mut State) -> Option<SocketAddr> {
         .filter_map(|name| Some(&listed.get(name)?.member))
         .filter(|member| member.status == MemberStatus::Failed)
         .collect();
-    let draw = random_below(&mut state.rng, state.nodes.present_count() + 1);
-    if draw >= RECONNECTS_PER_INTERVAL * failed.len() {
+    let pool_size = state.nodes.present_count() + 1;
+    let attempts_in_pool = RECONNECTS_PER_INTERVAL * failed.len();
+    let is_own_turn = random_below(&mut state.rng, pool_size) < attempts_in_pool;
+    if !is_own_turn {
         return None;
     }
     let index = random_below(&mut state.rng, failed.len());
@@ -592,6 +607,7 @@ fn set_status(state: &mut State, name: &str, status: MemberStatus) {
         .push(Effect::Member(event, listed.member.clone()));
 }
 
+/// Removes a member that has failed or left, if a leave intent has asked for its removal.
 fn remove_pruned(state: &mut State, name: &str) {
     if let Some(listed) = state.members.listed.get(name)
         && listed.is_pruned
@@ -619,7 +635,7 @@ const EARLY_INTENTS_MAX: usize = 4096;
 const NAMES_BYTES_MAX: usize = 5 << 20;
 /// The bytes that each member takes in a push/pull message besides its name: a length prefix and a
 /// Lamport time.
-const NAME_BYTES: usize = 12;
+const MEMBER_OVERHEAD_BYTES: usize = 12;
 /// The size limit of the member list. It holds the largest possible pool, plus as many members
 /// again that have failed or left in recent days.
 const LISTED_MAX: usize = 2 * NODES_MAX;
@@ -629,7 +645,7 @@ const LISTED_MAX: usize = 2 * NODES_MAX;
 const AGE_MAX: u64 = 512;
 
 /// The maximum number of events, and of queries, that a node remembers having seen.
-const KNOWN_MAX: usize = 4096;
+const RECENT_MESSAGES_MAX: usize = 4096;
 
 /// How far a received Lamport time may be ahead of the local clock. A real pool would need
 /// centuries to send this many messages.

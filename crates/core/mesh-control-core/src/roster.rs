@@ -1,5 +1,9 @@
-//! The proxies of an agent: which of them may connect, which ports they hold, and which
-//! configuration each really has.
+//! The roster: an agent's list of the mesh proxies that are connected to it, or were recently. It
+//! decides which may connect, and knows which ports they hold and which configuration each runs.
+//!
+//! The agent sends each proxy numbered configurations, also called *plans*, and the proxy confirms
+//! each by its number. Times that end in `_s` are seconds on the monotonic clock, except for the
+//! expiry of a certificate. An ACL token appears only as its 32-byte digest.
 //!
 //! Invariant: only a proxy that is running already can connect without a registration or without a
 //! valid token. With a token that has lost its permission, it must have had a certificate for it.
@@ -44,19 +48,23 @@ pub struct Roster {
     members: SortedMap<String, Member>,
     /// The registered proxies whose tokens were refused, each with the time of the last refusal.
     refused_at_s: BTreeMap<String, u64>,
+    /// The number in the newest `ConnectionId`.
     last_connection: u64,
+    /// Converts times on the monotonic clock to dates.
     calendar: Calendar,
     /// Finds connections by configuration version or by acknowledgment deadline. It must contain
     /// exactly the connections that are in `members`.
     pub(crate) index: ConnectionIndex,
 }
 
+/// One proxy that the agent knows.
 #[derive(Debug)]
 struct Member {
+    /// The part that is saved on disk: the proxy's registration and the tokens that it has used.
     record: ProxyRecord,
     connections: SortedMap<ConnectionId, Connection>,
     /// When the last connection ended, or the agent started.
-    left_s: u64,
+    disconnected_at_s: u64,
     /// Until this time, a disconnected proxy is expected to reconnect, and keeps its port.
     expected_until_s: u64,
     /// True if the proxy may have lacked the latest configuration when it disconnected. It is then
@@ -65,7 +73,7 @@ struct Member {
     /// For each token that the proxy has used, the time when a connection with that token last
     /// ended. For a token that was loaded from disk and has not disconnected since, this is the
     /// time when the agent started.
-    token_left_s: SortedMap<[u8; 32], u64>,
+    token_disconnected_at_s: SortedMap<[u8; 32], u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -105,9 +113,11 @@ pub struct ConnectingProxy {
     pub token: [u8; 32],
     /// True if the proxy is reconnecting after an earlier stream.
     pub is_running: bool,
+    /// True if the proxy acknowledges the configurations that it receives.
     pub confirms_plans: bool,
 }
 
+/// The result of accepting a proxy's connection.
 #[derive(Debug)]
 pub struct Admission {
     pub connection: ConnectionId,
@@ -192,47 +202,41 @@ impl Roster {
         // A running proxy may reconnect even if it was deregistered or its token was revoked, by
         // using the registration and the tokens that the agent remembers. A newly started proxy may
         // not.
-        let record = if is_running {
+        let remembered = if is_running {
             self.members.get(&id).map(|member| &member.record)
         } else {
             None
         };
         let is_deregistered = registration.is_none();
-        let registration =
-            registration.or_else(|| record.map(|record| record.registration.clone()));
-        let registration = registration.ok_or_else(|| Refusal::Unknown(id.clone()))?;
-        let record = record.filter(|record| record.registration.service == registration.service);
-        let used = record.and_then(|record| record.find(&token));
-        let may_still_serve = used.is_some();
+        let registration = registration
+            .or_else(|| remembered.map(|record| record.registration.clone()))
+            .ok_or_else(|| Refusal::Unknown(id.clone()))?;
+        let earlier_use = remembered
+            .filter(|record| record.registration.service == registration.service)
+            .and_then(|record| record.find(&token));
+        let has_used_token_before = earlier_use.is_some();
         let UsedToken {
             certificate_end_s,
             services,
             ..
-        } = used.cloned().unwrap_or_default();
+        } = earlier_use.cloned().unwrap_or_default();
 
         let permitted = permissions.and_then(|permissions| {
             permissions.require(Resource::Service.write(&registration.service))
         });
         let is_revoked = match permitted {
             Ok(()) => false,
-            Err(_) if may_still_serve => true,
+            Err(_) if has_used_token_before => true,
             Err(denial) => {
-                // Anybody can send a request with a wrong token in a proxy's name. So the refusal
-                // is reported as a problem of that proxy only if the proxy is not connected.
-                let is_away = self
-                    .members
-                    .get(&id)
-                    .is_none_or(|member| member.connections.is_empty());
-                if is_away && self.refused_at_s.len() < MEMBERS_MAX {
-                    self.refused_at_s.insert(id, now_s);
-                }
+                self.note_refusal(id, now_s);
                 return Err(Refusal::Denied(denial));
             }
         };
         self.refused_at_s.remove(&id);
 
         let status = UpdaterStatus {
-            version: random >> 1,
+            // Halving leaves room to count upwards without an overflow.
+            version: random / 2,
             is_deregistered,
             is_revoked,
             problem: None,
@@ -241,7 +245,7 @@ impl Roster {
             services,
         };
         self.last_connection += 1;
-        let connection = ConnectionId(self.last_connection);
+        let connection_id = ConnectionId(self.last_connection);
         let member = self.members.entry(id.clone()).or_insert_with(|| {
             let record = ProxyRecord {
                 registration: registration.clone(),
@@ -249,7 +253,7 @@ impl Roster {
             };
             Member::new(record, now_s, now_s)
         });
-        let new = Connection {
+        let connection = Connection {
             token,
             confirms_plans,
             status: status.clone(),
@@ -258,13 +262,26 @@ impl Roster {
             alive_at_s: None,
             confirmed_version: None,
         };
-        self.index.insert(new.index_keys(connection), &id);
-        member.connections.insert(connection, new);
+        self.index.insert(connection.index_keys(connection_id), &id);
+        member.connections.insert(connection_id, connection);
         Ok(Admission {
-            connection,
+            connection: connection_id,
             registration,
             status,
         })
+    }
+
+    /// Remembers that a request in the name of the proxy `id` was refused because of its token.
+    fn note_refusal(&mut self, id: String, now_s: u64) {
+        // Anybody can send a request with a wrong token in a proxy's name. So the refusal is
+        // reported as a problem of that proxy only if the proxy is not connected.
+        let is_disconnected = self
+            .members
+            .get(&id)
+            .is_none_or(|member| member.connections.is_empty());
+        if is_disconnected && self.refused_at_s.len() < MEMBERS_MAX {
+            self.refused_at_s.insert(id, now_s);
+        }
     }
 
     /// Stores the latest registration and status of the proxy on the connection `id`. Returns what
@@ -294,17 +311,17 @@ impl Roster {
         if connection.confirms_plans && status.version != connection.status.version {
             connection.unconfirmed_since_s.get_or_insert(now_s);
         }
-        let before = std::mem::replace(&mut connection.status, status.clone());
+        let old_status = std::mem::replace(&mut connection.status, status.clone());
         self.index.insert(connection.index_keys(id), &proxy.id);
         let mut has_new_record = false;
         if !status.is_revoked {
             has_new_record = record.renew(proxy, connection.token, status);
         }
-        let is_only_plan = UpdaterStatus {
+        let old_status_with_new_version = UpdaterStatus {
             version: status.version,
-            ..before
-        } == *status;
-        if is_only_plan && !has_new_record {
+            ..old_status
+        };
+        if old_status_with_new_version == *status && !has_new_record {
             RosterChange::Plan
         } else {
             RosterChange::Facts
@@ -344,15 +361,16 @@ impl Roster {
     /// configuration that it runs. Returns true if this is the proxy's first heartbeat, or if the
     /// proxy had missed enough heartbeats to count as hung.
     pub fn note_alive(&mut self, version: u64, now_s: u64) -> bool {
-        let found = self.index.with_version(version).into_iter().next();
-        let found = found.and_then(|(id, proxy)| find_connection(&mut self.members, &proxy, id));
-        let Some(connection) = found else {
+        let Some((id, proxy)) = self.index.with_version(version).into_iter().next() else {
             return false;
         };
-        let has_changed =
-            connection.alive_at_s.is_none() || connection.silent_since_s(now_s).is_some();
+        let Some(connection) = find_connection(&mut self.members, &proxy, id) else {
+            return false;
+        };
+        let is_first_heartbeat = connection.alive_at_s.is_none();
+        let was_hung = connection.is_hung(now_s);
         connection.alive_at_s = Some(now_s);
-        has_changed
+        is_first_heartbeat || was_hung
     }
 
     /// Returns the next time at which a proxy will count as hung, unless it sends a heartbeat
@@ -372,11 +390,11 @@ impl Roster {
             let ended = member.connections.remove(&id);
             if let Some(ended) = &ended {
                 self.index.remove(ended.index_keys(id));
-                member.token_left_s.insert(ended.token, now_s);
+                member.token_disconnected_at_s.insert(ended.token, now_s);
             }
             member.was_outdated =
                 ended.is_some_and(|ended| ended.outdated_reason(now_s, self.calendar).is_some());
-            member.left_s = now_s;
+            member.disconnected_at_s = now_s;
             member.expected_until_s = now_s + RETURN_S_MAX;
         }
     }
@@ -392,16 +410,16 @@ impl Roster {
                 return true;
             }
             let may_still_serve = !member.record.tokens.is_empty();
-            let may_return = is_registered(id) || now_s < member.left_s + ABSENCE_S_MAX;
+            let may_return = is_registered(id) || now_s < member.disconnected_at_s + ABSENCE_S_MAX;
             may_still_serve && may_return
         });
 
-        let absent = self
+        // If there are still too many, forget those that have been disconnected longest.
+        let mut absent: Vec<_> = self
             .members
             .iter()
-            .filter(|(_, member)| member.connections.is_empty());
-        let mut absent: Vec<_> = absent
-            .map(|(id, member)| (member.left_s, id.clone()))
+            .filter(|(_, member)| member.connections.is_empty())
+            .map(|(id, member)| (member.disconnected_at_s, id.clone()))
             .collect();
         absent.order();
         let excess = self.members.len().saturating_sub(MEMBERS_MAX);
@@ -471,14 +489,14 @@ impl Roster {
 impl Member {
     fn new(record: ProxyRecord, now_s: u64, expected_until_s: u64) -> Member {
         Member {
-            token_left_s: record
+            token_disconnected_at_s: record
                 .tokens
                 .iter()
                 .map(|token| (token.digest, now_s))
                 .collect(),
             record,
             connections: SortedMap::new(),
-            left_s: now_s,
+            disconnected_at_s: now_s,
             expected_until_s,
             was_outdated: false,
         }
@@ -493,29 +511,32 @@ impl Member {
                 .connections
                 .values()
                 .any(|connection| connection.token == token.digest);
-            let left_s = self.token_left_s.get(&token.digest);
-            let may_return = left_s.is_some_and(|left_s| now_s < left_s + ABSENCE_S_MAX);
+            let disconnected_at_s = self.token_disconnected_at_s.get(&token.digest);
+            let may_return = disconnected_at_s
+                .is_some_and(|disconnected_at_s| now_s < disconnected_at_s + ABSENCE_S_MAX);
             calendar.date_s(now_s) < token.certificate_end_s || is_connected || may_return
         });
-        self.token_left_s
+        self.token_disconnected_at_s
             .retain(|digest, _| self.record.find(digest).is_some());
     }
 
     fn is_authorized(&self, now_s: u64) -> bool {
         !self.connections.is_empty()
-            && self.connections.values().all(|connection| {
-                !connection.status.is_revoked && connection.silent_since_s(now_s).is_none()
-            })
+            && self
+                .connections
+                .values()
+                .all(|connection| !connection.status.is_revoked && !connection.is_hung(now_s))
     }
 
+    /// True if the proxy is connected, or is expected to reconnect soon.
     fn is_expected(&self, now_s: u64) -> bool {
         !self.connections.is_empty() || now_s < self.expected_until_s
     }
 
     fn state(&self, now_s: u64, calendar: Calendar) -> ProxyState {
-        let is_overdue = self.was_outdated || self.left_s + RETURN_S_MAX <= now_s;
+        let is_overdue = self.was_outdated || self.disconnected_at_s + RETURN_S_MAX <= now_s;
         if self.connections.is_empty() && is_overdue {
-            let since = calendar.timestamp(self.left_s);
+            let since = calendar.timestamp(self.disconnected_at_s);
             let reason = format!("it has not been connected to its agent since {since}");
             return ProxyState {
                 outdated: Some(reason),
@@ -550,6 +571,7 @@ impl Connection {
         }
     }
 
+    /// Returns the deadline for the proxy's acknowledgment, if one is outstanding.
     fn due_s(&self) -> Option<u64> {
         self.unconfirmed_since_s
             .map(|since_s| since_s + CONFIRMATION_S_MAX)
@@ -559,6 +581,12 @@ impl Connection {
         self.due_s().is_some_and(|due_s| due_s <= now_s)
     }
 
+    fn is_hung(&self, now_s: u64) -> bool {
+        self.silent_since_s(now_s).is_some()
+    }
+
+    /// Returns the time of the last heartbeat, if that is so long ago that the proxy counts as
+    /// hung.
     fn silent_since_s(&self, now_s: u64) -> Option<u64> {
         self.alive_at_s.filter(|at_s| at_s + SILENCE_S_MAX <= now_s)
     }

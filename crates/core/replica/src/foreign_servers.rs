@@ -1,6 +1,7 @@
-//! Decides which servers do not belong here, by their introductions, and says why.
+//! Decides whether another server belongs to this cluster, and explains why not. The decision uses
+//! the `Hello` messages with which servers introduce themselves to each other.
 //!
-//! Both servers compare the introductions. So each of them can tell its operator, and the one with
+//! Both servers compare the two messages. So each of them can tell its operator, and the one with
 //! old data can stop before it votes or acknowledges anything.
 
 use std::cmp::Ordering;
@@ -138,6 +139,7 @@ pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> 
             other: other.datacenter.clone(),
         });
     }
+    // A nil id means that the server has no cluster yet.
     if own_hello.cluster_id.is_nil() || other.cluster_id.is_nil() {
         return Comparison::Same;
     }
@@ -167,6 +169,7 @@ pub(crate) fn compare(own_hello: &Hello, other: &Hello, servers: [usize; 2]) -> 
 /// # Errors
 /// Returns [`Fatal::Copied`] if the other process wins, so that this one must stop.
 pub(crate) fn compare_copies(own_hello: &Hello, other: &Hello) -> Result<(), Fatal> {
+    // The lower rank wins, and `false` sorts before `true`. The random process id breaks a tie.
     let rank = |hello: &Hello| (!hello.has_leader, hello.server.boot_count, hello.process);
     if rank(own_hello) < rank(other) {
         return Ok(());

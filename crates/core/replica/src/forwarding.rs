@@ -1,4 +1,5 @@
 //! Forwards the writes and signals of this server's clients while this server is not the leader.
+//! A signal changes data that only the leader holds in memory, such as the renewal of a session.
 //!
 //! Each request is sent to the leader, sent again if no answer arrives, and sent to each new
 //! leader. A write carries its [`Origin`], so that the cluster applies it only once. A client agent
@@ -40,27 +41,40 @@ pub(crate) const READY_AFTER: Duration = Duration::from_millis(500);
 /// Identifies a request by the process id and the sequence number of its [`Origin`].
 type RequestKey = (u64, u64);
 
+/// The Raft id that stands for "no leader is known".
+const NO_LEADER: u64 = 0;
+
 /// The requests of this server's clients that need the leader.
 #[derive(Debug, Default)]
 pub(crate) struct Forwarding {
     /// The random id of this server's process, which changes at each start.
     process: u64,
+    /// The sequence number of this server's newest request.
     last_number: u64,
     /// The sequence numbers of all unanswered requests, including those that this server executes
     /// as the leader.
     unanswered: BTreeSet<u64>,
+    /// The requests that wait for the leader's response, whether they have been sent or not.
     waiting: BTreeMap<RequestKey, WaitingRequest>,
+    /// The total encoded size of the `waiting` requests.
     waiting_bytes: usize,
     /// The waiting requests that must be sent next.
     unsent: BTreeSet<RequestKey>,
-    /// The Raft id and the term of the leader to which the requests are sent.
-    leader: (u64, u64),
+    /// The Raft id of the leader to which the requests are sent, or `NO_LEADER`.
+    leader_id: u64,
+    leader_term: u64,
     leader_since: Duration,
-    /// The outcomes of writes that this server has not applied yet, keyed by log index, each with
-    /// its time of arrival.
-    outcomes: BTreeMap<(u64, RequestId), (Duration, Outcome)>,
+    /// The outcomes of writes that this server has not applied yet, keyed by log index and request.
+    outcomes: BTreeMap<(u64, RequestId), HeldOutcome>,
     /// The highest log index of a write that this server answered before it had applied the write.
     answered_at: u64,
+}
+
+/// An outcome that the leader has reported, and that the client has not been told yet.
+#[derive(Debug)]
+struct HeldOutcome {
+    arrived_at: Duration,
+    outcome: Outcome,
 }
 
 #[derive(Debug)]
@@ -100,10 +114,15 @@ impl WaitingRequest {
         }
     }
 
+    /// True if a leader may have received the request, and so may have applied it.
+    fn may_be_applied(&self) -> bool {
+        self.is_uncertain || self.attempts > 0
+    }
+
     /// Returns the error for a request that got no answer. The error tells the client whether the
     /// write may have been applied (`LeadershipLost`) or was never sent (`NoLeader`).
     fn unanswered_error(&self) -> ClusterError {
-        if self.is_uncertain || self.attempts > 0 {
+        if self.may_be_applied() {
             ClusterError::LeadershipLost
         } else {
             ClusterError::NoLeader
@@ -117,7 +136,7 @@ impl WaitingRequest {
         };
         let interval = if is_stuck {
             let doublings = self.attempts.saturating_sub(1).min(8);
-            (RESEND_AFTER_IF_STUCK * (1 << doublings)).min(RESEND_AFTER)
+            (RESEND_AFTER_IF_STUCK * 2_u32.pow(doublings)).min(RESEND_AFTER)
         } else {
             RESEND_AFTER
         };
@@ -209,7 +228,8 @@ impl Forwarding {
         origin: Option<Origin>,
         deadline: Duration,
     ) -> Option<ClientAnswer> {
-        let waiting = WaitingRequest::new(request, work, deadline, false);
+        let is_uncertain = false;
+        let waiting = WaitingRequest::new(request, work, deadline, is_uncertain);
         let bytes = self.waiting_bytes + waiting.bytes;
         if !Priority::of_work(&waiting.work).has_room(bytes, PENDING_BYTES_MAX) {
             return Some(ClientAnswer::failed(
@@ -231,7 +251,9 @@ impl Forwarding {
         work: LeaderWork,
         deadline: Duration,
     ) -> Option<ClientAnswer> {
-        self.insert(origin, WaitingRequest::new(request, work, deadline, true))
+        let is_uncertain = true;
+        let waiting = WaitingRequest::new(request, work, deadline, is_uncertain);
+        self.insert(origin, waiting)
     }
 
     /// Queues a request. A client agent that loses its connection sends its request again, so the
@@ -244,24 +266,26 @@ impl Forwarding {
         self.unsent.insert(key);
         let earlier = self.waiting.insert(key, waiting)?;
         self.waiting_bytes -= earlier.bytes;
-        if let Some(waiting) = self.waiting.get_mut(&key) {
-            waiting.is_uncertain |= earlier.is_uncertain || earlier.attempts > 0;
+        if let Some(replacement) = self.waiting.get_mut(&key) {
+            replacement.is_uncertain |= earlier.may_be_applied();
         }
         let error = ClusterError::LeadershipLost;
         Some(ClientAnswer::failed(earlier.request, &earlier.work, error))
     }
 
     /// Sets the Raft id and the term of the leader. If they have changed, all waiting requests are
-    /// sent again.
+    /// sent again, and a new leader gets at least `leader_wait` to answer them.
     pub fn set_leader(&mut self, now: Duration, leader: (u64, u64), leader_wait: Duration) {
-        if self.leader == leader {
+        let (leader_id, leader_term) = leader;
+        if self.leader_id == leader_id && self.leader_term == leader_term {
             return;
         }
-        self.leader = leader;
+        self.leader_id = leader_id;
+        self.leader_term = leader_term;
         self.leader_since = now;
         self.unsent = self.waiting.keys().copied().collect_set();
         for waiting in self.waiting.values_mut() {
-            if leader.0 != 0 {
+            if leader_id != NO_LEADER {
                 waiting.deadline = waiting.deadline.max(now + leader_wait);
             }
             waiting.is_uncertain |= waiting.attempts > 0;
@@ -281,7 +305,7 @@ impl Forwarding {
 
     /// Returns the requests to send to the leader now, and marks them as sent.
     pub fn take_unsent(&mut self, now: Duration) -> Vec<LeaderRequest> {
-        let (_, term) = self.leader;
+        let term = self.leader_term;
         let own_answered = self.answered();
         let mut requests = Vec::new();
         for key in std::mem::take(&mut self.unsent) {
@@ -353,7 +377,13 @@ impl Forwarding {
         Some(match (&waiting.work, response.result) {
             (LeaderWork::Write(..), Ok(LeaderAnswer::Write { outcome, at })) => {
                 if at > applied {
-                    self.outcomes.insert((at, request), (now, outcome));
+                    self.outcomes.insert(
+                        (at, request),
+                        HeldOutcome {
+                            arrived_at: now,
+                            outcome,
+                        },
+                    );
                     return None;
                 }
                 ClientAnswer::Write(request, Ok(outcome))
@@ -384,11 +414,12 @@ impl Forwarding {
     /// Removes and returns the answers to the writes up to the log index `applied`.
     pub fn applied(&mut self, applied: u64) -> Vec<ClientAnswer> {
         let mut answers = Vec::new();
-        while let Some(first) = self.outcomes.first_entry()
-            && first.key().0 <= applied
-        {
-            let ((_, request), (_, outcome)) = first.remove_entry();
-            answers.push(ClientAnswer::Write(request, Ok(outcome)));
+        while let Some(oldest) = self.outcomes.first_entry() {
+            let (log_index, request) = *oldest.key();
+            if log_index > applied {
+                break;
+            }
+            answers.push(ClientAnswer::Write(request, Ok(oldest.remove().outcome)));
         }
         answers
     }
@@ -403,13 +434,13 @@ impl Forwarding {
         if self.outcomes.is_empty() {
             return Vec::new();
         }
-        let due = self.outcomes.extract_if(.., |_, (arrived_at, _)| {
-            is_stuck || *arrived_at + OUTCOME_WAIT <= now
+        let due = self.outcomes.extract_if(.., |_, held| {
+            is_stuck || held.arrived_at + OUTCOME_WAIT <= now
         });
         let mut answers = Vec::new();
-        for ((at, request), (_, outcome)) in due {
-            self.answered_at = self.answered_at.max(at);
-            answers.push(ClientAnswer::Write(request, Ok(outcome)));
+        for ((log_index, request), held) in due {
+            self.answered_at = self.answered_at.max(log_index);
+            answers.push(ClientAnswer::Write(request, Ok(held.outcome)));
         }
         answers
     }

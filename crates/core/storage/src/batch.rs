@@ -21,6 +21,7 @@ pub struct HardState {
     pub term: u64,
     /// The Raft id that got this server's vote in `term`; 0 if none did.
     pub vote: u64,
+    /// The highest log index that this server knows to be committed.
     pub commit: u64,
 }
 

@@ -1,5 +1,7 @@
 //! A segment, which is one file of the log: its name, its header, and how it is created.
 //!
+//! A segment consists of a header and frames, which are the checksummed records of the log.
+//!
 //! A segment gets its final name after its header is durable. So an invalid header always means
 //! damage. Frames begin one page after the header, so that a torn write of a frame cannot damage
 //! the header.
@@ -24,6 +26,8 @@ pub(crate) const TEMPORARY_PREFILL: &str = "tmp-wal-prefill";
 
 const MAGIC: [u8; 8] = *b"TribWal\0";
 const SEGMENT_VERSION: u8 = 1;
+/// The zeroes that follow the version byte in the header.
+const VERSION_PADDING_BYTES: usize = 7;
 const HEADER_BYTES: usize = 44;
 const NAME_PREFIX: &str = "wal-";
 
@@ -32,6 +36,7 @@ const NAME_PREFIX: &str = "wal-";
 pub(crate) struct Segment {
     pub number: u64,
     name: String,
+    /// A value that is mixed into the checksums of the segment's frames.
     pub salt: u64,
     /// The length of the file. No frame extends past it.
     pub capacity_bytes: u64,
@@ -99,7 +104,8 @@ pub(crate) fn name(number: u64) -> String {
 pub(crate) fn number_of(name: &str) -> Option<u64> {
     let digits = name.strip_prefix(NAME_PREFIX)?;
     let number = u64::from_str_radix(digits, 16).ok()?;
-    (self::name(number) == name).then_some(number)
+    let is_exact_spelling = self::name(number) == name;
+    is_exact_spelling.then_some(number)
 }
 
 /// The name of the newest segment in a directory, if it has any.
@@ -107,18 +113,16 @@ pub(crate) fn number_of(name: &str) -> Option<u64> {
 /// # Errors
 /// If the directory cannot be listed.
 pub fn newest_log_file(disk: &dyn Disk) -> Result<Option<String>, DiskError> {
-    Ok(disk
-        .list()?
-        .iter()
-        .filter_map(|name| number_of(name))
-        .max()
-        .map(name))
+    let files = disk.list()?;
+    let newest_number = files.iter().filter_map(|file| number_of(file)).max();
+    Ok(newest_number.map(name))
 }
 
 /// Derives the salt of a segment from the salt of the log. The result must differ between segments
 /// and be unknown to clients. It need not be secret from someone who can read the disk, so a simple
 /// hash is enough.
 pub(crate) fn salt_of(log_salt: u64, number: u64) -> u64 {
+    // The constants and shifts are those of the SplitMix64 generator.
     let mut mixed = log_salt ^ number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -157,7 +161,7 @@ fn encode_header(segment: &Segment) -> Vec<u8> {
     let mut out = Vec::with_capacity(HEADER_BYTES);
     out.extend_from_slice(&MAGIC);
     out.put_u8(SEGMENT_VERSION);
-    out.extend_from_slice(&[0; 7]);
+    out.extend_from_slice(&[0; VERSION_PADDING_BYTES]);
     out.put_u64_le(segment.number);
     out.put_u64_le(segment.salt);
     out.put_u64_le(segment.capacity_bytes);
@@ -178,12 +182,14 @@ pub(crate) fn decode_header(bytes: &[u8], number: u64) -> SegmentHeader {
     }
 }
 
+/// Returns the format version and the segment that a header describes, or `None` if it is damaged.
 fn checked_header(bytes: &[u8]) -> Option<(u8, Segment)> {
     let (covered, crc) = bytes.get(..HEADER_BYTES)?.split_last_chunk()?;
     if u32::from_le_bytes(*crc) != crc32c::crc32c(covered) {
         return None;
     }
-    let ([version, ..], mut rest) = covered.strip_prefix(&MAGIC)?.split_first_chunk::<8>()?;
+    let (version, after_version) = covered.strip_prefix(&MAGIC)?.split_first()?;
+    let mut rest = after_version.get(VERSION_PADDING_BYTES..)?;
     let number = rest.try_get_u64_le().ok()?;
     let salt = rest.try_get_u64_le().ok()?;
     let capacity_bytes = rest.try_get_u64_le().ok()?;

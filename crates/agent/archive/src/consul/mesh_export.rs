@@ -31,7 +31,11 @@ pub(super) fn write(
 ) -> io::Result<Vec<String>> {
     let mut losses = Vec::new();
     let mut intentions = Vec::new();
-    for row in rows.iter().filter(|row| !kind::OWN.contains(&&*row.kind)) {
+    for row in rows {
+        let is_tribune_only = kind::OWN.contains(&&*row.kind);
+        if is_tribune_only {
+            continue;
+        }
         let EntryRow { kind, name, .. } = &**row;
         if kind == kind::INTENTIONS {
             if let Some(supported) = restricted(row, version, &mut losses) {
@@ -54,14 +58,18 @@ pub(super) fn write(
     Ok(losses)
 }
 
+/// Returns the paths of the fields that are set in an entry, but that Consul `version` ignores.
 fn ignored_fields(row: &EntryRow, version: ConsulVersion) -> Vec<String> {
     let mut ignored = Vec::new();
     if let Ok(entry) = Entry::parse(row.json.expose()) {
-        entry.as_field().visit_fields("", &mut |path, _, _| {
-            if version.ignores_field(&row.kind, path) {
-                ignored.push(path.to_owned());
-            }
-        });
+        let root_path = "";
+        entry
+            .as_field()
+            .visit_fields(root_path, &mut |path, _key, _value| {
+                if version.ignores_field(&row.kind, path) {
+                    ignored.push(path.to_owned());
+                }
+            });
     }
     ignored
 }
@@ -86,11 +94,9 @@ fn restricted(
             losses.push(format!(
                 "{label} denies all calls: Consul {version} has no {feature}"
             ));
-            let action = Action::Deny.into();
-            let permissions = Vec::new();
             sources.push(IntentionSource {
-                action,
-                permissions,
+                action: Action::Deny.into(),
+                permissions: Vec::new(),
                 ..source.clone()
             });
         } else {
@@ -104,21 +110,20 @@ fn restricted(
         sources: sources.into(),
         ..entry
     });
-    let create_index = row.create_index;
-    let modify_index = row.modify_index;
     Some(Arc::new(EntryRow {
-        create_index,
-        modify_index,
+        create_index: row.create_index,
+        modify_index: row.modify_index,
         ..entry.to_row()
     }))
 }
 
+/// Names a feature that the intention from `source` needs, and that Consul `version` lacks.
 fn missing_feature(
     entry: &ServiceIntentions,
     source: &IntentionSource,
     version: ConsulVersion,
 ) -> Option<&'static str> {
-    let conditions = source
+    let http_conditions = source
         .permissions
         .iter()
         .filter_map(|permission| permission.http.as_ref());
@@ -128,7 +133,7 @@ fn missing_feature(
     } else if version < ConsulVersion::INTENTION_ENTRIES && !source.permissions.is_empty() {
         Some("HTTP permissions")
     } else if version < ConsulVersion::LOOSE_HEADER_MATCHES
-        && conditions.flat_map(|http| &http.headers).any(is_loose)
+        && http_conditions.flat_map(|http| &http.headers).any(is_loose)
     {
         Some("header matches with Contains or IgnoreCase")
     } else {
@@ -143,18 +148,21 @@ fn write_intentions(
     rows: &[Arc<EntryRow>],
     version: ConsulVersion,
 ) -> io::Result<()> {
-    let all = Intention::all(rows);
-    if version >= ConsulVersion::INTENTION_ENTRIES && !all.iter().all(fits_legacy_form) {
+    let intentions = Intention::all(rows);
+    let has_intention_entries = version >= ConsulVersion::INTENTION_ENTRIES;
+    if has_intention_entries && !intentions.iter().all(fits_legacy_form) {
         for row in rows {
             put_record(out, row)?;
         }
+        // Each record begins with a byte for its type. This record tells Consul that the intentions
+        // are stored as configuration entries.
         out.push(SYSTEM_METADATA);
         return put(
             out,
             &json!({ "Key": "intention-format", "Value": "config-entry" }),
         );
     }
-    for intention in all {
+    for intention in intentions {
         let mut record = ApiIntention {
             hash: Default::default(),
             ..intention.shown()
@@ -181,7 +189,8 @@ fn fits_legacy_form(intention: &Intention) -> bool {
 fn derived_id(intention: &ApiIntention) -> String {
     let names = format!("{}\n{}", intention.source_name, intention.destination_name);
     let hash = digest::digest(&digest::SHA256, names.as_bytes());
-    uuid::Uuid::from_bytes(hash.as_ref().first_chunk().copied().unwrap_or_default()).to_string()
+    let id_bytes: [u8; 16] = hash.as_ref().first_chunk().copied().unwrap_or_default();
+    uuid::Uuid::from_bytes(id_bytes).to_string()
 }
 
 #[cfg(test)]

@@ -16,7 +16,10 @@ pub struct ConsulVersion(u16, u16);
 impl ConsulVersion {
     /// A placeholder for a version that supports every feature.
     pub const NEWEST: ConsulVersion = ConsulVersion(u16::MAX, 0);
+    /// The oldest version for which an archive can be written.
     pub const OLDEST: ConsulVersion = ConsulVersion(1, 8);
+
+    // The first versions that have the named features.
     pub(super) const INTENTION_ENTRIES: ConsulVersion = ConsulVersion(1, 9);
     pub(super) const PEERS: ConsulVersion = ConsulVersion(1, 13);
     pub(super) const JWT: ConsulVersion = ConsulVersion(1, 16);
@@ -36,14 +39,16 @@ impl ConsulVersion {
             .trim_start_matches('v')
             .split('.')
             .map(str::parse);
-        Some(ConsulVersion(numbers.next()?.ok()?, numbers.next()?.ok()?))
+        let major = numbers.next()?.ok()?;
+        let minor = numbers.next()?.ok()?;
+        Some(ConsulVersion(major, minor))
     }
 
     /// Returns true if this version of Consul supports configuration entries of the given `kind`.
     /// An unknown kind in an archive would make Consul crash.
     pub(super) fn has_kind(self, kind: &str) -> bool {
-        let first = match kind {
-            _ if FIELDS_OF_OLDEST.iter().any(|(known, _)| *known == kind) => Self::OLDEST,
+        let first_version = match kind {
+            _ if fields_in_oldest(kind).is_some() => Self::OLDEST,
             kind::INTENTIONS => Self::INTENTION_ENTRIES,
             kind::MESH => ConsulVersion(1, 10),
             // Peering was in beta in 1.13, whose exported services used another field for the peer.
@@ -56,7 +61,7 @@ impl ConsulVersion {
             // so assume the latest release.
             _ => ConsulVersion(2, 1),
         };
-        self >= first
+        self >= first_version
     }
 
     /// Returns true if this version of Consul is known to ignore a field of a configuration entry,
@@ -68,19 +73,34 @@ impl ConsulVersion {
         if self != Self::OLDEST {
             return false;
         }
-        let Some((_, fields)) = FIELDS_OF_OLDEST.iter().find(|(known, _)| *known == kind) else {
+        let Some(fields) = fields_in_oldest(kind) else {
             return false;
         };
-        let is_known = |path: &str| {
-            let mut known = fields.split_whitespace().chain(["Kind", "Name", "Meta"]);
-            known.any(|field| is_within(field, path) || is_within(path, field))
-        };
         let path = without_positions(path);
-        !is_known(&path)
-            && path
-                .rsplit_once('.')
-                .is_none_or(|(parent, _)| is_known(parent))
+        if is_supported(&path, fields) {
+            return false;
+        }
+        match path.rsplit_once('.') {
+            Some((parent, _)) => is_supported(parent, fields),
+            None => true,
+        }
     }
+}
+
+/// Returns the fields that Consul 1.8 has for a kind of entry, separated by whitespace, or `None`
+/// if it lacks that kind.
+fn fields_in_oldest(kind: &str) -> Option<&'static str> {
+    let (_, fields) = FIELDS_OF_OLDEST.iter().find(|(name, _)| *name == kind)?;
+    Some(*fields)
+}
+
+/// True if `path` is one of `fields`, contains one of them, or is a part of one. The fields that
+/// every kind of entry has count too.
+fn is_supported(path: &str, fields: &str) -> bool {
+    fields
+        .split_whitespace()
+        .chain(["Kind", "Name", "Meta"])
+        .any(|field| is_within(field, path) || is_within(path, field))
 }
 
 /// True if `inner` is the field `outer`, or a part of it.
@@ -122,7 +142,8 @@ impl FromStr for ConsulVersion {
 
 impl fmt::Display for ConsulVersion {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}.{}", self.0, self.1)
+        let ConsulVersion(major, minor) = self;
+        write!(out, "{major}.{minor}")
     }
 }
 

@@ -13,17 +13,19 @@ use super::fetch::{Endpoint, text};
 
 /// The JSON pointer to an annotation of a Kubernetes service account. If the annotation is set,
 /// binding rules see its value instead of the account's name.
-const SERVICE_NAME: &str = "/metadata/annotations/consul.hashicorp.com~1service-name";
+const SERVICE_NAME_POINTER: &str = "/metadata/annotations/consul.hashicorp.com~1service-name";
 
+/// Asks Kubernetes to review `token`, and returns its service account for the binding rules.
 pub(super) async fn verify(method: &Method, token: &Credential) -> Result<Claims, LoginError> {
     let config = &method.config;
-    let reviewer = format!("Bearer {}", config.reviewer.expose().trim());
+    // `reviewer` is the token with which this server itself calls the Kubernetes API.
+    let authorization = format!("Bearer {}", config.reviewer.expose().trim());
     let request = json!({
         "apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": { "token": token },
     });
     let body = Some(("application/json", request.to_string()));
     let review = api_endpoint(method, "/apis/authentication.k8s.io/v1/tokenreviews")?
-        .json(Some(&reviewer), body)
+        .json(Some(&authorization), body)
         .await?;
     if review.pointer("/status/authenticated") != Some(&Value::Bool(true)) {
         return Err(LoginError::RefusedByKubernetes);
@@ -35,11 +37,12 @@ pub(super) async fn verify(method: &Method, token: &Credential) -> Result<Claims
         .filter(|(namespace, name)| is_plain_name(namespace) && is_plain_name(name))
         .ok_or(LoginError::NotAServiceAccount)?;
     let path = format!("/api/v1/namespaces/{namespace}/serviceaccounts/{name}");
+    let no_body = None;
     let account = api_endpoint(method, &path)?
-        .json(Some(&reviewer), None)
+        .json(Some(&authorization), no_body)
         .await?;
 
-    let annotated_name = text(&account, SERVICE_NAME);
+    let annotated_name = text(&account, SERVICE_NAME_POINTER);
     let name = if annotated_name.is_empty() {
         name
     } else {

@@ -22,21 +22,23 @@ pub fn sorted(
         .split(',')
         .map(SortKey::parse)
         .collect::<Result<_, _>>()?;
-    for from in 1..addresses.len() {
-        for at in (1..=from).rev() {
-            match addresses.get(at - 1..=at) {
-                Some([before, moving]) if compare(&keys, moving, before).is_lt() => {
-                    addresses.swap(at - 1, at)
-                }
-                _ => break,
+    for first_unsorted in 1..addresses.len() {
+        // Move this address towards the front, for as long as it sorts before its predecessor.
+        for position in (1..=first_unsorted).rev() {
+            let Some([previous, moving]) = addresses.get(position - 1..=position) else {
+                break;
+            };
+            if compare(&keys, moving, previous).is_ge() {
+                break;
             }
+            addresses.swap(position - 1, position);
         }
     }
     Ok(addresses)
 }
 
 struct SortKey {
-    order: Order,
+    compare: Comparator,
     is_reversed: bool,
 }
 
@@ -45,7 +47,7 @@ impl SortKey {
         let key = key.trim().to_lowercase();
         let name = key.strip_prefix(['-', '+']).unwrap_or(&key);
         Ok(SortKey {
-            order: order(name)?,
+            compare: comparator(name)?,
             is_reversed: key.starts_with('-'),
         })
     }
@@ -54,7 +56,7 @@ impl SortKey {
 /// Compares two addresses by the first key on which they differ.
 fn compare(keys: &[SortKey], a: &InterfaceAddress, b: &InterfaceAddress) -> Ordering {
     for key in keys {
-        let ordering = (key.order)(a, b);
+        let ordering = (key.compare)(a, b);
         if ordering.is_ne() {
             return if key.is_reversed {
                 ordering.reverse()
@@ -66,12 +68,13 @@ fn compare(keys: &[SortKey], a: &InterfaceAddress, b: &InterfaceAddress) -> Orde
     Ordering::Equal
 }
 
-type Order = fn(&InterfaceAddress, &InterfaceAddress) -> Ordering;
+type Comparator = fn(&InterfaceAddress, &InterfaceAddress) -> Ordering;
 
-fn order(key: &str) -> Result<Order, AddressError> {
+/// Returns the function that compares two addresses by the sort key with this name.
+fn comparator(key: &str) -> Result<Comparator, AddressError> {
     Ok(match key {
         "address" => |a, b| {
-            if is_same_type(a, b) {
+            if is_same_family(a, b) {
                 a.address.cmp(&b.address)
             } else {
                 Ordering::Equal
@@ -79,7 +82,7 @@ fn order(key: &str) -> Result<Order, AddressError> {
         },
         // Sorting by size puts larger networks, which have shorter prefixes, first.
         "size" => |a, b| {
-            if is_same_type(a, b) {
+            if is_same_family(a, b) {
                 a.prefix_bits.cmp(&b.prefix_bits)
             } else {
                 Ordering::Equal
@@ -87,18 +90,23 @@ fn order(key: &str) -> Result<Order, AddressError> {
         },
         "type" => |a, b| a.address.is_ipv6().cmp(&b.address.is_ipv6()),
         "name" => |a, b| a.interface.name.cmp(&b.interface.name),
+        // Interfaces with the default route come first.
         "default" => |a, b| {
             b.interface
                 .has_default_route
                 .cmp(&a.interface.has_default_route)
         },
-        "private" => |a, b| (is_private(b) && is_same_type(a, b)).cmp(&is_private(a)),
+        // Private addresses come first, but `b` counts as private only within the family of `a`.
+        "private" => |a, b| {
+            let is_b_private = is_private(b) && is_same_family(a, b);
+            is_b_private.cmp(&is_private(a))
+        },
         // The address of an interface has no port, so all addresses are equal by this key.
         "port" => |_, _| Ordering::Equal,
         _ => return Err(AddressError::UnknownSortKey(key.to_owned())),
     })
 }
 
-fn is_same_type(a: &InterfaceAddress, b: &InterfaceAddress) -> bool {
+fn is_same_family(a: &InterfaceAddress, b: &InterfaceAddress) -> bool {
     a.address.is_ipv4() == b.address.is_ipv4()
 }

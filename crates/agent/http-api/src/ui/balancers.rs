@@ -1,5 +1,8 @@
 //! Renders the routes and instances of load balancers as HTML, both for the agent's page without
 //! JavaScript and for the status page of `tribune lb`.
+//!
+//! All stored text goes through `shown`, which truncates and escapes it. After a list that may have
+//! been cut short, `and_more` says how many items were left out.
 
 use std::fmt::Write as _;
 
@@ -34,12 +37,12 @@ pub(super) fn put(html: &mut String, balancers: &Observers) {
         ..RoutesQuery::default()
     };
     for report in balancers.tables(&query) {
-        routes(html, &report);
+        put_routes(html, &report);
     }
-    services(html, &balancers.status());
+    put_services(html, &balancers.status());
 }
 
-fn routes(html: &mut String, report: &RoutesReport) {
+fn put_routes(html: &mut String, report: &RoutesReport) {
     let addresses: Vec<_> = report
         .listeners
         .iter()
@@ -81,7 +84,7 @@ fn routes(html: &mut String, report: &RoutesReport) {
     and_more(html, report.warning_count, report.warnings.len());
 }
 
-fn services(html: &mut String, services: &[BalancedService]) {
+fn put_services(html: &mut String, services: &[BalancedService]) {
     for BalancedService {
         listen,
         service,
@@ -95,7 +98,7 @@ fn services(html: &mut String, services: &[BalancedService]) {
             .iter()
             .partition(|instance| !instance.out.is_empty());
         for balanced in excluded.into_iter().chain(in_use).take(INSTANCES_MAX) {
-            instance(&mut rows, balanced);
+            put_instance_row(&mut rows, balanced);
         }
         let title = format!("{} is balanced at {}", shown(service), shown(listen));
         let columns = [
@@ -107,10 +110,11 @@ fn services(html: &mut String, services: &[BalancedService]) {
     and_more(html, services.len(), services.len().min(SERVICES_MAX));
 }
 
-fn instance(html: &mut String, balanced: &BalancedInstance) {
+fn put_instance_row(html: &mut String, balanced: &BalancedInstance) {
+    // `out` is the reason why the instance gets no traffic, and is empty if it does get traffic.
     let (class, traffic) = match balanced.out.as_str() {
         "" => ("passing", "yes".to_owned()),
-        out => ("critical", format!("no: {}", shown(out))),
+        reason => ("critical", format!("no: {}", shown(reason))),
     };
     let _ = write!(
         html,
@@ -152,7 +156,7 @@ mod tests {
             ..BalancedService::default()
         };
         let mut html = String::new();
-        services(&mut html, &[service]);
+        put_services(&mut html, &[service]);
         assert!(html.contains("web is balanced at [::]:80"), "{html}");
         assert!(
             html.contains("no: its check &lt;web&gt; is critical"),

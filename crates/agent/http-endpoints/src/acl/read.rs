@@ -1,4 +1,6 @@
-//! Reads of tokens, policies, roles, auth methods and binding rules.
+//! The HTTP handlers that read ACL objects: tokens, policies, roles, auth methods and binding
+//! rules. Each object is stored as an `AclRow`. A *grant* is something that gives a token or a role
+//! its permissions: a link to a policy or a role, a service or node identity, or a policy template.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -16,10 +18,12 @@ use tribune_state::query;
 
 use super::{id_of, linked_rows, merged, not_found};
 
+/// Reads the object whose id is in the path.
 pub async fn one(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, HttpError> {
     read(&api, &call, kind, AclQuery::Get(kind, id_of(&call, kind)?)).await
 }
 
+/// Reads the object whose name is in the path.
 pub async fn named(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, HttpError> {
     let name = call.rest_or(&format!("Missing {} Name", kind.noun()))?;
     // Consul's Go client percent-encodes the name twice, so decode it a second time.
@@ -29,6 +33,7 @@ pub async fn named(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, Ht
     read(&api, &call, kind, AclQuery::Named(kind, name)).await
 }
 
+/// Reads the token with which the request was made.
 pub async fn own_token(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if call.caller.is_anonymous() {
         return Err(not_found(AclKind::Token));
@@ -50,14 +55,14 @@ async fn read(api: &Api, call: &Call, kind: AclKind, which: AclQuery) -> Result<
             .is_some_and(|text| parse_bool(text) != Some(false));
     let rows = api.read(query::acl(which), &options).await?;
     let row = unexpired(&rows).next().ok_or_else(|| not_found(kind))?;
-    let shown = if is_expanded {
+    let json = if is_expanded {
         expanded(api, &linked_rows(api, &call.caller).await?, row)
     } else {
         row.into()
     };
     Ok(api
         .meta(rows.shared(), &options)
-        .put(Reply::json(&shown, api.layout(&call.params))))
+        .put(Reply::json(&json, api.layout(&call.params))))
 }
 
 /// Builds the JSON of a token together with its policies, its roles and this agent's ACL defaults.
@@ -71,49 +76,49 @@ fn expanded(api: &Api, tables: &AclTables, token: &AclRow) -> Value {
             continue;
         }
         if let Some(row) = tables.linked(grant) {
-            let list = if row.kind() == AclKind::Role {
+            let same_kind = if row.kind() == AclKind::Role {
                 &mut roles
             } else {
                 &mut policies
             };
-            list.push(Value::from(&**row));
+            same_kind.push(Value::from(&**row));
         }
-        if let Some((template, name, _)) = grant.template()
-            && let Some(template) = Template::named(template)
+        if let Some((template_name, variable, _datacenters)) = grant.template()
+            && let Some(template) = Template::named(template_name)
         {
-            policies.push(super::templates::policy(template, name));
+            policies.push(super::templates::policy(template, variable));
         }
     }
-    let more = json!({
+    let extra_fields = json!({
         "ExpandedPolicies": policies, "ExpandedRoles": roles,
         "NamespaceDefaultPolicyIDs": null, "NamespaceDefaultRoleIDs": null,
         "AgentACLDefaultPolicy": api.config.security.acl_default_policy,
         "AgentACLDownPolicy": api.config.security.acl_down_policy,
         "ResolvedByAgent": api.config.node.name,
     });
-    merged(more, token.into())
+    merged(extra_fields, token.into())
 }
 
 pub async fn list(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
-    let names: &[&str] = match kind {
+    let supported_filters: &[&str] = match kind {
         AclKind::Token => &["policy", "role", "authmethod", "servicename"],
         AclKind::Role => &["policy"],
         AclKind::BindingRule => &["authmethod"],
         AclKind::Policy | AclKind::Method => &[],
     };
-    let given: Vec<_> = names
+    let given_filters: Vec<_> = supported_filters
         .iter()
         .filter(|name| !call.params.get(name).is_empty())
         .collect();
-    if given.len() > 1 {
+    if given_filters.len() > 1 {
         return Err(HttpError::internal(
             "can only filter by one of policy, role, serviceName, or methodName at a time",
         ));
     }
     let rows = api.read(query::acl(AclQuery::List(kind)), &options).await?;
     let wanted = unexpired(&rows).filter(|row| {
-        given
+        given_filters
             .iter()
             .all(|name| matches_parameter(row, name, call.params.get(name)))
     });
@@ -141,28 +146,33 @@ fn matches_parameter(row: &AclRow, parameter: &str, wanted: &str) -> bool {
     }
     row.grants()
         .iter()
-        .any(|grant| match (grant, grant.template()) {
-            (Grant::Link { kind, id, .. }, _) => {
-                parameter == kind.noun() && id.eq_ignore_ascii_case(wanted)
-            }
-            (_, Some((SERVICE, name, _))) => {
-                parameter == "servicename" && name.eq_ignore_ascii_case(wanted)
-            }
-            _ => false,
-        })
+        .any(|grant| grant_matches(grant, parameter, wanted))
 }
+
+fn grant_matches(grant: &Grant, parameter: &str, wanted: &str) -> bool {
+    if let Grant::Link { kind, id, .. } = grant {
+        return parameter == kind.noun() && id.eq_ignore_ascii_case(wanted);
+    }
+    let Some((SERVICE, service_name, _datacenters)) = grant.template() else {
+        return false;
+    };
+    parameter == "servicename" && service_name.eq_ignore_ascii_case(wanted)
+}
+
+/// Where `Datacenters` stands among the fields of a listed policy.
+const DATACENTERS_POSITION: usize = 3;
 
 /// Builds the JSON of a row for a list, which leaves out the long fields `Config` and `Rules`.
 fn summary(row: &AclRow) -> Value {
-    let mut shown = Value::from(row);
-    if let Value::Object(fields) = &mut shown {
+    let mut json = Value::from(row);
+    if let Value::Object(fields) = &mut json {
         fields.shift_remove("Config");
         let had_rules = fields.shift_remove("Rules").is_some();
         if had_rules && !fields.contains_key("Datacenters") {
-            fields.shift_insert(3, "Datacenters".to_owned(), Value::Null);
+            fields.shift_insert(DATACENTERS_POSITION, "Datacenters".to_owned(), Value::Null);
         }
     }
-    shown
+    json
 }
 
 pub(super) fn unexpired(rows: &[AclRow]) -> impl Iterator<Item = &AclRow> {

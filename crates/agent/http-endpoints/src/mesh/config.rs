@@ -26,6 +26,7 @@ use super::{Entries, body, reply, sent, write};
 
 const UNDECODABLE: &str = "Request decoding failed";
 
+/// Creates or replaces an entry. Responds with `false` if the condition `?cas=` does not hold.
 pub async fn put(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let entry = sent_entry(&mut call).await?;
     let name = format!("{}/{}", entry.kind(), entry.name());
@@ -46,6 +47,7 @@ pub async fn put(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     Ok(warn(reply(&api, &call, &true), &name, &warnings.join("; ")))
 }
 
+/// Decodes the entry in the request body, and refuses a kind that clients may not write.
 pub(super) async fn sent_entry(call: &mut Call) -> Result<Entry, HttpError> {
     let entry = Entry::decode(&body(call, UNDECODABLE).await?);
     let entry = entry.map_err(|error| HttpError::bad(format!("{UNDECODABLE}: {error}")))?;
@@ -59,18 +61,20 @@ pub(super) async fn sent_entry(call: &mut Call) -> Result<Entry, HttpError> {
     Ok(entry)
 }
 
+/// Returns the warnings for the client that writes the entry `json`. If `related_kind` is given,
+/// the entry is also checked against the stored entries of that kind.
 pub(super) async fn warnings_of(
     api: &Api,
     call: &Call,
     json: &str,
     related_kind: Option<&str>,
 ) -> Vec<String> {
-    let mut rows = Vec::new();
+    let mut related_rows = Vec::new();
     if let Some(kind) = related_kind {
         let list = query::entries(EntryQuery::List(kind.to_owned()));
         // Ignore a failed read. At worst, the response lacks a warning, which is better than
         // failing the request.
-        rows = lookup::ask(api, &call.caller, list)
+        related_rows = lookup::ask(api, &call.caller, list)
             .await
             .map(|rows| rows.to_vec())
             .unwrap_or_default();
@@ -78,20 +82,21 @@ pub(super) async fn warnings_of(
     let Ok(entry) = Entry::parse(json) else {
         return Vec::new();
     };
-    let related = rows
+    let related = related_rows
         .iter()
         .filter_map(|row| Entry::parse(row.json.expose()).ok());
-    let hidden = if related_kind.is_some() {
+    let protocol_warning = if related_kind.is_some() {
         warnings::of_hidden_protocols(&entry, related)
     } else {
         None
     };
     warnings::for_writer(&entry)
         .into_iter()
-        .chain(hidden)
+        .chain(protocol_warning)
         .collect()
 }
 
+/// Logs `warning` about the named entry and adds it to the reply, unless it is empty.
 pub(super) fn warn(reply: Reply, entry: &str, warning: &str) -> Reply {
     if warning.is_empty() {
         return reply;
@@ -126,6 +131,7 @@ pub async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(reply(&api, &call, &response))
 }
 
+/// Reads one entry if the path is `kind/name`, and otherwise lists the entries of a kind.
 pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Options::parse(&call, &api.config)?;
     tribune_http_api::options::own_datacenter(&call.params, &api.config)?;
@@ -134,13 +140,13 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         return list(&api, &call, &path).await;
     };
     check_kind(kind, HttpError::internal)?;
-    let which = EntryQuery::Get {
+    let entry_query = EntryQuery::Get {
         kind: kind.to_owned(),
         name: name.to_owned(),
     };
-    let found = Entries::read(&api, &call, which).await?;
+    let found = Entries::read(&api, &call, entry_query).await?;
     match found.rows.first().map(|row| entry::shown(row)) {
-        Some(shown) => found.reply(&shown),
+        Some(api_entry) => found.reply(&api_entry),
         None => Ok(found.meta.put(Reply::text(
             StatusCode::NOT_FOUND,
             format!("Config entry not found for {kind:?} / {name:?}"),
@@ -160,22 +166,25 @@ async fn list(api: &Api, call: &Call, kind: &str) -> Result<Reply, HttpError> {
     let filter = filter(call, &DEFAULTS)?;
     let found = Entries::read(api, call, EntryQuery::List(kind.to_owned())).await?;
     found.reply_with(|rows, memory| {
-        let all = rows.iter().map(|row| ((), entry::shown(row)));
+        // `memory.list` takes pairs of a sort key and an item. These entries need no sort key.
+        let entries = rows.iter().map(|row| ((), entry::shown(row)));
         with_matching(
             filter,
-            all,
-            |(_, shown)| Selectors::of(shown),
-            |all| memory.list(all),
+            entries,
+            |(_, api_entry)| Selectors::of(api_entry),
+            |matching| memory.list(matching),
         )?
     })
 }
 
-fn check_kind(kind: &str, error: fn(String) -> HttpError) -> Result<(), HttpError> {
+/// Fails if there is no such kind of entry. `to_http_error` chooses the status code.
+fn check_kind(kind: &str, to_http_error: fn(String) -> HttpError) -> Result<(), HttpError> {
     Entry::empty(kind)
         .map(drop)
-        .map_err(|cause| error(cause.to_string()))
+        .map_err(|cause| to_http_error(cause.to_string()))
 }
 
+/// Parses `?cas=`, the modify index that the entry must have for a check-and-set write.
 pub(super) fn cas(call: &Call) -> Result<Option<u64>, HttpError> {
     let invalid = |text| {
         HttpError::internal(format!(
@@ -213,6 +222,7 @@ pub async fn imported_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpE
         .put(reply(&api, &call, &json!([]))))
 }
 
+/// A request to assign virtual IP addresses to a service by hand.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Assignment {
@@ -228,6 +238,7 @@ struct AssignmentResult {
     unassigned_from: Option<Vec<FormerHolder>>,
 }
 
+/// A service from which an assignment has taken an address.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct FormerHolder {
@@ -251,20 +262,20 @@ pub async fn assign_addresses(api: Arc<Api>, mut call: Call) -> Result<Reply, Ht
         return Ok(reply(&api, &call, &AssignmentResult::default()));
     }
     let write = MeshCall::Write(EntryWrite::Addresses(service.clone(), addresses));
-    let mut others = Vec::new();
+    let mut former_holders = Vec::new();
     if let MeshOutcome::Written(keys) = api.mesh().call(&call.caller, write).await? {
         let names = keys
             .into_iter()
             .map(|key| key.name)
             .filter(|name| !name.eq_ignore_ascii_case(&service));
-        others.extend(names.map(|name| FormerHolder {
+        former_holders.extend(names.map(|name| FormerHolder {
             service_name: ServiceRef { name },
             peer: "",
         }));
     }
     let result = AssignmentResult {
         found: true,
-        unassigned_from: (!others.is_empty()).then_some(others),
+        unassigned_from: (!former_holders.is_empty()).then_some(former_holders),
     };
     let warning = "these addresses have no effect: Tribune has no transparent proxy";
     Ok(warn(reply(&api, &call, &result), &service, warning))

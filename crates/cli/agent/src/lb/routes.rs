@@ -48,13 +48,17 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let reports: Vec<RoutesReport> =
         fetch_reports(console, flags, &call, "Error reading the routes")?;
     show(console, as_json, &reports, |reports| {
-        reports.iter().map(text).collect::<Vec<_>>().join("\n")
+        reports
+            .iter()
+            .map(format_report)
+            .collect::<Vec<_>>()
+            .join("\n")
     });
     Ok(())
 }
 
 /// Sends `call` to an agent, or to the status port of a separate `tribune lb`. The response has one
-/// report for each load balancer with a routing table.
+/// report for each load balancer with a routing table. Error messages begin with `failure`.
 pub(super) fn fetch_reports<T: DeserializeOwned>(
     console: &mut Console,
     flags: &Parsed,
@@ -87,7 +91,8 @@ pub(super) fn fetch_reports<T: DeserializeOwned>(
     Ok(reports)
 }
 
-fn text(report: &RoutesReport) -> String {
+/// Formats one load balancer's listeners, problems, routes, warnings and certificates.
+fn format_report(report: &RoutesReport) -> String {
     let listeners: Vec<_> = report
         .listeners
         .iter()
@@ -103,7 +108,7 @@ fn text(report: &RoutesReport) -> String {
     } else {
         let head = ["Match", "Protocol", "Action", "Origin"];
         let mut rows = vec![head.map(str::to_owned).to_vec()];
-        rows.extend(report.routes.iter().map(cells));
+        rows.extend(report.routes.iter().map(route_cells));
         text += &table(&rows);
     }
     if !report.warnings.is_empty() {
@@ -121,7 +126,7 @@ fn text(report: &RoutesReport) -> String {
     text
 }
 
-fn cells(route: &RouteRow) -> Vec<String> {
+fn route_cells(route: &RouteRow) -> Vec<String> {
     let protocol = if route.listeners.is_empty() {
         route.protocol.clone()
     } else {
@@ -141,13 +146,14 @@ fn cells(route: &RouteRow) -> Vec<String> {
     ]
 }
 
+/// Describes a certificate in one line: its names, its source, its expiry and any problem.
 pub(super) fn certificate(row: &CertificateRow) -> String {
     let source = if row.file.is_empty() {
         "ACME"
     } else {
         &row.file
     };
-    let state = row
+    let expiry = row
         .expires
         .as_ref()
         .map_or("none yet".to_owned(), |time| format!("expires {time}"));
@@ -156,7 +162,7 @@ pub(super) fn certificate(row: &CertificateRow) -> String {
     } else {
         format!("; {}", row.problem)
     };
-    format!("{} ({source}): {state}{problem}", row.names.join(", "))
+    format!("{} ({source}): {expiry}{problem}", row.names.join(", "))
 }
 
 /// Formats one line of output, with control characters escaped. The text may quote service tags,

@@ -1,4 +1,7 @@
-//! `operator datacenters`, `operator remove-datacenter` and `why datacenter`.
+//! The commands `operator datacenters`, `operator remove-datacenter` and `why datacenter`.
+//!
+//! A *copy* is a set of data that one datacenter replicates from another. A *link* is one thing
+//! that two datacenters need of each other, such as gossip or TLS.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -62,6 +65,7 @@ const CAUSES_SHOWN_MAX: usize = 3;
 /// notice a failure.
 const NO_ANSWER_BUT_ALIVE: &str = "no server answers, although gossip still counts some as alive";
 
+/// Gets the JSON at `route` followed by `name`. Error messages begin with `failure`.
 fn read<T: DeserializeOwned>(
     console: &mut Console,
     flags: &Parsed,
@@ -74,7 +78,7 @@ fn read<T: DeserializeOwned>(
     serde_json::from_value(value).map_err(|error| Failure::text(format!("{failure}: {error}")))
 }
 
-fn name(flags: &Parsed) -> Result<&str, Failure> {
+fn datacenter_argument(flags: &Parsed) -> Result<&str, Failure> {
     match flags.words.as_slice() {
         [name] if !name.is_empty() => Ok(name),
         _ => Err(Failure::with_usage("Specify the name of one datacenter")),
@@ -83,14 +87,15 @@ fn name(flags: &Parsed) -> Result<&str, Failure> {
 
 fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
-    let all: Vec<DatacenterStatus> = read(
+    let no_name = "";
+    let statuses: Vec<DatacenterStatus> = read(
         console,
         flags,
         DATACENTERS_ROUTE,
-        "",
+        no_name,
         "Error listing datacenters",
     )?;
-    show(console, as_json, all.as_slice(), tables);
+    show(console, as_json, statuses.as_slice(), tables);
     Ok(())
 }
 
@@ -108,7 +113,8 @@ fn tables(statuses: &[DatacenterStatus]) -> String {
             copies.push(copy_row(&status.name, copy));
         }
     }
-    if copies.len() > 1 {
+    let has_rows_below_header = copies.len() > 1;
+    if has_rows_below_header {
         table(&datacenters) + "\n" + &table(&copies)
     } else {
         table(&datacenters)
@@ -155,7 +161,9 @@ fn is_silent_but_alive(status: &DatacenterStatus) -> bool {
 }
 
 fn copy_row(datacenter: &str, copy: &Replication) -> Vec<String> {
-    let lag = format!("{}.{} s", copy.lag_ms / 1000, copy.lag_ms % 1000 / 100);
+    let seconds = copy.lag_ms / 1000;
+    let tenths = copy.lag_ms % 1000 / 100;
+    let lag = format!("{seconds}.{tenths} s");
     vec![
         datacenter.to_owned(),
         copy.subject().to_owned(),
@@ -166,7 +174,7 @@ fn copy_row(datacenter: &str, copy: &Replication) -> Vec<String> {
 }
 
 fn remove(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let name = name(flags)?;
+    let name = datacenter_argument(flags)?;
     let client = console.client(flags)?;
     let request = raw::send(&client, "DELETE", ROUTE, name, &Value::Null);
     console.wait(request, "Error removing the datacenter")?;
@@ -175,20 +183,26 @@ fn remove(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let name = name(flags)?;
+    let name = datacenter_argument(flags)?;
     let as_json = wants_json(flags)?;
     let tests: Vec<LinkTest> = read(console, flags, ROUTE, name, "Error testing the links")?;
-    show(console, as_json, tests.as_slice(), results);
-    let (state, title) = match tests.iter().map(|test| test.state).max() {
+    show(console, as_json, tests.as_slice(), format_results);
+    require_working_links(&tests)
+}
+
+/// Fails with exit code 2 if a link is broken or untested, and names the links in the worst state.
+fn require_working_links(tests: &[LinkTest]) -> Result<(), Failure> {
+    let (worst_state, title) = match tests.iter().map(|test| test.state).max() {
         Some(state @ LinkState::Broken) => (state, "Broken"),
         Some(state @ LinkState::Untested) => (state, "Not tested"),
         _ => return Ok(()),
     };
-    let worst = tests.iter().filter(|test| test.state == state);
-    let worst: SortedSet<_> = worst
+    let worst_links: SortedSet<_> = tests
+        .iter()
+        .filter(|test| test.state == worst_state)
         .map(|test| (test.link, &test.from, &test.to))
         .collect();
-    let names: Vec<_> = worst
+    let names: Vec<_> = worst_links
         .iter()
         .map(|(link, from, to)| format!("{} from {from} to {to}", link.name()))
         .collect();
@@ -200,7 +214,7 @@ fn why(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 /// Formats the results of the connection tests between two datacenters, grouped by direction. Each
 /// kind of test, such as gossip or TLS, gets one line with the worst result among all servers.
-fn results(tests: &[LinkTest]) -> String {
+fn format_results(tests: &[LinkTest]) -> String {
     let mut directions = SortedMap::<_, SortedMap<_, Vec<&LinkTest>>>::new();
     for test in tests {
         // The tests run in both directions between two datacenters. `is_return` is false for the
@@ -214,35 +228,44 @@ fn results(tests: &[LinkTest]) -> String {
     let mut lines = Vec::new();
     for ((_, from, to), links) in directions {
         lines.push(format!("{from} to {to}"));
-        for (link, tests) in links {
-            let worst = tests
-                .iter()
-                .map(|test| test.state)
-                .max()
-                .unwrap_or(LinkState::Untested);
-            let state = match worst {
-                LinkState::Unused => "not used",
-                LinkState::Ok => "ok",
-                LinkState::Untested if tests.iter().any(|test| test.state < worst) => {
-                    "partly tested"
-                }
-                LinkState::Untested => "not tested",
-                LinkState::Broken => "broken",
-            };
-            lines.push(format!("  {:13}{state}", format!("{}:", link.name())));
-            let causes = tests
-                .iter()
-                .filter(|test| test.state == worst && worst > LinkState::Ok);
-            let causes = causes.map(|test| format!("    {}", test.detail));
-            // One problem can prevent several kinds of test from running. Print its explanation
-            // only once.
-            let is_new = |line: &String| !line.trim().is_empty() && !lines.contains(line);
-            let causes: Vec<_> = causes.filter(is_new).take(CAUSES_SHOWN_MAX).collect();
-            lines.extend(causes);
+        for (link, link_tests) in links {
+            push_link_lines(&mut lines, link.name(), &link_tests);
         }
     }
     lines
         .iter()
         .map(|line| format!("{}\n", visible::line(line)))
         .collect()
+}
+
+/// Appends a line with the worst result among the tests of one link, and lines that explain it.
+fn push_link_lines(lines: &mut Vec<String>, link_name: &str, tests: &[&LinkTest]) {
+    let worst = tests
+        .iter()
+        .map(|test| test.state)
+        .max()
+        .unwrap_or(LinkState::Untested);
+    let state = match worst {
+        LinkState::Unused => "not used",
+        LinkState::Ok => "ok",
+        LinkState::Untested if tests.iter().any(|test| test.state < worst) => "partly tested",
+        LinkState::Untested => "not tested",
+        LinkState::Broken => "broken",
+    };
+    let label = format!("{link_name}:");
+    lines.push(format!("  {label:13}{state}"));
+    if worst <= LinkState::Ok {
+        return;
+    }
+
+    // One problem can prevent several kinds of test from running. Print its explanation only once.
+    let is_new = |line: &String| !line.trim().is_empty() && !lines.contains(line);
+    let causes: Vec<_> = tests
+        .iter()
+        .filter(|test| test.state == worst)
+        .map(|test| format!("    {}", test.detail))
+        .filter(is_new)
+        .take(CAUSES_SHOWN_MAX)
+        .collect();
+    lines.extend(causes);
 }

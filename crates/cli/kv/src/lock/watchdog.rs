@@ -1,4 +1,5 @@
-//! A second process that stops the program when `lock` cannot, because it was paused or killed.
+//! The `lock` command runs a program while it holds a lock. Its watchdog is a second process, which
+//! stops that program when `lock` cannot, because `lock` itself was paused or killed.
 //!
 //! `lock` sends it a deadline after each renewal of the session. The watchdog sends SIGKILL at the
 //! last deadline. If the connection closes, it sends SIGTERM, and SIGKILL a second later.
@@ -27,6 +28,12 @@ use tribune_os::process::{Adoption, POLL_INTERVAL, Processes, program};
 /// - the process id of the `lock` command
 /// - the process ids of the command's other children
 pub const ARGUMENT: &str = "--lock-watchdog";
+
+// The positions of the watchdog's other command-line arguments.
+const GROUP_POSITION: usize = 2;
+const DEADLINE_POSITION: usize = 3;
+const LOCK_PROCESS_POSITION: usize = 4;
+const OTHER_CHILDREN_POSITION: usize = 5;
 
 /// The time that a program gets to stop after its lock is lost. It must stay below 1.5 s, because a
 /// holder that cannot reach the servers notices the loss only 1.5 s before another holder may
@@ -110,16 +117,19 @@ impl Watchdog {
 
 /// The entry point of the watchdog process. See [`ARGUMENT`] for its arguments.
 pub fn main() -> ExitCode {
-    let Some(group) = argument(2).and_then(Pid::from_raw) else {
+    let Some(group) = argument(GROUP_POSITION).and_then(Pid::from_raw) else {
         return ExitCode::FAILURE;
     };
-    let Some(deadline_ms) = argument(3) else {
+    let Some(deadline_ms) = argument(DEADLINE_POSITION) else {
         return ExitCode::FAILURE;
     };
-    let bystanders = (5..usize::MAX).map_while(argument).collect();
-    // The adopter and bystander arguments are optional. After the executable is upgraded, a `lock`
-    // command of an older version of Tribune may start this watchdog without them.
-    let adoption = argument(4).map(|adopter| Adoption {
+    let bystanders = (OTHER_CHILDREN_POSITION..usize::MAX)
+        .map_while(argument)
+        .collect();
+    // The process ids of `lock` (the adopter) and its other children (the bystanders) are optional.
+    // After the executable is upgraded, a `lock` command of an older version of Tribune may start
+    // this watchdog without them.
+    let adoption = argument(LOCK_PROCESS_POSITION).map(|adopter| Adoption {
         adopter,
         bystanders,
     });
@@ -132,10 +142,13 @@ pub fn main() -> ExitCode {
     }
 }
 
+/// Parses the command-line argument at `position`. Returns `None` if it is missing or invalid.
 fn argument<T: std::str::FromStr>(position: usize) -> Option<T> {
     std::env::args_os().nth(position)?.to_str()?.parse().ok()
 }
 
+/// Reads deadlines from standard input, and kills the program once the last one has passed or the
+/// input is closed.
 async fn watch(group: Pid, mut deadline: Duration, adoption: Option<Adoption>) -> io::Result<()> {
     // A service manager may send a signal such as SIGTERM to every process of a service. The `lock`
     // command handles it, and the watchdog must survive it. Installing handlers and never reading
@@ -149,17 +162,22 @@ async fn watch(group: Pid, mut deadline: Duration, adoption: Option<Adoption>) -
         processes.include_detached(adoption);
     }
     loop {
-        let left = deadline.saturating_sub(since_boot());
+        let time_left = deadline.saturating_sub(since_boot());
         // `read_u64` would lose data if the timeout cancelled it after a partial read. That cannot
         // happen here, because the eight bytes of each deadline arrive together.
-        match timeout(left.min(DEADLINE_CHECK_INTERVAL), connection.read_u64()).await {
+        match timeout(
+            time_left.min(DEADLINE_CHECK_INTERVAL),
+            connection.read_u64(),
+        )
+        .await
+        {
             Ok(Ok(deadline_ms)) => deadline = Duration::from_millis(deadline_ms),
             Ok(Err(_closed)) => {
                 processes.send(Signal::TERM);
-                let _ = timeout(left.min(STOP_TIME_AFTER_LOSS), processes.ended()).await;
+                let _ = timeout(time_left.min(STOP_TIME_AFTER_LOSS), processes.ended()).await;
                 break;
             }
-            Err(_elapsed) if left.is_zero() => break,
+            Err(_elapsed) if time_left.is_zero() => break,
             Err(_elapsed) => {}
         }
     }

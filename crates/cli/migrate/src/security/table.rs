@@ -1,4 +1,5 @@
-//! The security settings that a move must keep, and where an agent shows each of them.
+//! The security settings that a migration from Consul to Tribune must keep. The table gives each
+//! setting's keys in configuration files, and where an agent shows it in `/v1/agent/self`.
 //!
 //! Invariant: each security-related configuration key is here, or a test gives the reason why not.
 //! Source: `DebugConfig` in `agent/self` of Consul 1.8.7, and in the recording status/basic. The
@@ -9,6 +10,7 @@ use tribune_archive::ConsulVersion;
 /// The JSON pointer to the gossip key in `DebugConfig`. An agent hides the key, so
 /// [`super::SecuritySettings`] fills in from the agent's statistics whether it has one.
 pub(super) const GOSSIP_KEY: &str = "/EncryptKey";
+// The JSON pointers that show whether ACLs, HTTPS and gRPC with TLS are in use.
 const ACL: &str = "/ACLsEnabled";
 const HTTPS: &str = "/HTTPSAddrs";
 const GRPC_TLS: &str = "/GRPCTLSAddrs";
@@ -34,6 +36,7 @@ pub(super) struct Setting {
 /// versions write the same value in different ways.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
+    /// A setting that is either on or off.
     Switch,
     Text,
     /// A numeric limit, for which some values mean "unlimited".
@@ -44,8 +47,11 @@ pub(super) enum Form {
     Presence,
     /// A list of strings whose order does not matter.
     List,
+    /// A list of IP networks.
     Networks,
+    /// A minimum TLS version. All versions below 1.3 count as equal.
     TlsVersion,
+    /// The mode of rate limiting: disabled, permissive or enforcing.
     RateMode,
     /// A listening port. Consul's and Tribune's servers only have to agree on who can connect to
     /// it: nobody, the same machine, or other machines.

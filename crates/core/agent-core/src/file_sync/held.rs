@@ -14,6 +14,7 @@ use tribune_api::push::KeysOrigin;
 pub struct HeldKeys {
     /// The names of the synced KV keys, relative to the prefix that they share.
     pub names: BTreeSet<String>,
+    /// The cluster's index when the keys were read, or 0 if an older version saved only the names.
     pub index: u64,
     /// True if the cluster was restored from a backup, and at least one of these keys was created
     /// before its most recent restore.
@@ -57,17 +58,23 @@ impl HeldKeys {
         }
 
         if let Some(missing) = self.names.difference(&new.names).next()
-            && let Some((before, now)) = self.origin.as_ref().zip(new.origin.as_ref())
+            && let Some(old_origin) = &self.origin
+            && let Some(new_origin) = &new.origin
         {
-            if now.cluster.is_empty() {
+            if new_origin.cluster.is_empty() {
                 return Err(LostKey::Unconfirmed(missing.clone()));
             }
-            let is_deleted = if now.cluster != before.cluster {
+            let is_same_cluster = new_origin.cluster == old_origin.cluster;
+            let was_restored_meanwhile = new_origin.start_index != old_origin.start_index;
+            let is_up_to_date = new.index >= self.index;
+            // A rebuilt or restored cluster is believed only if a backup has brought back some of
+            // the keys. That backup then shows that the missing key was deleted.
+            let is_deleted = if !is_same_cluster {
                 new.has_restored_key
-            } else if now.start_index == before.start_index {
-                new.index >= self.index
+            } else if was_restored_meanwhile {
+                is_up_to_date && new.has_restored_key
             } else {
-                new.index >= self.index && new.has_restored_key
+                is_up_to_date
             };
             if !is_deleted {
                 return Err(LostKey::Lost(missing.clone()));

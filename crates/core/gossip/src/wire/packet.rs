@@ -1,4 +1,7 @@
 //! Combines several messages into one compound UDP packet, and splits such a packet again.
+//!
+//! A compound packet has a type byte, a byte with the number of messages, the length of each
+//! message in two big-endian bytes, and then the messages themselves.
 
 use super::{WireError, tag};
 
@@ -33,20 +36,21 @@ pub fn join(mut parts: Vec<Vec<u8>>) -> Vec<u8> {
 /// # Errors
 /// Fails if the packet ends within its list of message lengths.
 pub fn split(packet: &[u8]) -> Result<Vec<&[u8]>, WireError> {
-    let [tag::COMPOUND, count, rest @ ..] = packet else {
+    let [tag::COMPOUND, count, after_header @ ..] = packet else {
         return Ok(vec![packet]);
     };
-    let (lens, mut rest) = rest
+    let (length_table, mut unread) = after_header
         .split_at_checked(usize::from(*count) * PART_BYTES)
         .ok_or(WireError::Truncated)?;
+    let (lengths, _) = length_table.as_chunks::<PART_BYTES>();
     let mut parts = Vec::new();
-    for len in lens.as_chunks::<PART_BYTES>().0 {
-        let len = u16::from_be_bytes(*len).into();
-        let Some((part, after)) = rest.split_at_checked(len) else {
+    for length_bytes in lengths {
+        let length = usize::from(u16::from_be_bytes(*length_bytes));
+        let Some((part, after_part)) = unread.split_at_checked(length) else {
             break;
         };
         parts.push(part);
-        rest = after;
+        unread = after_part;
     }
     Ok(parts)
 }

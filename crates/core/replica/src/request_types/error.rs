@@ -18,6 +18,7 @@ pub enum ClusterError {
     /// Too many requests are waiting. Nothing was written.
     #[error("too many requests are waiting: try again later")]
     Overloaded,
+    /// Too many blocking queries are waiting for a change.
     #[error("too many blocking queries are waiting: try again later, or read without an index")]
     TooManyWait,
     /// The disk is full. Nothing was written. Deletes and reads still work.

@@ -24,12 +24,13 @@ pub struct SettingsError {
     pub reason: String,
 }
 
+/// One block of settings. It remembers which keys were asked for, to detect unknown ones.
 pub(super) struct Block<'a> {
     /// The path of this block, for error messages. Empty for the top-level block.
-    place: String,
+    path: String,
     members: SortedMap<&'a str, &'a Value>,
     /// The keys that the caller has tried to read. `finish` refuses all other keys as unknown.
-    known: BTreeSet<&'a str>,
+    requested_keys: BTreeSet<&'a str>,
 }
 
 /// A type that can be read from the value of a setting.
@@ -41,21 +42,22 @@ pub(super) trait Setting: Sized {
 }
 
 impl<'a> Block<'a> {
+    /// Creates the outermost block of the settings.
     pub fn top(object: &'a Map<String, Value>) -> Block<'a> {
         let members = object
             .iter()
             .map(|(key, value)| (key.as_str(), value))
             .collect();
         Block {
-            place: String::new(),
+            path: String::new(),
             members,
-            known: BTreeSet::new(),
+            requested_keys: BTreeSet::new(),
         }
     }
 
     pub fn error(&self, key: &str, reason: impl Into<String>) -> SettingsError {
         SettingsError {
-            key: self.place_of(key),
+            key: self.path_of(key),
             reason: reason.into(),
         }
     }
@@ -68,8 +70,9 @@ impl<'a> Block<'a> {
         self.members.keys().copied().collect()
     }
 
+    /// Marks `key` as a valid key of this block, and returns its value unless that is null.
     pub fn value(&mut self, key: &'a str) -> Option<&'a Value> {
-        self.known.insert(key);
+        self.requested_keys.insert(key);
         self.members
             .get(key)
             .copied()
@@ -78,13 +81,16 @@ impl<'a> Block<'a> {
 
     pub fn optional<T: Setting>(&mut self, key: &'a str) -> Result<Option<T>, SettingsError> {
         self.value(key)
-            .map(|value| self.typed(key, value))
+            .map(|value| self.convert(key, value))
             .transpose()
     }
 
     pub fn required<T: Setting>(&mut self, key: &'a str) -> Result<T, SettingsError> {
         let value = self.value(key).filter(|value| *value != "");
-        self.typed(key, value.ok_or_else(|| self.missing(key))?)
+        let Some(value) = value else {
+            return Err(self.missing(key));
+        };
+        self.convert(key, value)
     }
 
     pub fn flag(&mut self, key: &'a str) -> Result<bool, SettingsError> {
@@ -102,7 +108,7 @@ impl<'a> Block<'a> {
         let items = self.value(key).map(items_of).unwrap_or_default();
         let mut list = Vec::new();
         for (position, item) in items.iter().enumerate() {
-            list.push(self.typed(&format!("{key}[{position}]"), item)?);
+            list.push(self.convert(&format!("{key}[{position}]"), item)?);
         }
         Ok(list)
     }
@@ -133,7 +139,7 @@ impl<'a> Block<'a> {
     pub fn block(&mut self, key: &'a str) -> Result<Option<Block<'a>>, SettingsError> {
         let value = self.value(key).filter(|value| is_set(value));
         value
-            .map(|value| self.inner(key, items_of(value)))
+            .map(|value| self.merged_block(key, items_of(value)))
             .transpose()
     }
 
@@ -143,7 +149,7 @@ impl<'a> Block<'a> {
         let mut blocks = Vec::new();
         for (position, item) in items.iter().enumerate() {
             let item_key = format!("{key}[{position}]");
-            blocks.push(self.inner(&item_key, std::slice::from_ref(item))?);
+            blocks.push(self.merged_block(&item_key, std::slice::from_ref(item))?);
         }
         Ok(blocks)
     }
@@ -173,16 +179,22 @@ impl<'a> Block<'a> {
 
     /// Fails if the block contains a key that the caller has never tried to read.
     pub fn finish(self) -> Result<(), SettingsError> {
-        let Some(key) = self.members.keys().find(|key| !self.known.contains(*key)) else {
+        let Some(key) = self
+            .members
+            .keys()
+            .find(|key| !self.requested_keys.contains(*key))
+        else {
             return Ok(());
         };
-        Err(match nearest(key, self.known.iter().copied()).first() {
-            Some(known) => self.error(key, format!("is unknown; did you mean {known}?")),
-            None => self.error(
-                key,
-                format!("is unknown; use {}", joined(&self.known, ", ")),
-            ),
-        })
+        Err(
+            match nearest(key, self.requested_keys.iter().copied()).first() {
+                Some(similar) => self.error(key, format!("is unknown; did you mean {similar}?")),
+                None => self.error(
+                    key,
+                    format!("is unknown; use {}", joined(&self.requested_keys, ", ")),
+                ),
+            },
+        )
     }
 
     /// Builds the error for a missing key. Such a key has often been misspelled, so the error
@@ -192,22 +204,24 @@ impl<'a> Block<'a> {
             .members
             .keys()
             .copied()
-            .filter(|other| !self.known.contains(other));
+            .filter(|other| !self.requested_keys.contains(other));
         match nearest(key, unread).first() {
             Some(other) => self.error(key, format!("is missing; is {other} meant to be {key}?")),
             None => self.error(key, "is missing"),
         }
     }
 
-    fn typed<T: Setting>(&self, key: &str, value: &Value) -> Result<T, SettingsError> {
+    /// Converts the value of `key` to `T`, or says what the value must be.
+    fn convert<T: Setting>(&self, key: &str, value: &Value) -> Result<T, SettingsError> {
         T::read(value).ok_or_else(|| self.error(key, format!("must be {}", T::EXPECTED)))
     }
 
-    fn inner(&self, key: &str, objects: &'a [Value]) -> Result<Block<'a>, SettingsError> {
+    /// Builds the nested block at `key` from the members of all `objects`.
+    fn merged_block(&self, key: &str, objects: &'a [Value]) -> Result<Block<'a>, SettingsError> {
         let mut inner = Block {
-            place: self.place_of(key),
+            path: self.path_of(key),
             members: SortedMap::new(),
-            known: BTreeSet::new(),
+            requested_keys: BTreeSet::new(),
         };
         for object in objects {
             let object = object
@@ -222,13 +236,13 @@ impl<'a> Block<'a> {
         Ok(inner)
     }
 
-    fn place_of(&self, key: &str) -> String {
-        let dot = if self.place.is_empty() || key.is_empty() {
+    fn path_of(&self, key: &str) -> String {
+        let dot = if self.path.is_empty() || key.is_empty() {
             ""
         } else {
             "."
         };
-        format!("{}{dot}{key}", self.place)
+        format!("{}{dot}{key}", self.path)
     }
 }
 
@@ -316,6 +330,7 @@ pub(super) fn is_set(value: &Value) -> bool {
     }
 }
 
+/// Returns the items of a list, or else the value itself as the only item.
 fn items_of(value: &Value) -> &[Value] {
     value
         .as_array()

@@ -1,4 +1,6 @@
-//! The listeners of a front door: their addresses, and the names by which routes refer to them.
+//! Reads the listeners of a load balancer from its settings: their addresses, and the names by
+//! which routes refer to them. They come from the settings `listen`, `listen_https` and
+//! `listeners`.
 
 use std::net::SocketAddr;
 
@@ -47,73 +49,98 @@ impl Setting for SocketAddr {
     }
 }
 
+/// The values of the setting `protocol`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Protocol {
+    Http,
+    Https,
+    Tcp,
+}
+
+/// Reads all listeners from `top`, the outermost block of the settings. The listener of `listen`
+/// comes first, and is required if there is no other.
 pub(super) fn read(top: &mut Block<'_>, tls: &TlsSettings) -> Result<Vec<Listener>, SettingsError> {
-    let is_tcp = top
-        .choice("protocol", &[("http", false), ("tcp", true)])?
-        .unwrap_or(false);
-    let mut further = Vec::new();
+    let protocols = [("http", Protocol::Http), ("tcp", Protocol::Tcp)];
+    let is_tcp = top.choice("protocol", &protocols)? == Some(Protocol::Tcp);
+    let mut other_listeners = Vec::new();
     if top.has("listen_https") {
         if !tls.has_certificates() {
             return Err(top.error("listen_https", NEEDS_CERTIFICATE));
         }
         let address = top.required("listen_https")?;
-        further.push(Listener {
+        other_listeners.push(Listener {
             name: Listener::HTTPS.to_owned(),
             address,
             is_tcp,
             has_tls: true,
         });
     }
-    for mut block in top.blocks("listeners")? {
-        let kinds = [
-            ("http", (false, false)),
-            ("https", (false, true)),
-            ("tcp", (true, false)),
-        ];
-        let (is_tcp, has_tls) = block.choice("protocol", &kinds)?.unwrap_or_default();
-        if has_tls && !tls.has_certificates() {
-            return Err(block.error("protocol", NEEDS_CERTIFICATE));
-        }
-        let name = block.required("name")?;
-        let address = block.required("listen")?;
-        further.push(Listener {
-            name,
-            address,
-            is_tcp,
-            has_tls,
-        });
-        block.finish()?;
+    for block in top.blocks("listeners")? {
+        other_listeners.push(read_block(block, tls)?);
     }
 
-    let mut all = Vec::new();
-    if top.has("listen") || further.is_empty() {
-        let has_tls = listen_has_tls(top, tls, &further);
+    let mut listeners = Vec::new();
+    if top.has("listen") || other_listeners.is_empty() {
+        let has_tls = listen_has_tls(top, tls, &other_listeners);
         let address = top.required("listen")?;
-        all.push(Listener {
+        listeners.push(Listener {
             name: Listener::HTTP.to_owned(),
             address,
             is_tcp,
             has_tls,
         });
     }
-    for listener in further {
-        let Listener { name, address, .. } = &listener;
-        if all
-            .iter()
-            .any(|other| other.name.eq_ignore_ascii_case(name))
-        {
-            return Err(top.error("listeners", format!("has a second listener named {name:?}")));
-        }
-        if address.port() != 0 && all.iter().any(|other| other.address == *address) {
-            return Err(top.error("listeners", format!("cannot share the address {address}")));
-        }
-        all.push(listener);
+    for listener in other_listeners {
+        check_unique(top, &listener, &listeners)?;
+        listeners.push(listener);
     }
 
-    if tls.acme.is_some() && !all.iter().any(can_decrypt) {
+    if tls.acme.is_some() && !listeners.iter().any(can_decrypt) {
         return Err(top.error("acme", "needs listen_https"));
     }
-    Ok(all)
+    Ok(listeners)
+}
+
+/// Reads one block of the setting `listeners`.
+fn read_block(mut block: Block<'_>, tls: &TlsSettings) -> Result<Listener, SettingsError> {
+    let protocols = [
+        ("http", Protocol::Http),
+        ("https", Protocol::Https),
+        ("tcp", Protocol::Tcp),
+    ];
+    let protocol = block
+        .choice("protocol", &protocols)?
+        .unwrap_or(Protocol::Http);
+    let has_tls = protocol == Protocol::Https;
+    if has_tls && !tls.has_certificates() {
+        return Err(block.error("protocol", NEEDS_CERTIFICATE));
+    }
+    let name = block.required("name")?;
+    let address = block.required("listen")?;
+    block.finish()?;
+    Ok(Listener {
+        name,
+        address,
+        is_tcp: protocol == Protocol::Tcp,
+        has_tls,
+    })
+}
+
+/// Fails if `listener` has the name or the address of an `earlier` one.
+fn check_unique(
+    top: &Block<'_>,
+    listener: &Listener,
+    earlier: &[Listener],
+) -> Result<(), SettingsError> {
+    let Listener { name, address, .. } = listener;
+    if find_by_name(earlier, name).is_some() {
+        return Err(top.error("listeners", format!("has a second listener named {name:?}")));
+    }
+    // With port 0, the system picks a free port for each listener.
+    if address.port() != 0 && earlier.iter().any(|other| other.address == *address) {
+        return Err(top.error("listeners", format!("cannot share the address {address}")));
+    }
+    Ok(())
 }
 
 /// Decides whether the listener of the setting `listen` uses TLS. With `listen_https` it never
@@ -147,6 +174,7 @@ pub(super) fn https_port(
     Ok(public_port.or(https_listener.map(|listener| listener.address.port())))
 }
 
+/// Finds the listener that a route refers to: by a port such as `:80`, by name, or by an alias.
 pub(super) fn find<'a>(listeners: &'a [Listener], name: &str) -> Option<&'a Listener> {
     if let Some(port) = name.strip_prefix(':') {
         return listeners

@@ -114,6 +114,7 @@ pub(crate) fn index_without_wait(
     }
 }
 
+/// Returns the index of the last change to any of the rows that the query depends on.
 fn index_of(tables: &CatalogTables, query: &CatalogQuery) -> Index {
     let indexes = &tables.indexes;
     let with_nodes = |index: Index| {
@@ -177,20 +178,14 @@ impl Reader<'_> {
             Catalog::Nodes => CatalogBody::Nodes(self.nodes(self.tables.all_nodes())),
             Catalog::Node(name) => CatalogBody::Node(self.node(name)),
             Catalog::Services => CatalogBody::Services(self.service_tags()),
-            Catalog::Service(read) if self.hides_mesh(read) => CatalogBody::Instances(Vec::new()),
-            Catalog::ServiceStatus(read) if self.hides_mesh(read) => {
-                CatalogBody::InstanceStatuses(Vec::new())
-            }
-            Catalog::Census => CatalogBody::NodeInfos(
-                self.tables
-                    .all_nodes()
-                    .map(|node| self.census(&node.node))
-                    .collect(),
-            ),
-            Catalog::VirtualAddress(name) if !self.permissions.shows(Resource::Service, name) => {
-                CatalogBody::Address(None)
-            }
             Catalog::Service(read) => CatalogBody::Instances(self.service(read)),
+            Catalog::ServiceStatus(read) => {
+                CatalogBody::InstanceStatuses(self.service_statuses(read))
+            }
+            Catalog::Census => {
+                let nodes = self.tables.all_nodes();
+                CatalogBody::NodeInfos(nodes.map(|node| self.census(&node.node)).collect())
+            }
             Catalog::NodeChecks(name) => {
                 CatalogBody::Checks(self.checks(self.tables.checks_on(name)))
             }
@@ -205,29 +200,30 @@ impl Reader<'_> {
                 let rows = self.tables.neighbourhood(wanted);
                 CatalogBody::Instances(self.instances(rows.into_iter()))
             }
-            Catalog::Ingress(read) if !self.permissions.shows(Resource::Service, &read.service) => {
-                CatalogBody::Instances(Vec::new())
-            }
-            Catalog::Ingress(read) => {
-                let gateways = self.instances(self.with_gateways(Vec::new()));
-                CatalogBody::Instances(self.narrow(read, gateways))
-            }
+            Catalog::Ingress(read) => CatalogBody::Instances(self.ingress_gateways(read)),
             Catalog::Nothing => CatalogBody::Instances(Vec::new()),
-            Catalog::ServiceStatus(read) => {
-                let statuses = if read.connect {
-                    self.statuses(read, self.endpoints(read))
-                } else {
-                    self.statuses(read, self.tables.instances(&read.service))
-                };
-                CatalogBody::InstanceStatuses(statuses)
-            }
             Catalog::Address(address) => CatalogBody::Node(self.at_address(*address)),
-            Catalog::VirtualAddress(service) => {
-                CatalogBody::Address(self.tables.virtual_address(service).map(IpAddr::V4))
-            }
+            Catalog::VirtualAddress(service) => CatalogBody::Address(self.virtual_address(service)),
         }
     }
 
+    /// Returns the instances of the ingress gateways that route traffic to the queried service.
+    fn ingress_gateways(&self, read: &ServiceRead) -> Vec<Instance> {
+        if !self.permissions.shows(Resource::Service, &read.service) {
+            return Vec::new();
+        }
+        let gateways = self.instances(self.with_gateways(Vec::new()));
+        self.narrow(read, gateways)
+    }
+
+    fn virtual_address(&self, service: &ServiceName) -> Option<IpAddr> {
+        if !self.permissions.shows(Resource::Service, service) {
+            return None;
+        }
+        self.tables.virtual_address(service).map(IpAddr::V4)
+    }
+
+    /// Returns the instances that accept mesh traffic for the queried service, including gateways.
     fn endpoints(&self, read: &ServiceRead) -> std::vec::IntoIter<&Arc<ServiceRow>> {
         self.with_gateways(self.tables.endpoints(&read.service).collect())
     }
@@ -248,6 +244,7 @@ impl Reader<'_> {
         read.connect && !self.permissions.shows(Resource::Service, &read.service)
     }
 
+    /// True if the caller may read this node.
     fn shows_node(&self, row: &NodeRow) -> bool {
         self.permissions.shows(Resource::Node, &row.node)
     }
@@ -323,13 +320,29 @@ impl Reader<'_> {
         services
     }
 
+    /// Returns the instances of a service, or its mesh endpoints if `read.connect` is set.
     fn service(&self, read: &ServiceRead) -> Vec<Instance> {
+        if self.hides_mesh(read) {
+            return Vec::new();
+        }
         let found = if read.connect {
             self.instances(self.endpoints(read))
         } else {
             self.instances(self.tables.instances(&read.service))
         };
         self.narrow(read, found)
+    }
+
+    /// Like `service`, but gives each instance one overall status instead of its list of checks.
+    fn service_statuses(&self, read: &ServiceRead) -> Vec<InstanceStatus> {
+        if self.hides_mesh(read) {
+            return Vec::new();
+        }
+        if read.connect {
+            self.statuses(read, self.endpoints(read))
+        } else {
+            self.statuses(read, self.tables.instances(&read.service))
+        }
     }
 
     /// Keeps the instances that have the requested tags and health, and sorts them.
@@ -344,6 +357,8 @@ impl Reader<'_> {
         found
     }
 
+    /// Joins service rows with their nodes and checks. Keeps those that the caller may read and
+    /// that match the query.
     fn instances<'a>(&'a self, rows: impl Iterator<Item = &'a Arc<ServiceRow>>) -> Vec<Instance> {
         let rows = rows.filter(|row| self.permissions.shows_instance(row));
         self.matching(self.tables.with_checks(rows))
@@ -362,6 +377,8 @@ impl Reader<'_> {
             .collect()
     }
 
+    /// Joins service rows with their nodes and overall statuses. Keeps those that the caller may
+    /// read and that match the query.
     fn statuses<'a>(
         &'a self,
         read: &ServiceRead,
@@ -372,6 +389,8 @@ impl Reader<'_> {
         self.narrow_statuses(read, self.tables.with_status(rows))
     }
 
+    /// Keeps the instances that match the requested health, node metadata and filter, and sorts
+    /// them.
     fn narrow_statuses(
         &self,
         read: &ServiceRead,
@@ -425,6 +444,7 @@ impl Reader<'_> {
             state == STATE_ANY || state.eq_ignore_ascii_case(CheckStatus::Passing.as_str());
         let tables = self.tables;
         let nodes = self.nodes_of_filter();
+        // `section` boxes the four iterators, so that they have the same type.
         let rows = match (&nodes, includes_passing) {
             (Some(nodes), true) => section(nodes.iter().flat_map(|node| tables.checks_on(node))),
             (Some(nodes), false) => section(nodes.iter().flat_map(|node| tables.failing_on(node))),
@@ -517,6 +537,7 @@ impl Reader<'_> {
         node.is_some_and(|node| self.passes_filter(&WithoutChecks { node, service }))
     }
 
+    /// Sorts rows by round-trip time from the node `near`, if the query names one.
     fn sort<T>(&self, rows: &mut [T], node_of: fn(&T) -> &NodeName) {
         if let Some(from) = &self.query.near {
             sort_near(self.coordinates, from, rows, node_of);

@@ -1,4 +1,5 @@
-//! Encodes and measures any value with postcard, without a format mark in front.
+//! Encodes and measures any value with postcard, without the leading mark that tells which format
+//! version stored data has.
 
 use serde::Serialize;
 
@@ -18,6 +19,7 @@ pub fn append(value: &(impl Serialize + ?Sized), mut out: Vec<u8>) -> Vec<u8> {
     out
 }
 
+/// An output for postcard (a "flavor", in its terms) that appends to a vector.
 struct Appender<'a>(&'a mut Vec<u8>);
 
 impl postcard::ser_flavors::Flavor for Appender<'_> {
@@ -42,6 +44,9 @@ impl postcard::ser_flavors::Flavor for Appender<'_> {
 
 /// Implements serde's traits for a large type with `#[serde(remote = "Self")]`. The functions are
 /// never inlined, so other crates call this crate's copies instead of compiling their own.
+///
+/// The `remote` attribute makes serde derive inherent functions instead of trait implementations.
+/// `Self::serialize` and `Self::deserialize` below call those functions, and do not recurse.
 macro_rules! compile_once {
     ($name:ty) => {
         impl serde::Serialize for $name {

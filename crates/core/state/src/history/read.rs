@@ -1,4 +1,5 @@
-//! Answers queries of the history, and dry runs. None of these queries blocks.
+//! Answers queries about earlier versions of KV keys, and dry runs, which show what a write would
+//! change without applying it. None of these queries blocks.
 
 use super::dry_run::dry_run;
 use super::error::HistoryError;
@@ -10,6 +11,9 @@ use crate::acl::{Resource, RowFilter};
 use crate::feed::FeedJournal;
 use crate::ids::Index;
 use crate::store::Tables;
+
+const NO_LOWER_BOUND: Index = Index(0);
+const NO_UPPER_BOUND: Index = Index(u64::MAX);
 
 /// Answers a query of the history. `now` is the index of the present state.
 pub(crate) fn answer(
@@ -41,7 +45,7 @@ pub(crate) fn answer(
             let search = Search {
                 tables,
                 target,
-                after: Index(0),
+                after: NO_LOWER_BOUND,
                 before: *before,
                 limit: VERSIONS_MAX.min(*limit),
                 is_visible,
@@ -58,7 +62,7 @@ pub(crate) fn answer(
                 tables,
                 target,
                 after: *after,
-                before: Index(u64::MAX),
+                before: NO_UPPER_BOUND,
                 limit: VERSIONS_MAX.min(*limit),
                 is_visible,
             };

@@ -111,11 +111,14 @@ pub struct AutopilotConfiguration {
     pub modify_index: u64,
 }
 
+/// 200 milliseconds, in nanoseconds.
+const LAST_CONTACT_THRESHOLD_DEFAULT: GoDuration = GoDuration(200_000_000);
+
 impl Default for AutopilotConfiguration {
     fn default() -> Self {
         AutopilotConfiguration {
             cleanup_dead_servers: true,
-            last_contact_threshold: GoDuration(200_000_000),
+            last_contact_threshold: LAST_CONTACT_THRESHOLD_DEFAULT,
             max_trailing_logs: 250,
             min_quorum: 0,
             server_stabilization_time: GoDuration::from_secs(10),

@@ -1,4 +1,5 @@
-//! Syncs that survive a power cut.
+//! Syncs files to disk so that they survive a power cut. `cfg(linux_forms)` is set if this crate is
+//! built with its Linux implementations rather than the portable ones.
 //!
 //! On macOS, `fsync` only passes data to the drive. `F_FULLFSYNC`, which the standard library uses,
 //! also empties the drive's cache. Network shares and some other file systems lack that command, so

@@ -1,4 +1,5 @@
-//! The methods `Coordinate.*`.
+//! Consul's RPC methods `Coordinate.*`, which store and read network coordinates. Coordinates are
+//! used to estimate the round-trip time between nodes.
 
 use serde::Deserialize;
 use tribune_api::coordinate::CoordinateEntry;
@@ -18,15 +19,18 @@ pub(super) static METHODS: &[Method] = &[
     method!(Read, "Coordinate.Node", node),
 ];
 
+/// Selects the coordinates of every network segment.
+const ALL_SEGMENTS: Option<String> = None;
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct NodeRequest {
     node: String,
 }
 
-async fn update(context: Context, entry: CoordinateEntry) -> Result<Reply, RpcError> {
+async fn update(context: Context, coordinate: CoordinateEntry) -> Result<Reply, RpcError> {
     enabled(&context.api)?;
-    store(&context.api, entry, context.caller).await?;
+    store(&context.api, coordinate, context.caller).await?;
     Ok(Reply::empty())
 }
 
@@ -35,11 +39,15 @@ async fn datacenters(context: Context, (): ()) -> Result<Reply, RpcError> {
 }
 
 async fn nodes(context: Context, (): ()) -> Result<Reply, RpcError> {
-    read(&context, CoordinateQuery::Nodes(None)).await
+    read(&context, CoordinateQuery::Nodes(ALL_SEGMENTS)).await
 }
 
 async fn node(context: Context, request: NodeRequest) -> Result<Reply, RpcError> {
-    read(&context, CoordinateQuery::Node(request.node.into(), None)).await
+    read(
+        &context,
+        CoordinateQuery::Node(request.node.into(), ALL_SEGMENTS),
+    )
+    .await
 }
 
 /// Reads the coordinates of all network segments. The agent filters them by segment itself.

@@ -1,4 +1,4 @@
-//! The methods `Status.*`. None of them needs a token.
+//! Consul's RPC methods `Status.*`, which report the state of Raft. None of them needs a token.
 
 use std::time::Duration;
 
@@ -23,14 +23,14 @@ async fn ping(_: Context, (): ()) -> Result<Reply, RpcError> {
 }
 
 async fn leader(context: Context, (): ()) -> Result<Reply, RpcError> {
-    Reply::of(&status(&context).await?.leader.unwrap_or_default())
+    Reply::of(&fresh_status(&context).await?.leader.unwrap_or_default())
 }
 
 async fn peers(context: Context, (): ()) -> Result<Reply, RpcError> {
-    Reply::of(&status(&context).await?.peers)
+    Reply::of(&fresh_status(&context).await?.peers)
 }
 
-async fn status(context: &Context) -> Result<Status, RpcError> {
+async fn fresh_status(context: &Context) -> Result<Status, RpcError> {
     context.api.cluster.refresh_status().await?;
     Ok(context.api.cluster.status())
 }
@@ -46,6 +46,7 @@ struct RaftStats {
 }
 
 async fn raft_stats(context: Context, (): ()) -> Result<Reply, RpcError> {
+    // `home` is this server's own datacenter, whichever one the call is addressed to.
     let status = context.home.cluster.status();
     let last_contact = match status.leader {
         None => "never".to_owned(),
