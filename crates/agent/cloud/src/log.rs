@@ -1,5 +1,6 @@
-//! Tells the operator where the searches for one `retry_join` entry look, and which settings they
-//! ignore. Each line is logged once, however often the search is repeated.
+//! Logs the progress of cloud auto-join, in which a `retry_join` entry makes the agent search a
+//! cloud provider for other agents. The log says where the search looks, and which settings it
+//! ignores. Each line is logged once, however often the search is repeated.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -13,12 +14,15 @@ use crate::environment::Environment;
 /// forever, since Kubernetes pods come and go and each can cause its own warning.
 const WARNINGS_MAX: usize = 100;
 
+/// Remembers what has been logged for one `retry_join` entry.
 pub struct SearchLog {
     /// The `retry_join` entry, with its secrets hidden.
     entry: String,
     /// The region, project, subscription or namespace that was searched most recently.
     pub(crate) location: Option<String>,
+    /// The warnings that have already been logged.
     pub(crate) warnings: BTreeSet<String>,
+    /// What has already been logged about the Kubernetes configuration file.
     pub(crate) kubeconfig: KubeconfigLog,
 }
 
@@ -62,8 +66,12 @@ impl SearchLog {
 
     /// Warns about each unsupported variable that is set to anything but `false`. The warning shows
     /// the variable's name, but never its value.
-    pub(crate) fn ignore_variables(&mut self, environment: &Environment, all: &[Unsupported]) {
-        for Unsupported { variables, advice } in all {
+    pub(crate) fn ignore_variables(
+        &mut self,
+        environment: &Environment,
+        unsupported: &[Unsupported],
+    ) {
+        for Unsupported { variables, advice } in unsupported {
             for name in *variables {
                 let value = environment.value(name);
                 if value.is_some_and(|value| !value.eq_ignore_ascii_case("false")) {

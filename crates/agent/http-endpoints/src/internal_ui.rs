@@ -22,6 +22,7 @@ use tribune_state::{NodeName, query};
 use crate::catalog::{Read, ReadSpec};
 pub use crate::mesh::topology::service_topology;
 
+// The query parameters that each kind of endpoint supports.
 const NODES: ReadSpec = ReadSpec {
     filter: Some(&NODE_INFO),
     node_meta: false,
@@ -38,18 +39,18 @@ const INSTANCES: ReadSpec = ReadSpec {
     near: false,
 };
 
-/// The slot in which a shared answer caches its JSON encoding.
-const VIEW: usize = 0;
+/// A query result caches its JSON encodings in numbered slots. This is the slot for a JSON list.
+const LIST_SLOT: usize = 0;
 /// A query result caches its JSON encodings in numbered slots. This is the slot for the JSON that
 /// shows one node as an object, rather than a list of nodes.
-const ONE_VIEW: usize = 1;
+const OBJECT_SLOT: usize = 1;
 
 pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let read = Read::begin(&api, &call, query::node_infos(), NODES)?.without_mode();
-    read.one(VIEW, |found| {
+    read.one(LIST_SLOT, |found| {
         found
             .iter()
-            .map(|node| info(&api, node))
+            .map(|node| to_wire_node(&api, node))
             .collect::<Vec<_>>()
     })
     .await
@@ -57,21 +58,26 @@ pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 pub async fn node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = NodeName::from(call.rest_or(messages::MISSING_NODE_NAME)?);
-    let what = query::node_info(name.clone());
-    let read = Read::begin(&api, &call, what, ONE_NODE)?.without_mode();
-    if read.options.read.wait.is_none() && lookup::node(&api, &call.caller, name).await?.is_none() {
+    let node_query = query::node_info(name.clone());
+    let read = Read::begin(&api, &call, node_query, ONE_NODE)?.without_mode();
+    let is_blocking = read.options.read.wait.is_some();
+    if !is_blocking && lookup::node(&api, &call.caller, name).await?.is_none() {
         return Ok(Reply::status(StatusCode::NOT_FOUND));
     }
-    read.one(ONE_VIEW, |found| found.first().map(|node| info(&api, node)))
-        .await
+    read.one(OBJECT_SLOT, |found| {
+        found.first().map(|node| to_wire_node(&api, node))
+    })
+    .await
 }
 
-fn info(api: &Api, node_info: &NodeInfo) -> wire::NodeInfo {
+fn to_wire_node(api: &Api, node_info: &NodeInfo) -> wire::NodeInfo {
     let mut node = Node::from(&*node_info.node);
     // This agent's own node always shows the agent's version, even if another client registered
     // the node without one.
     // Source: recordings random/catalog5, random/query10.
-    if node_info.node.node.folded() == NodeName::from(api.config.node.name.as_str()).folded() {
+    let own_name = NodeName::from(api.config.node.name.as_str());
+    let is_own_node = node_info.node.node.folded() == own_name.folded();
+    if is_own_node {
         let meta = node.meta.get_or_insert_default();
         meta.entry(META_VERSION.to_owned())
             .or_insert_with(|| CONSUL_VERSION.to_owned());
@@ -98,7 +104,8 @@ const META_VERSION: &str = "consul-version";
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let read = Read::begin(&api, &call, query::all_instances(), INSTANCES)?.without_mode();
     let datacenter = api.config.node.datacenter.clone();
-    read.one(VIEW, |found| summaries(found, &datacenter)).await
+    read.one(LIST_SLOT, |found| summaries(found, &datacenter))
+        .await
 }
 
 /// The metadata key that tells which external system registered an instance.
@@ -111,14 +118,14 @@ const MODE_TRANSPARENT: &str = "transparent";
 /// Source: transcripts/internal/ui.txt.
 pub fn summaries(found: &[Instance], datacenter: &str) -> Vec<wire::ServiceSummary> {
     let mut services: SortedMap<&str, Vec<&Instance>> = SortedMap::new();
-    let mut proxies: SortedMap<&str, Vec<&Instance>> = SortedMap::new();
+    let mut proxies_by_destination: SortedMap<&str, Vec<&Instance>> = SortedMap::new();
     for instance in found {
         services
             .entry(instance.service.service.as_str())
             .or_default()
             .push(instance);
         if instance.service.kind == KIND_CONNECT_PROXY {
-            proxies
+            proxies_by_destination
                 .entry(instance.service.proxy_destination.as_str())
                 .or_default()
                 .push(instance);
@@ -127,7 +134,10 @@ pub fn summaries(found: &[Instance], datacenter: &str) -> Vec<wire::ServiceSumma
     let summarize = |(name, instances): (&str, Vec<&Instance>)| wire::ServiceSummary {
         name: name.to_owned(),
         datacenter: datacenter.to_owned(),
-        ..summary(&instances, &proxies.remove(name).unwrap_or_default())
+        ..summary(
+            &instances,
+            &proxies_by_destination.remove(name).unwrap_or_default(),
+        )
     };
     services.into_iter().map(summarize).collect()
 }
@@ -140,6 +150,7 @@ fn none_if_empty(list: Vec<String>) -> Option<Vec<String>> {
     if list.is_empty() { None } else { Some(list) }
 }
 
+/// Summarizes one service from its instances and their proxies, except for its name and datacenter.
 fn summary(instances: &[&Instance], proxies: &[&Instance]) -> wire::ServiceSummary {
     let services = || instances.iter().map(|instance| &instance.service);
     let tags = services()
@@ -147,30 +158,30 @@ fn summary(instances: &[&Instance], proxies: &[&Instance]) -> wire::ServiceSumma
         .flatten()
         .map(String::as_str);
     let sources = services().filter_map(|service| service.meta.as_ref()?.get(EXTERNAL_SOURCE));
-    let all = || instances.iter().chain(proxies);
-    let checks = all().flat_map(|instance| &instance.checks);
-    let checks: HashMap<_, _> = checks
+    let nodes = instances.iter().map(|instance| instance.node.node.as_str());
+    let instances_and_proxies = || instances.iter().chain(proxies);
+    // Instances on one node share its checks, so the map is needed to count each check only once.
+    let status_by_check: HashMap<_, _> = instances_and_proxies()
+        .flat_map(|instance| &instance.checks)
         .map(|row| ((row.node.as_str(), row.id.as_str()), &row.status))
         .collect();
-    let count = |wanted: &CheckStatus| checks.values().filter(|status| **status == wanted).count();
+    let count = |wanted: &CheckStatus| {
+        let statuses = status_by_check.values();
+        statuses.filter(|status| **status == wanted).count()
+    };
     wire::ServiceSummary {
         kind: instances
             .last()
             .map_or("", |instance| &instance.service.kind)
             .to_owned(),
         tags: none_if_empty(to_strings(tags.collect())),
-        nodes: to_strings(
-            instances
-                .iter()
-                .map(|instance| instance.node.node.as_str())
-                .collect(),
-        ),
+        nodes: to_strings(nodes.collect()),
         external_sources: none_if_empty(to_strings(sources.collect())),
         instance_count: instances.len(),
         checks_passing: count(&CheckStatus::Passing),
         checks_warning: count(&CheckStatus::Warning),
         checks_critical: count(&CheckStatus::Critical),
-        transparent_proxy: all()
+        transparent_proxy: instances_and_proxies()
             .any(|instance| convert::proxy(&instance.service).mode == MODE_TRANSPARENT),
         connect_native: services().any(|service| service.connect_native),
         connected_with_proxy: !proxies.is_empty(),
@@ -184,20 +195,37 @@ const OVERVIEW_PERIOD: Duration = Duration::from_secs(60);
 
 pub async fn catalog_overview(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    let is_due = api.caches.summaries.overview.lock().0.elapsed() >= OVERVIEW_PERIOD;
-    if is_due {
-        let counted = overview(&lookup::ask(&api, &call.caller, lookup::census(&api)).await?);
-        *api.caches.summaries.overview.lock() = (Instant::now(), counted);
+    // The cache holds a pair: the time at which the overview was computed, and the overview.
+    let cache = &api.caches.summaries.overview;
+    let age = cache.lock().0.elapsed();
+    if age >= OVERVIEW_PERIOD {
+        let fresh = overview(&lookup::ask(&api, &call.caller, lookup::census(&api)).await?);
+        *cache.lock() = (Instant::now(), fresh);
     }
-    Ok(Reply::json(
-        &api.caches.summaries.overview.lock().1,
-        api.layout(&call.params),
-    ))
+    Ok(Reply::json(&cache.lock().1, api.layout(&call.params)))
 }
 
+/// Counts the nodes, the instances of each service, and the checks by their health.
 fn overview(infos: &[NodeInfo]) -> wire::CatalogOverview {
+    let node_statuses = infos.iter().map(|info| worst(&info.checks));
     let checks = infos.iter().flat_map(|info| &info.checks);
-    let mut services: SortedMap<&str, Vec<&CheckStatus>> = SortedMap::new();
+    let services = instance_statuses(infos)
+        .into_iter()
+        .map(|(name, statuses)| wire::HealthSummary {
+            name: name.to_owned(),
+            ..count_statuses(statuses)
+        });
+    wire::CatalogOverview {
+        nodes: Some(vec![count_statuses(node_statuses)]),
+        services: Some(services.collect()),
+        checks: Some(vec![count_statuses(checks.map(|row| &row.status))]),
+    }
+}
+
+/// Returns the status of every instance, by service name. An instance has the worst status of its
+/// own checks and those of its node.
+fn instance_statuses(infos: &[NodeInfo]) -> SortedMap<&str, Vec<&CheckStatus>> {
+    let mut by_service: SortedMap<&str, Vec<&CheckStatus>> = SortedMap::new();
     for info in infos {
         // The worst check status for each service id. Node checks have an empty service id.
         let mut by_id: HashMap<&str, &CheckStatus> = HashMap::new();
@@ -205,21 +233,14 @@ fn overview(infos: &[NodeInfo]) -> wire::CatalogOverview {
             let status = by_id.entry(row.service_id.as_str()).or_insert(&row.status);
             *status = (*status).max(&row.status);
         }
-        let of_id = |id: &str| by_id.get(id).copied().unwrap_or(&CheckStatus::Passing);
+        let status_of = |id: &str| by_id.get(id).copied().unwrap_or(&CheckStatus::Passing);
+        let node_status = status_of("");
         for row in &info.services {
-            let states = services.entry(row.service.as_str()).or_default();
-            states.push(of_id("").max(of_id(row.id.as_str())));
+            let statuses = by_service.entry(row.service.as_str()).or_default();
+            statuses.push(node_status.max(status_of(row.id.as_str())));
         }
     }
-    let service = |(name, states)| wire::HealthSummary {
-        name: str::to_owned(name),
-        ..sum(states)
-    };
-    wire::CatalogOverview {
-        nodes: Some(vec![sum(infos.iter().map(|info| worst(&info.checks)))]),
-        services: Some(services.into_iter().map(service).collect()),
-        checks: Some(vec![sum(checks.map(|row| &row.status))]),
-    }
+    by_service
 }
 
 /// The worst status of these checks.
@@ -231,9 +252,9 @@ fn worst<'a>(checks: impl IntoIterator<Item = &'a Arc<CheckRow>>) -> &'a CheckSt
         .unwrap_or(&CheckStatus::Passing)
 }
 
-fn sum<'a>(states: impl IntoIterator<Item = &'a CheckStatus>) -> wire::HealthSummary {
+fn count_statuses<'a>(statuses: impl IntoIterator<Item = &'a CheckStatus>) -> wire::HealthSummary {
     let mut sum = wire::HealthSummary::default();
-    for status in states {
+    for status in statuses {
         sum.total += 1;
         match status {
             CheckStatus::Passing => sum.passing += 1,
@@ -250,7 +271,7 @@ pub async fn exported_services(api: Arc<Api>, call: Call) -> Result<Reply, HttpE
         return Err(HttpError::internal(messages::MUST_PROVIDE_PEER).with_meta());
     }
     let read = Read::begin(&api, &call, query::nothing(), INSTANCES)?.without_mode();
-    read.list(VIEW, Piece::Service).await
+    read.list(LIST_SLOT, Piece::Service).await
 }
 
 pub async fn metrics_proxy(_api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {

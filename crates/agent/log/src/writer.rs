@@ -30,7 +30,8 @@ pub(super) struct Sinks {
 
 impl Sinks {
     pub fn open(config: &LogConfig) -> Result<Sinks, Failure> {
-        let syslog = if config.syslog {
+        // If both destinations fail, the error of the file is the one that is reported.
+        let syslog_result = if config.syslog {
             Syslog::open(&config.syslog_facility).map(Some)
         } else {
             Ok(None)
@@ -39,7 +40,8 @@ impl Sinks {
             Some(path) => Some(open_file(path, config)?),
             None => None,
         };
-        let syslog = syslog.map_err(|error| format!("Failed to setup logging: syslog: {error}"))?;
+        let syslog =
+            syslog_result.map_err(|error| format!("Failed to setup logging: syslog: {error}"))?;
         Ok(Sinks { file, syslog })
     }
 
@@ -67,9 +69,12 @@ fn open_file(path: &Path, config: &LogConfig) -> Result<LogFile, String> {
         .map_err(|error| format!("Failed to setup logging: {path:?}: {error}"))
 }
 
+/// One log line, formatted for its destinations.
 struct Job {
     level: Level,
+    /// The line for the standard output and the file.
     bytes: Bytes,
+    /// The line for syslog, if that is enabled.
     syslog: Option<String>,
 }
 
@@ -79,9 +84,11 @@ enum Request {
     Flush(SyncSender<()>),
 }
 
+/// The handle through which lines are queued for the thread.
 #[derive(Debug)]
 pub(super) struct Writer {
     queue: mpsc::Sender<Request>,
+    /// Counts the lines that did not fit into the queue, and logs their number later.
     dropped: Dropped,
     wants_syslog: bool,
 }
@@ -97,7 +104,10 @@ impl Writer {
             while let Some(request) = requests.blocking_recv() {
                 match request {
                     Request::Write(job) => sinks.write(&job),
-                    Request::Flush(done) => _ = done.try_send(()),
+                    Request::Flush(done) => {
+                        // The caller may have stopped waiting.
+                        let _ = done.try_send(());
+                    }
                 }
             }
         };
@@ -111,6 +121,7 @@ impl Writer {
         }
     }
 
+    /// Queues a line without blocking. With `json`, it is formatted as JSON instead of text.
     pub fn send(&self, line: &Line, json: bool) {
         self.dropped.send(line, |line| {
             let syslog = self.wants_syslog.then(|| line.syslog_text());
@@ -123,10 +134,11 @@ impl Writer {
         });
     }
 
+    /// Waits up to `limit` until all queued lines are written. Does not wait if the queue is full.
     pub fn flush(&self, limit: Duration) {
-        let (done, wait) = sync_channel(1);
-        if self.queue.try_send(Request::Flush(done)).is_ok() {
-            let _ = wait.recv_timeout(limit);
+        let (done_sender, done_receiver) = sync_channel(1);
+        if self.queue.try_send(Request::Flush(done_sender)).is_ok() {
+            let _ = done_receiver.recv_timeout(limit);
         }
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::unix::pipe::Receiver;
-use tokio::process::{Child, Command};
+use tokio::process::{Child, ChildStdin, Command};
 use tokio::time::timeout;
 use tribune_os::posix::{Pid, Signal, kill_process_group};
 use tribune_os::process::without_leaking_pipes;
@@ -86,7 +86,8 @@ async fn start_and_wait(
     limit: Duration,
     on_output: OutputCallback<'_>,
 ) -> io::Result<Option<ExitStatus>> {
-    let child = without_leaking_pipes(|| command.process_group(0).kill_on_drop(true).spawn())?;
+    let child =
+        without_leaking_pipes(|| command.process_group(NEW_GROUP).kill_on_drop(true).spawn())?;
     // `command` still holds the write end of the pipe. Drop it, or the reader would never see EOF.
     drop(command);
     let id = child
@@ -97,7 +98,7 @@ async fn start_and_wait(
     let result = timeout(limit, group.finish(input, output, on_output)).await;
     match result {
         Ok(status) => status.map(Some),
-        Err(_) => {
+        Err(_timed_out) => {
             group.kill();
             let _ = group.child.wait().await;
             Ok(None)
@@ -114,6 +115,7 @@ struct Group {
 }
 
 impl Group {
+    /// Writes `input` to the program and passes on its output, until the program exits.
     async fn finish(
         &mut self,
         input: &[u8],
@@ -122,23 +124,14 @@ impl Group {
     ) -> io::Result<ExitStatus> {
         let mut output = Receiver::from_owned_fd(OwnedFd::from(output))?;
         let stdin = self.child.stdin.take();
-        let piping = async {
-            let write = async {
-                if let Some(mut stdin) = stdin {
-                    // A program may close the pipe without reading its input, which is not an
-                    // error.
-                    let _ = stdin.write_all(input).await;
-                }
-            };
-            let read = async {
-                let mut part = [0; READ_BYTES];
-                while let Ok(count @ 1..) = output.read(&mut part).await {
-                    on_output(part.get(..count).unwrap_or_default());
-                }
-            };
-            tokio::join!(write, read)
-        };
-        let mut piping = pin!(piping);
+        let mut piping = pin!(async {
+            tokio::join!(
+                write_input(stdin, input),
+                read_output(&mut output, on_output)
+            )
+        });
+        // Either may come first: a program can close its pipes and keep running, or exit while a
+        // process that it started keeps them open. A finished future must not be polled again.
         let mut is_piping_done = false;
         let status = loop {
             tokio::select! {
@@ -167,6 +160,27 @@ impl Drop for Group {
         self.kill();
     }
 }
+
+/// Writes `input` to the program's standard input, if that is a pipe, and closes it.
+async fn write_input(stdin: Option<ChildStdin>, input: &[u8]) {
+    if let Some(mut stdin) = stdin {
+        // A program may close the pipe without reading its input, which is not an error.
+        let _ = stdin.write_all(input).await;
+    }
+}
+
+/// Passes the program's output to `on_output`, until the pipe is closed or fails.
+async fn read_output(output: &mut Receiver, on_output: OutputCallback<'_>) {
+    let mut buffer = [0; READ_BYTES];
+    while let Ok(count) = output.read(&mut buffer).await
+        && count > 0
+    {
+        on_output(buffer.get(..count).unwrap_or_default());
+    }
+}
+
+/// The process group id that gives a program a new group, whose id is the program's process id.
+const NEW_GROUP: i32 = 0;
 
 const READ_BYTES: usize = 4096;
 

@@ -39,6 +39,7 @@ pub(crate) struct AgentInfo {
     pub stats: Stats,
 }
 
+/// The `Config` object of `/v1/agent/self`, which says who the agent is.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Identity {
@@ -48,6 +49,7 @@ pub(crate) struct Identity {
     pub version: String,
 }
 
+/// The `DebugConfig` object of `/v1/agent/self`, which has the agent's effective configuration.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Settings {
@@ -129,6 +131,7 @@ impl Member {
         if !self.tags.contains_key("tribune_serves") {
             return None;
         }
+        // The tag's first word is the id of the cluster, or `none` if the server has no cluster.
         let tag = self.tags.get("cluster")?;
         tag.split(' ').next().filter(|id| *id != "none")
     }
@@ -161,6 +164,7 @@ impl Member {
     }
 }
 
+/// An operation on a gossip encryption key. `Use` makes it the key that agents encrypt with.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum KeyChange {
     Install,
@@ -210,6 +214,7 @@ pub(crate) async fn members(client: &Client) -> Result<Vec<Member>, Failure> {
 /// Checks by a consistent read that the cluster has a leader. Only a leader with a quorum answers
 /// such a read, and only once it knows every committed entry.
 pub(crate) async fn confirm_leader(client: &Client) -> Result<(), Error> {
+    // Any read will do. This one asks for a node named `-`, so that the answer is small.
     client
         .get("/v1/catalog/node/-")
         .consistent()
@@ -259,17 +264,18 @@ pub(crate) async fn change_key(
     change: KeyChange,
     key: &str,
 ) -> Result<(), Failure> {
-    let cannot = "Cannot change the gossip keys of Consul's servers";
+    let error_context = "Cannot change the gossip keys of Consul's servers";
     let method = match change {
         KeyChange::Install => "POST",
         KeyChange::Use => "PUT",
         KeyChange::Remove => "DELETE",
     };
-    let body = serde_json::to_value(KeyringChange { key: key.into() }).map_err(failed(cannot))?;
+    let body =
+        serde_json::to_value(KeyringChange { key: key.into() }).map_err(failed(error_context))?;
     keyring(client, method, &body)
         .await
         .map(drop)
-        .map_err(failed(cannot))
+        .map_err(failed(error_context))
 }
 
 /// Sends a keyring request, and retries it after a 500. The agent asks all members by gossip, and
@@ -281,9 +287,11 @@ async fn keyring(client: &Client, method: &'static str, body: &Value) -> Result<
     if method == "GET" {
         params.push(("local-only", "true"));
     }
+    let route = "/v1/operator/keyring";
+    let name_suffix = "";
     let mut attempts = 1;
     loop {
-        match raw::send_with(client, method, ("/v1/operator/keyring", ""), &params, body).await {
+        match raw::send_with(client, method, (route, name_suffix), &params, body).await {
             Err(error) if error.status() == Some(500) && attempts < KEYRING_ATTEMPTS_MAX => {
                 attempts += 1;
             }
@@ -294,27 +302,27 @@ async fn keyring(client: &Client, method: &'static str, body: &Value) -> Result<
 
 /// Downloads a snapshot. With `is_stale`, the server uses its own state, even without a leader.
 pub(crate) async fn snapshot(client: &Client, is_stale: bool) -> Result<Bytes, Failure> {
-    let cannot = || format!("Cannot save a snapshot from {}", address(client));
+    let error_context = || format!("Cannot save a snapshot from {}", address(client));
     let mut params = Vec::new();
     if is_stale {
         params.push(("stale", ""));
     }
     let mut download = raw::stream(client, "/v1/snapshot", &params)
         .await
-        .map_err(failed(cannot()))?;
+        .map_err(failed(error_context()))?;
     let mut archive = Vec::new();
     loop {
         let next = timeout(SILENCE_MAX, download.next())
             .await
-            .map_err(failed(cannot()))?;
-        let Some(part) = next.map_err(failed(cannot()))? else {
+            .map_err(failed(error_context()))?;
+        let Some(part) = next.map_err(failed(error_context()))? else {
             return Ok(archive.into());
         };
         archive.extend_from_slice(&part);
         if archive.len() as u64 > tribune_state::backup::RESTORE_BYTES_MAX {
             return Err(Failure::text(format!(
                 "{}: it is too large for a restore",
-                cannot()
+                error_context()
             )));
         }
     }

@@ -1,8 +1,9 @@
 //! Counts the members of a gossip pool that reach a server, whether it is Consul's or Tribune's.
 //!
-//! To list the gossip keys, a server asks every member by gossip, and each replies by UDP to the
-//! server's gossip port. We call one such round a roll call. It needs no access to the members'
-//! HTTP APIs.
+//! The count comes from a keyring query: to list the gossip keys, a server asks every member by
+//! gossip, and each replies by UDP to the server's gossip port. Only the number of replies matters
+//! here, not the keys. Such a roll call needs no access to the members' HTTP APIs. If a member
+//! fails or stays silent, the server returns an error, and the number is parsed from its text.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,6 +32,7 @@ const NODES_REPORTED: &str = " nodes reported ";
 /// the summary counts failures, not successes.
 const FAILURE: &str = "failure";
 
+/// How many pool members replied to a keyring query, and in which way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Replies {
     /// The number of pool members that answered the keyring query with a list of their gossip keys.
@@ -43,8 +45,9 @@ pub(crate) enum Replies {
 
 impl Replies {
     pub fn count(self) -> usize {
-        let (Replies::WithKeys(count) | Replies::Failures(count)) = self;
-        count
+        match self {
+            Replies::WithKeys(count) | Replies::Failures(count) => count,
+        }
     }
 
     fn attempts_max(self) -> usize {
@@ -68,7 +71,9 @@ struct Answer {
 /// members.
 #[derive(Default)]
 struct Tally {
+    /// The highest number of replies to a single query.
     count_max: usize,
+    /// The members that any query has named as having replied.
     names: BTreeSet<String>,
 }
 
@@ -103,6 +108,7 @@ pub(crate) async fn repeat_until(
     }
 }
 
+/// Has `server` run one keyring query.
 async fn ask(server: &Client) -> Result<Answer, Error> {
     let body = server.get(PATH).timeout(ANSWER_TIME_MAX).await;
     match body.and_then(|body| consul::decode::<Vec<PoolKeyring>>(PATH, &body)) {
@@ -131,10 +137,14 @@ fn answer_in(error: &str) -> Option<Answer> {
     })
 }
 
+/// Parses the summary in a keyring error, such as `11/12 nodes reported success`.
+///
 /// Source: answers of Consul 1.8.7.
 fn replies_in(error: &str) -> Option<Replies> {
     let (before, after) = error.split_once(NODES_REPORTED)?;
-    let count = before.rsplit(' ').next()?.split_once('/')?.0.parse().ok()?;
+    let fraction = before.rsplit(' ').next()?;
+    let (replied, _members) = fraction.split_once('/')?;
+    let count = replied.parse().ok()?;
     if after.starts_with(FAILURE) {
         Some(Replies::Failures(count))
     } else {

@@ -1,5 +1,8 @@
 //! Sends a single HTTP request to a server outside the cluster, through the proxy that the
 //! environment configures. The request is never retried, and redirects are not followed.
+//!
+//! The file also has helpers for the callers of such servers, which encode URLs and read
+//! credentials from the environment or from files.
 
 use std::error::Error;
 use std::sync::{Arc, LazyLock};
@@ -10,7 +13,7 @@ use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper::header::{HOST, HeaderValue, PROXY_AUTHORIZATION, USER_AGENT};
-use hyper::{Request, Response};
+use hyper::{Request, Response, Uri};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rustls::ClientConfig;
 use tokio::task::JoinSet;
@@ -28,6 +31,10 @@ use crate::tls::Credentials;
 ///
 /// Source: the manual page resolv.conf(5).
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(12);
+
+/// The longest delay that is accepted from a `Retry-After` header, in seconds.
+const RETRY_AFTER_MAX_S: u64 = 300;
+const TEXT_FILE_BYTES_MAX: u64 = 16 << 20;
 
 pub static OWN_USER_AGENT: LazyLock<String> =
     LazyLock::new(|| format!("tribune/{TRIBUNE_VERSION}"));
@@ -79,20 +86,22 @@ async fn send_and_read(
     Limits { time, bytes }: Limits,
 ) -> Result<Response<Bytes>, Failure> {
     let tls = if is_https(&request) {
-        Some(Arc::new(trusted.client_config(true).0))
+        let verify_server = true;
+        let (tls_config, _roots_error) = trusted.client_config(verify_server);
+        Some(Arc::new(tls_config))
     } else {
         None
     };
     let mut connection = connect(&mut request, tls).await?;
     let request = request.map(request_body);
-    let exchange = async {
+    let receive_response = async {
         let (head, body) = connection.sender.send_request(request).await?.into_parts();
         let body = Limited::new(body, bytes).collect().await;
         let body =
             body.map_err(|_| format!("its response is incomplete, or longer than {bytes} bytes"))?;
         Ok(Response::from_parts(head, body.to_bytes()))
     };
-    timeout(time, exchange)
+    timeout(time, receive_response)
         .await
         .map_err(|_| format!("no answer within {time:?}"))?
 }
@@ -103,9 +112,9 @@ async fn send_and_read(
 /// Fails if the connection cannot be opened, or breaks before the response headers arrive.
 pub async fn open(
     request: Request<Full<Bytes>>,
-    tls: impl FnOnce() -> Arc<ClientConfig>,
+    make_tls_config: impl FnOnce() -> Arc<ClientConfig>,
 ) -> Result<Exchange, Failure> {
-    let tls = is_https(&request).then(tls);
+    let tls = is_https(&request).then(make_tls_config);
     open_with(request, tls).await
 }
 
@@ -151,7 +160,7 @@ pub fn retry_after(headers: &hyper::HeaderMap) -> Duration {
     let seconds = headers
         .get("retry-after")
         .and_then(|value| value.to_str().ok()?.parse().ok());
-    Duration::from_secs(seconds.unwrap_or(0).min(300))
+    Duration::from_secs(seconds.unwrap_or(0).min(RETRY_AFTER_MAX_S))
 }
 
 /// Returns the trimmed value of an environment variable, or `None` if it is unset or blank.
@@ -175,7 +184,7 @@ pub fn read_text(path: &std::path::Path) -> Result<String, Failure> {
 fn read_text_file(path: &std::path::Path) -> Result<String, Failure> {
     let metadata = path.metadata()?;
     let is_file_or_null = metadata.is_file() || path == "/dev/null";
-    if metadata.len() > 16 << 20 || !is_file_or_null {
+    if metadata.len() > TEXT_FILE_BYTES_MAX || !is_file_or_null {
         return Err("it is not a regular file of at most 16 MiB".into());
     }
     Ok(tribune_api::text::read(&std::fs::read(path)?)?.to_string())
@@ -185,16 +194,16 @@ fn read_text_file(path: &std::path::Path) -> Result<String, Failure> {
 /// headers and URI to suit that connection.
 async fn connect(
     request: &mut Request<Full<Bytes>>,
-    config: Option<Arc<ClientConfig>>,
+    tls_config: Option<Arc<ClientConfig>>,
 ) -> Result<Connection, Failure> {
     let url = request.uri().clone();
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-    let tls = config.is_some();
+    let uses_tls = tls_config.is_some();
     let endpoint = Endpoint::Tcp {
         host: host.to_owned(),
         port: url.port_u16(),
         prefix: String::new(),
-        tls,
+        tls: uses_tls,
     };
     let route = request
         .extensions_mut()
@@ -205,10 +214,19 @@ async fn connect(
     } else if route.skips_proxy {
         None
     } else {
-        Proxies::from_lookup(variable).find(tls, host, endpoint.port())?
+        Proxies::from_lookup(variable).find(uses_tls, host, endpoint.port())?
     };
-    let pool = Pool::new(endpoint, config, route.server_name, proxy);
+    let pool = Pool::new(endpoint, tls_config, route.server_name, proxy);
+    adapt_request(request, &url, &pool)?;
+    Ok(pool.connect(CONNECT_TIME_MAX).await.map_err(String::from)?)
+}
 
+/// Sets the headers and the URI that a request for `url` needs on a connection of `pool`.
+fn adapt_request(
+    request: &mut Request<Full<Bytes>>,
+    url: &Uri,
+    pool: &Pool,
+) -> Result<(), Failure> {
     let headers = request.headers_mut();
     headers
         .entry(HOST)
@@ -227,5 +245,5 @@ async fn connect(
             .unwrap_or_default();
         *request.uri_mut() = format!("{}{query}", url.path()).parse()?;
     }
-    Ok(pool.connect(CONNECT_TIME_MAX).await.map_err(String::from)?)
+    Ok(())
 }

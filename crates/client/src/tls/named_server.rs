@@ -14,9 +14,11 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, Sign
 use super::chain::{self, Role};
 use super::readable;
 
+/// A verifier that asks webpki first, and gives a certificate that webpki refuses a second look.
 #[derive(Debug)]
-struct NamedServer {
+struct ConfiguredRootsVerifier {
     roots: Arc<RootCertStore>,
+    /// The usual verifier of rustls, with the same roots.
     standard: Arc<WebPkiServerVerifier>,
 }
 
@@ -27,13 +29,13 @@ pub(super) fn verifier(
 ) -> Option<Arc<dyn ServerCertVerifier>> {
     let roots = Arc::new(roots.clone());
     let standard = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider).build();
-    Some(Arc::new(NamedServer {
+    Some(Arc::new(ConfiguredRootsVerifier {
         roots,
         standard: standard.ok()?,
     }))
 }
 
-impl NamedServer {
+impl ConfiguredRootsVerifier {
     /// Returns true if one of the configured roots has the same subject and key as `certificate`.
     fn is_configured_root(&self, certificate: &CertificateDer<'_>) -> bool {
         // A temporary store converts the certificate into the form in which roots are kept.
@@ -48,47 +50,31 @@ impl NamedServer {
     }
 }
 
-impl ServerCertVerifier for NamedServer {
+impl ServerCertVerifier for ConfiguredRootsVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         server: &ServerName<'_>,
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let original = certificate;
-        let certificate = &readable(certificate);
-        let verified = self
-            .standard
-            .verify_server_cert(certificate, others, server, ocsp, now);
-        let refused = match &verified {
-            Err(Error::InvalidCertificate(refused)) => refused,
-            _ => return verified,
+        // webpki cannot parse some certificates, such as those of X.509 version 1. `readable`
+        // rewrites them, which may break their signature.
+        let rewritten = readable(certificate);
+        let standard_result =
+            self.standard
+                .verify_server_cert(&rewritten, intermediates, server, ocsp, now);
+        let Err(Error::InvalidCertificate(refusal)) = &standard_result else {
+            return standard_result;
         };
 
-        // webpki checks the validity period first, so these errors imply that the dates are valid.
-        let may_be_root = matches!(
-            refused,
-            CertificateError::UnknownIssuer
-                | CertificateError::BadSignature
-                | CertificateError::UnsupportedSignatureAlgorithmContext { .. }
-                | CertificateError::Other(_)
-                | CertificateError::NotValidForNameContext { .. }
-        );
-        if !may_be_root || !self.is_configured_root(certificate) {
-            chain::verify(original, others, &self.roots, Role::Server, now)?;
-            verify_server_name(&ParsedCertificate::try_from(certificate)?, server)?;
-            return Ok(ServerCertVerified::assertion());
-        }
-        match verify_server_name(&ParsedCertificate::try_from(certificate)?, server) {
-            // An old certificate may have no alternative names to compare. It is accepted, because
-            // the user has configured this exact certificate as a root.
-            Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext {
-                presented,
-                ..
-            })) if presented.is_empty() => {}
-            result => result?,
+        if may_be_root(refusal) && self.is_configured_root(&rewritten) {
+            verify_name_of_root(&rewritten, server)?;
+        } else {
+            // Verify the original certificate, whose signature is intact.
+            chain::verify(certificate, intermediates, &self.roots, Role::Server, now)?;
+            verify_server_name(&ParsedCertificate::try_from(&rewritten)?, server)?;
         }
         Ok(ServerCertVerified::assertion())
     }
@@ -115,6 +101,32 @@ impl ServerCertVerifier for NamedServer {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.standard.supported_verify_schemes()
+    }
+}
+
+/// True if a certificate that webpki has refused for this reason is acceptable as long as it is a
+/// configured root. webpki checks the validity period first, so these errors imply valid dates.
+fn may_be_root(refusal: &CertificateError) -> bool {
+    matches!(
+        refusal,
+        CertificateError::UnknownIssuer
+            | CertificateError::BadSignature
+            | CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::Other(_)
+            | CertificateError::NotValidForNameContext { .. }
+    )
+}
+
+/// Checks the name in a server's certificate that is itself one of the configured roots.
+fn verify_name_of_root(root: &CertificateDer<'_>, server: &ServerName<'_>) -> Result<(), Error> {
+    match verify_server_name(&ParsedCertificate::try_from(root)?, server) {
+        // An old certificate may have no alternative names to compare. It is accepted, because the
+        // user has configured this exact certificate as a root.
+        Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext {
+            presented,
+            ..
+        })) if presented.is_empty() => Ok(()),
+        result => result,
     }
 }
 

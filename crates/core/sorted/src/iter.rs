@@ -1,5 +1,8 @@
 //! The iterators of the map and the set. All of them yield their items in the order of the keys.
 //! They only go forward and do not know their length, so `last` and `max` visit every item.
+//!
+//! A map stores its entries in a list of sorted vectors, called chunks. An iterator finishes one
+//! chunk, and then moves on to the next.
 
 use std::{slice, vec};
 
@@ -14,14 +17,13 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
     type Item = (&'a K, &'a V);
 
     fn next(&mut self) -> Option<Self::Item> {
-        if let ([], [chunk, chunks @ ..]) = (self.entries, self.chunks) {
-            self.entries = chunk.as_slice();
-            self.chunks = chunks;
+        if self.entries.is_empty() {
+            let (next_chunk, later_chunks) = self.chunks.split_first()?;
+            self.entries = next_chunk.as_slice();
+            self.chunks = later_chunks;
         }
-        let [(key, value), entries @ ..] = self.entries else {
-            return None;
-        };
-        self.entries = entries;
+        let ((key, value), later_entries) = self.entries.split_first()?;
+        self.entries = later_entries;
         Some((key, value))
     }
 }

@@ -1,10 +1,13 @@
-//! Schedules the work on the log. Clients wait for each append, so other work stays out of its way:
-//! another thread prefills the next segment, and the closing frame waits for a quiet moment. On a
-//! full disk the writer keeps the batch and retries it, and later restores the ballast.
+//! Schedules the writes to the Raft log. Clients wait for each append, so other work stays out of
+//! its way: another thread fills the next log file (segment) with zeroes in advance, and the
+//! closing frame (an empty record that proves the last batch durable) waits for a quiet moment.
 //!
-//! The writer starts no thread and never sleeps. The driver passes in jobs and the time since the
-//! node started, and carries out the outputs. Invariant: batches become durable in the order of
-//! their jobs.
+//! On a full disk the writer keeps the batch and retries it. The log may delete its ballast, a file
+//! that reserves disk space for such an emergency, and the writer later creates it again.
+//!
+//! The writer starts no thread and never sleeps. Its caller (the driver) passes in jobs and the
+//! time since the node started, and carries out the outputs. Invariant: batches become durable in
+//! the order of their jobs.
 
 use std::time::Duration;
 
@@ -64,16 +67,18 @@ pub enum LogOutput {
 #[derive(Debug)]
 pub struct LogWriter<D: Disk> {
     wal: Wal<D>,
+    /// True if disk space was low when it was last checked, or an append has failed since.
     is_space_low: bool,
     /// True if the replica has been told that the log files were removed.
     is_removed: bool,
     /// The segment that another thread is filling with zeroes at the moment.
     prefill: Option<SegmentPlan>,
+    /// The batch that has been accepted, but could not be written yet.
     waiting: Option<WaitingBatch>,
     /// After an append, the writer normally prepares the next log file and reserves emergency disk
     /// space, if needed. It skips both until this time, so that a failed attempt is not repeated on
     /// every append.
-    retry_at: Duration,
+    upkeep_paused_until: Duration,
     /// True if the writer has no background work to do until the next job arrives.
     is_idle: bool,
 }
@@ -88,6 +93,13 @@ enum WaitingBatch {
     ForDisk(Batch),
 }
 
+/// Whether a batch is written for the first time, or again after the disk has refused it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Attempt {
+    First,
+    Retry,
+}
+
 impl<D: Disk> LogWriter<D> {
     pub fn new(wal: Wal<D>) -> LogWriter<D> {
         let is_space_low = wal.is_space_low();
@@ -97,7 +109,7 @@ impl<D: Disk> LogWriter<D> {
             is_removed: false,
             prefill: None,
             waiting: None,
-            retry_at: Duration::ZERO,
+            upkeep_paused_until: Duration::ZERO,
             is_idle: false,
         }
     }
@@ -130,7 +142,7 @@ impl<D: Disk> LogWriter<D> {
                 self.waiting = Some(WaitingBatch::ForSegment(batch));
                 Ok(())
             }
-            LogJob::Append(batch) => self.append(batch, false, now, emit),
+            LogJob::Append(batch) => self.append(batch, Attempt::First, now, emit),
             LogJob::Compact(through) => {
                 if let Err(error) = self.wal.compact(through) {
                     report("shorten the log", error, emit)?;
@@ -156,19 +168,8 @@ impl<D: Disk> LogWriter<D> {
         }
         self.is_idle = true;
 
-        let is_removed = !self.wal.is_in_place();
-        if is_removed != self.is_removed {
-            self.is_removed = is_removed;
-            let event = if is_removed {
-                LogEvent::AppendWaits(Obstacle::Removed)
-            } else {
-                LogEvent::Space {
-                    is_low: self.wal.is_space_low(),
-                }
-            };
-            emit(LogOutput::Event(event));
-        }
-        if is_removed {
+        self.notice_removed_files(emit);
+        if self.is_removed {
             return Ok(());
         }
 
@@ -201,7 +202,7 @@ impl<D: Disk> LogWriter<D> {
         let adopted = filled.and_then(|()| self.wal.adopt_segment(plan));
         if let Err(error) = adopted {
             // The log will create the segment itself when it needs one.
-            self.retry_at = now + RETRY_AFTER;
+            self.upkeep_paused_until = now + RETRY_AFTER;
             report("prepare the next log file", error, emit)?;
         }
         self.retry_append(now, emit)
@@ -216,6 +217,24 @@ impl<D: Disk> LogWriter<D> {
         self.wal.close_frame()
     }
 
+    /// Checks whether the log files have been removed or put back, and reports a change.
+    fn notice_removed_files(&mut self, emit: &mut dyn FnMut(LogOutput)) {
+        let is_removed = !self.wal.is_in_place();
+        if is_removed == self.is_removed {
+            return;
+        }
+        self.is_removed = is_removed;
+        let event = if is_removed {
+            LogEvent::AppendWaits(Obstacle::Removed)
+        } else {
+            LogEvent::Space {
+                is_low: self.wal.is_space_low(),
+            }
+        };
+        emit(LogOutput::Event(event));
+    }
+
+    /// Appends the waiting batch, if there is one, unless its segment is still being prepared.
     fn retry_append(
         &mut self,
         now: Duration,
@@ -226,29 +245,31 @@ impl<D: Disk> LogWriter<D> {
                 self.waiting = Some(WaitingBatch::ForSegment(batch));
                 Ok(())
             }
-            Some(WaitingBatch::ForSegment(batch)) => self.append(batch, false, now, emit),
-            Some(WaitingBatch::ForDisk(batch)) => self.append(batch, true, now, emit),
+            Some(WaitingBatch::ForSegment(batch)) => self.append(batch, Attempt::First, now, emit),
+            Some(WaitingBatch::ForDisk(batch)) => self.append(batch, Attempt::Retry, now, emit),
             None => Ok(()),
         }
     }
 
     /// Appends a batch, or keeps it for a retry if the disk cannot be written at the moment.
-    /// `has_waited` is true for a retry, so that the problem is reported only once.
+    /// Only the first `attempt` reports the problem.
     ///
     /// After a successful append, this also prepares the next log file and reserves emergency disk
     /// space if needed. `time_out` does the same, but is never called on a busy log.
     fn append(
         &mut self,
         batch: Batch,
-        has_waited: bool,
+        attempt: Attempt,
         now: Duration,
         emit: &mut dyn FnMut(LogOutput),
     ) -> Result<(), AppendError> {
         if let Err(error) = self.wal.append(&batch) {
-            let obstacle = error.obstacle().ok_or(error)?;
+            let Some(obstacle) = error.obstacle() else {
+                return Err(error);
+            };
             self.is_space_low = true;
             self.waiting = Some(WaitingBatch::ForDisk(batch));
-            if !has_waited {
+            if attempt == Attempt::First {
                 emit(LogOutput::Event(LogEvent::AppendWaits(obstacle)));
             }
             return Ok(());
@@ -257,17 +278,18 @@ impl<D: Disk> LogWriter<D> {
         self.is_removed = false;
         let is_space_low = self.is_space_low;
         emit(LogOutput::Event(LogEvent::Appended { is_space_low }));
-        if now < self.retry_at {
+        if now < self.upkeep_paused_until {
             return Ok(());
         }
         self.prefill_next(emit);
         if !is_space_low {
             return Ok(());
         }
-        self.retry_at = now + RETRY_AFTER;
+        self.upkeep_paused_until = now + RETRY_AFTER;
         self.restore_ballast(emit)
     }
 
+    /// Asks for the next log file to be prepared, if it is due and none is being prepared.
     fn prefill_next(&mut self, emit: &mut dyn FnMut(LogOutput)) {
         if self.prefill.is_none()
             && let Some(plan) = self.wal.plan_next_segment()
@@ -277,6 +299,8 @@ impl<D: Disk> LogWriter<D> {
         }
     }
 
+    /// Tries to reserve emergency disk space again, and reports if that changes whether space is
+    /// low.
     fn restore_ballast(&mut self, emit: &mut dyn FnMut(LogOutput)) -> Result<(), AppendError> {
         if let Err(error) = self.wal.restore_ballast() {
             report("reserve space on the disk", error, emit)?;

@@ -1,5 +1,5 @@
 //! The JSON types of `/v1/internal/ui/`, which the web interface uses.
-//! Invariant: fields stand in the order Consul prints them.
+//! Invariant: fields are declared in the order in which Consul prints them.
 
 use serde::{Deserialize, Serialize};
 

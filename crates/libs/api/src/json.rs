@@ -38,6 +38,9 @@ impl Layout {
 const EXPONENT_BELOW: f64 = 1e-6;
 const EXPONENT_FROM: f64 = 1e21;
 
+/// The first byte of U+2028 and U+2029 in UTF-8. Go escapes these line and paragraph separators.
+const SEPARATOR_FIRST_BYTE: u8 = 0xe2;
+
 const INDENT: &[u8] = b"    ";
 
 /// Serialises `value` as Go would. If serialisation fails, the output is the error message instead
@@ -101,19 +104,25 @@ fn new_line(out: &mut Vec<u8>, depth: usize) {
 fn token_bytes(json: &[u8]) -> usize {
     match json {
         [b'[', b']', ..] | [b'{', b'}', ..] => 2,
-        [b'"', ..] => {
-            let mut end = 1;
-            while let Some(at) = json.get(end..).and_then(|rest| memchr2(b'"', b'\\', rest)) {
-                if json.get(end + at) == Some(&b'"') {
-                    return end + at + 1;
-                }
-                // Skip the backslash and the character that it escapes.
-                end += at + 2;
-            }
-            json.len()
-        }
+        [b'"', ..] => string_bytes(json),
         _ => 1,
     }
+}
+
+/// Returns the length of the string at the start of `json`, including both quotes.
+fn string_bytes(json: &[u8]) -> usize {
+    let mut position = 1;
+    while let Some(rest) = json.get(position..)
+        && let Some(distance) = memchr2(b'"', b'\\', rest)
+    {
+        position += distance;
+        if json.get(position) == Some(&b'"') {
+            return position + 1;
+        }
+        // Skip the backslash and the character that it escapes.
+        position += 2;
+    }
+    json.len()
 }
 
 /// Writes floats, bytes and strings the way Go's `encoding/json` does.
@@ -121,8 +130,8 @@ struct GoFormatter;
 
 impl Formatter for GoFormatter {
     fn write_f64<W: ?Sized + io::Write>(&mut self, writer: &mut W, value: f64) -> io::Result<()> {
-        let size = value.abs();
-        if size != 0.0 && !(EXPONENT_BELOW..EXPONENT_FROM).contains(&size) {
+        let magnitude = value.abs();
+        if magnitude != 0.0 && !(EXPONENT_BELOW..EXPONENT_FROM).contains(&magnitude) {
             return write!(writer, "{value:e}");
         }
         write!(writer, "{value}")
@@ -156,19 +165,16 @@ impl Formatter for GoFormatter {
         fragment: &str,
     ) -> io::Result<()> {
         // Most fragments have nothing to escape, and a loop without early exits finds that out
-        // fastest. 0xe2 is the first byte of U+2028 and U+2029.
+        // fastest.
         let may_need_escapes = fragment.bytes().fold(false, |found, byte| {
-            found | matches!(byte, b'<' | b'>' | b'&' | 0xe2)
+            found | matches!(byte, b'<' | b'>' | b'&' | SEPARATOR_FIRST_BYTE)
         });
         if !may_need_escapes {
             return writer.write_all(fragment.as_bytes());
         }
 
         let mut rest = fragment;
-        while let Some((at, escape, width)) = next_escape(rest)
-            && let Some((before, from)) = rest.split_at_checked(at)
-            && let Some((_, after)) = from.split_at_checked(width)
-        {
+        while let Some((before, escape, after)) = split_at_escape(rest) {
             writer.write_all(before.as_bytes())?;
             writer.write_all(escape)?;
             rest = after;
@@ -177,19 +183,19 @@ impl Formatter for GoFormatter {
     }
 }
 
-/// Finds the next character that Go escapes. Returns its offset, its escape sequence, and its
-/// width in bytes.
-fn next_escape(text: &str) -> Option<(usize, &'static [u8], usize)> {
+/// Finds the next character that Go escapes. Returns the text before it, its escape sequence, and
+/// the text after it.
+fn split_at_escape(text: &str) -> Option<(&str, &'static [u8], &str)> {
     text.bytes().enumerate().find_map(|(at, byte)| {
-        let (escape, width): (&[u8], usize) = match byte {
+        let (escape, width): (&'static [u8], usize) = match byte {
             b'<' => (b"\\u003c", 1),
             b'>' => (b"\\u003e", 1),
             b'&' => (b"\\u0026", 1),
-            0xe2 if text.get(at..)?.starts_with('\u{2028}') => (b"\\u2028", 3),
-            0xe2 if text.get(at..)?.starts_with('\u{2029}') => (b"\\u2029", 3),
+            SEPARATOR_FIRST_BYTE if text.get(at..)?.starts_with('\u{2028}') => (b"\\u2028", 3),
+            SEPARATOR_FIRST_BYTE if text.get(at..)?.starts_with('\u{2029}') => (b"\\u2029", 3),
             _ => return None,
         };
-        Some((at, escape, width))
+        Some((text.get(..at)?, escape, text.get(at + width..)?))
     })
 }
 
@@ -269,6 +275,7 @@ pub fn decode_base64(text: &str) -> Result<Bytes, String> {
             let at = match error {
                 base64::DecodeError::InvalidByte(at, _)
                 | base64::DecodeError::InvalidLastSymbol(at, _) => at,
+                // The start of the last group of four characters, which is incomplete.
                 _ => stripped.len() / 4 * 4,
             };
             format!("illegal base64 data at input byte {at}")

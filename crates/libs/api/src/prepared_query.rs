@@ -1,5 +1,5 @@
 //! The JSON types of prepared queries.
-//! Invariant: fields stand in the order Consul prints them.
+//! Invariant: fields are declared in the order in which Consul prints them.
 //!
 //! Source: transcripts/query/basic.txt.
 
@@ -47,8 +47,10 @@ pub struct QueryTemplate {
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceQuery {
     pub service: String,
+    /// A feature of Consul Enterprise, which is not supported.
     pub sameness_group: String,
     pub failover: QueryFailover,
+    /// True to omit instances with a warning, and not only critical ones.
     pub only_passing: bool,
     #[serde(rename = "IgnoreCheckIDs")]
     pub ignore_check_ids: Option<Vec<String>>,
@@ -58,6 +60,7 @@ pub struct ServiceQuery {
     pub tags: Option<Vec<String>>,
     pub node_meta: Option<BTreeMap<String, String>>,
     pub service_meta: Option<BTreeMap<String, String>>,
+    /// True to return the service's mesh endpoints instead of its instances.
     pub connect: bool,
     pub peer: String,
 }
@@ -66,6 +69,7 @@ pub struct ServiceQuery {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct QueryFailover {
+    /// How many of the nearest datacenters to try, by round-trip time.
     pub nearest_n: i64,
     pub datacenters: Option<Vec<String>>,
     pub targets: Option<Vec<FailoverTarget>>,
@@ -129,6 +133,7 @@ pub struct QueryMeta {
     pub known_leader: bool,
     pub consistency_level: &'static str,
     pub not_modified: bool,
+    /// Consul's number for the mechanism that answered the read.
     pub backend: u8,
     #[serde(rename = "ResultsFilteredByACLs")]
     pub results_filtered_by_acls: bool,

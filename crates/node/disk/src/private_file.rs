@@ -41,9 +41,11 @@ pub fn write(file: &Path, content: &[u8]) -> io::Result<()> {
 
 fn replace(file: &Path, content: &[u8]) -> io::Result<()> {
     let directory = file.parent().unwrap_or(file);
+    // `tempfile` creates the file with permissions for its owner only.
     let mut temporary = tempfile::NamedTempFile::new_in(directory)?;
     temporary.write_all(content)?;
     sync_all(temporary.as_file())?;
     temporary.persist(file)?;
+    // Syncing the directory makes the renaming durable.
     sync_all(&File::open(directory)?)
 }

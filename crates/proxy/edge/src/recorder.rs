@@ -46,11 +46,11 @@ fn start_tracer(settings: &TracingSettings) -> Result<Tracer, SetupError> {
         follows_parent: true,
     };
     let service_name = settings.service_name.clone();
-    let settings = TraceSettings {
+    let trace_settings = TraceSettings {
         collector,
         sampling,
         service_name,
         resource: Vec::new(),
     };
-    Tracer::start(settings, "tribune-lb")
+    Tracer::start(trace_settings, "tribune-lb")
 }

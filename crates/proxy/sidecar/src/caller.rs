@@ -1,13 +1,14 @@
-//! Lets a program without a plan, namely a load balancer with `mesh_service`, call services in the
-//! mesh. The program watches the agent's leaf certificate and CA roots, and passes each response to
-//! its `Caller`.
+//! Lets a load balancer with the setting `mesh_service` call services in the mesh, although it has
+//! no sidecar. The balancer watches its leaf certificate and the CA roots at the agent, and passes
+//! each response to its `Caller`. The TLS settings that a `Caller` returns always use the latest
+//! certificate and roots, so they never have to be rebuilt.
 //!
 //! Invariant: a caller's connections have the same lifetime as a sidecar's connections.
 
 use std::sync::Arc;
 
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, Error};
 use serde::Deserialize;
 use tokio::sync::watch;
@@ -27,14 +28,17 @@ use crate::tls::{
 /// The mesh identity of one service. It survives reloads of the load balancer's configuration.
 pub struct Caller {
     service: String,
-    own: Arc<OwnCertificate>,
-    known: watch::Sender<Known>,
+    own_certificate: Arc<OwnCertificate>,
+    /// A watch channel, so that `ready` can wait until the agent has supplied everything.
+    credentials: watch::Sender<Credentials>,
 }
 
+/// What the agent has supplied so far. Each field is `None` until its first response arrives.
 #[derive(Default)]
-struct Known {
+struct Credentials {
     /// The identity in the caller's own certificate.
     id: Option<ServiceIdentity>,
+    /// The trust domain and the CA roots, with which the certificates of callees are verified.
     trust: Option<Arc<Identity>>,
 }
 
@@ -66,11 +70,10 @@ struct Leaf {
 impl Caller {
     pub fn new(service: &str) -> Arc<Caller> {
         let service = service.to_owned();
-        let known = watch::Sender::default();
         Arc::new(Caller {
             service,
-            own: Arc::default(),
-            known,
+            own_certificate: Arc::default(),
+            credentials: watch::Sender::default(),
         })
     }
 
@@ -87,8 +90,9 @@ impl Caller {
             .and_then(identity_of)
             .filter(|id| id.service == self.service);
         let id = id.ok_or_else(|| CallerError::OtherService(self.service.clone()))?;
-        set_own_certificate(&self.own, key);
-        self.known.send_modify(|known| known.id = Some(id));
+        set_own_certificate(&self.own_certificate, key);
+        self.credentials
+            .send_modify(|credentials| credentials.id = Some(id));
         Ok(())
     }
 
@@ -103,19 +107,21 @@ impl Caller {
             .iter()
             .flat_map(|root| [&*root.root_cert, "\n"])
             .collect();
+        // Parsing only checks that there is at least one certificate.
         CertificateDer::from_pem_slice(pem.as_bytes()).map_err(|_| CallerError::NoRoots)?;
         let trust_domain = roots.trust_domain.to_lowercase();
-        let earlier = self.known.borrow().trust.clone();
-        if let Some(earlier) = earlier {
+        let earlier_trust = self.credentials.borrow().trust.clone();
+        if let Some(earlier) = earlier_trust {
             if earlier.trust_domain == trust_domain {
                 earlier.set_roots(&pem);
                 return Ok(());
             }
+            // The trust domain has changed, so end the connections that were made in the old one.
             earlier.distrust_all();
         }
         let trust = Identity::trusting(&trust_domain, &pem);
-        self.known
-            .send_modify(|known| known.trust = Some(trust.into()));
+        self.credentials
+            .send_modify(|credentials| credentials.trust = Some(trust.into()));
         Ok(())
     }
 
@@ -123,12 +129,12 @@ impl Caller {
     pub fn lifetimes(self: &Arc<Self>) -> LifetimeSource {
         let caller = self.clone();
         Arc::new(move |peer_chain| {
-            let Some(trust) = caller.known.borrow().trust.clone() else {
+            let Some(trust) = caller.credentials.borrow().trust.clone() else {
                 return lifetime::already_over();
             };
             let handshake = trust.handshake(peer_chain, Role::Server);
             Handshake {
-                own: &caller.own,
+                own: &caller.own_certificate,
                 ..handshake
             }
             .lifetime(wall_ms())
@@ -137,10 +143,10 @@ impl Caller {
 
     /// Waits until the caller has a certificate and roots. Before that, every handshake fails.
     pub async fn ready(&self) {
-        let mut known = self.known.subscribe();
+        let mut credentials = self.credentials.subscribe();
         // Waiting fails only if the sender is dropped, which cannot happen while `self` exists.
-        let _ = known
-            .wait_for(|known| known.id.is_some() && known.trust.is_some())
+        let _ = credentials
+            .wait_for(|credentials| credentials.id.is_some() && credentials.trust.is_some())
             .await;
     }
 
@@ -159,47 +165,55 @@ impl Caller {
             service: service.to_owned(),
             datacenter: datacenter.to_lowercase(),
         });
-        let checked = callee.clone();
-        let verifier = CheckVerifier::new(Box::new(move |leaf, others, now| {
-            let Some((trust, datacenter)) = checked.trust_and_datacenter() else {
-                return Err(Error::General(
-                    "this balancer has no certificate of the mesh yet".into(),
-                ));
-            };
-            let service = watch::Sender::new(checked.service.clone());
-            trust.verify(
-                leaf,
-                others,
-                Some(&Expected {
-                    service,
-                    datacenter,
-                }),
-                now,
-            )
+        let callee_to_verify = callee.clone();
+        let verifier = CheckVerifier::new(Box::new(move |leaf, intermediates, now| {
+            callee_to_verify.verify(leaf, intermediates, now)
         }));
-        let config = client_config(verifier, self.own.clone(), false)?;
+        let needs_tls13 = false;
+        let config = client_config(verifier, self.own_certificate.clone(), needs_tls13)?;
         Ok((config.into(), Arc::new(move || callee.server_name())))
     }
 }
 
+/// A service that a `Caller` connects to.
 struct Callee {
     caller: Arc<Caller>,
     service: String,
+    /// Empty for the caller's own datacenter.
     datacenter: String,
 }
 
 impl Callee {
+    /// Checks that a server's certificate is valid, and is that of this service in its datacenter.
+    fn verify(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let Some((trust, datacenter)) = self.trust_and_datacenter() else {
+            return Err(Error::General(
+                "this balancer has no certificate of the mesh yet".into(),
+            ));
+        };
+        let expected = Expected {
+            service: watch::Sender::new(self.service.clone()),
+            datacenter,
+        };
+        trust.verify(leaf, intermediates, Some(&expected), now)
+    }
+
     /// Returns the current roots and the callee's datacenter, or `None` until the caller has both a
     /// certificate and roots.
     fn trust_and_datacenter(&self) -> Option<(Arc<Identity>, String)> {
-        let known = self.caller.known.borrow();
-        let caller_datacenter = &known.id.as_ref()?.datacenter;
+        let credentials = self.caller.credentials.borrow();
+        let caller_datacenter = &credentials.id.as_ref()?.datacenter;
         let datacenter = if self.datacenter.is_empty() {
             caller_datacenter
         } else {
             &self.datacenter
         };
-        Some((known.trust.clone()?, datacenter.clone()))
+        Some((credentials.trust.clone()?, datacenter.clone()))
     }
 
     /// Returns the TLS server name of the callee, if that is a valid DNS name. Only a terminating

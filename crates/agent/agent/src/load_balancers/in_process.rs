@@ -1,5 +1,6 @@
-//! The API of this agent, as its load balancers call it. They read the catalog with the dns token,
-//! and use the agent token for their certificates.
+//! Lets the load balancers that run inside this agent call its HTTP API directly, without a network
+//! connection. They read the catalog with the agent's `dns` token, and use its `agent` token for
+//! their certificates.
 
 use std::sync::Arc;
 
@@ -34,7 +35,7 @@ impl AgentApi for InProcess {
             target,
             body: Bytes::new(),
         };
-        Box::pin(send(self.0.clone(), request))
+        Box::pin(send_with_agent_token(self.0.clone(), request))
     }
 
     fn stream(
@@ -43,19 +44,22 @@ impl AgentApi for InProcess {
         params: Vec<(&'static str, String)>,
     ) -> BoxFuture<'_, Result<Parts, Error>> {
         let caller = self.0.api().security.access.dns_token();
+        let empty_query = "";
         let mut call = Call {
             caller,
-            ..Call::in_process(Method::GET, "", Bytes::new())
+            ..Call::in_process(Method::GET, empty_query, Bytes::new())
         };
         for (name, value) in params {
             call.params.push(name, value);
         }
         Box::pin(async move {
             let reply = self.0.answer(route, call).await;
+            // A reply without a stream is an error response.
             let refusal = || Error::refusal(reply.status.as_u16(), &reply.body);
             let body = reply.stream.ok_or_else(refusal)?;
-            let broken = |error: std::io::Error| Error::refusal(500, error.to_string().as_bytes());
-            Ok(BodyDataStream::new(body).map_err(broken).boxed())
+            let to_client_error =
+                |error: std::io::Error| Error::refusal(500, error.to_string().as_bytes());
+            Ok(BodyDataStream::new(body).map_err(to_client_error).boxed())
         })
     }
 
@@ -65,11 +69,14 @@ impl AgentApi for InProcess {
 
     fn cluster(&self) -> Cluster {
         let handle = self.0.clone();
-        Cluster::new(move |request| send(handle.clone(), request))
+        Cluster::new(move |request| send_with_agent_token(handle.clone(), request))
     }
 }
 
-async fn send(handle: Arc<ApiHandle>, request: ClusterRequest) -> Result<Fetched, Error> {
+async fn send_with_agent_token(
+    handle: Arc<ApiHandle>,
+    request: ClusterRequest,
+) -> Result<Fetched, Error> {
     let (path, query) = request
         .target
         .split_once('?')

@@ -1,5 +1,6 @@
-//! The settings of an auth method. An unknown setting is refused, because it might be a misspelling
-//! of one that limits who can log in.
+//! The settings of an auth method, which lets a client exchange a credential from elsewhere for an
+//! ACL token. The types are `kubernetes`, `jwt` and `oidc`. An unknown setting is refused, because
+//! it might be a misspelling of one that limits who can log in.
 
 use std::collections::BTreeMap;
 
@@ -24,6 +25,8 @@ pub struct Method {
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct MethodConfig {
+    /// The keys that verify a JWT come from exactly one source: these PEM keys, `keys_url` or
+    /// `discovery_url`.
     #[serde(rename = "JWTValidationPubKeys")]
     pub public_keys: Vec<String>,
     #[serde(rename = "JWKSURL")]
@@ -51,6 +54,7 @@ pub(super) struct MethodConfig {
     pub scopes: Vec<String>,
     #[serde(rename = "OIDCACRValues")]
     pub acr_values: Vec<String>,
+    /// PKCE (RFC 7636) is used unless this is `Some(false)`.
     #[serde(rename = "OIDCClientUsePKCE")]
     pub uses_pkce: Option<bool>,
     #[serde(rename = "AllowedRedirectURIs")]
@@ -61,9 +65,11 @@ pub(super) struct MethodConfig {
     pub logout_url: String,
     #[serde(rename = "VerboseOIDCLogging")]
     pub logs_claims: bool,
+    /// The URL of the Kubernetes API server.
     pub host: String,
     #[serde(rename = "CACert")]
     pub host_ca: String,
+    /// The token with which Kubernetes is asked to verify the tokens of clients.
     #[serde(rename = "ServiceAccountJWT")]
     pub reviewer: Credential,
 }
@@ -105,11 +111,13 @@ impl Method {
         None
     }
 
-    fn check(&self) -> Result<(), MethodError> {
+    /// Checks that the method's type is known, and that the settings which it requires are present.
+    fn check_required_settings(&self) -> Result<(), MethodError> {
         let config = &self.config;
         let key_sources = usize::from(!config.public_keys.is_empty())
             + usize::from(!config.keys_url.is_empty())
             + usize::from(!config.discovery_url.is_empty());
+        // Each item is the name of a required setting, and whether that setting is missing.
         let required: &[_] = match self.details.kind.as_str() {
             "kubernetes" => &[
                 ("Host", config.host.is_empty()),
@@ -131,7 +139,14 @@ impl Method {
         if let Some((name, _)) = required.iter().find(|(_, is_missing)| *is_missing) {
             return Err(MethodError::MissingField(name));
         }
+        Ok(())
+    }
 
+    fn check(&self) -> Result<(), MethodError> {
+        self.check_required_settings()?;
+
+        // The endpoints, the token name and the keys are built here only to see whether that fails.
+        let config = &self.config;
         let endpoints = [
             (&config.keys_url, &config.keys_ca),
             (&config.discovery_url, &config.discovery_ca),

@@ -1,4 +1,5 @@
-//! `provider=aws`: finds the running EC2 instances or ECS tasks that have a given tag.
+//! Cloud auto-join with `provider=aws`: finds agents to join, by listing the running EC2 instances
+//! or ECS tasks that have a given tag.
 
 mod api;
 mod credentials;
@@ -37,11 +38,12 @@ pub(crate) async fn discover(
     let settings = AwsSettings::read(environment, log);
     let region = Region::find(join, &settings).await?;
     log.set_location(region.to_string());
-    let (keys, result) = match credentials::find(join, &settings, &region.name, log).await {
+    let (keys, first_result) = match credentials::find(join, &settings, &region.name, log).await {
         Ok(keys) => {
             let result = list(join, &settings, &region, keys.clone()).await;
             (Some(keys), result)
         }
+        // AWS's token service (STS) is regional, so another region may still yield credentials.
         Err(error) if is_from_sts(&error) => (None, Err(error)),
         Err(error) => return Err(error),
     };
@@ -49,16 +51,13 @@ pub(crate) async fn discover(
     // If the region in `AWS_REGION` has an outage, return the error instead of looking for agents
     // in this machine's own region. That variable is usually set for the agent on purpose, whereas
     // other region settings may be meant for other programs.
-    let has_outage = result.as_ref().is_err_and(CloudError::is_outage);
-    if has_outage
-        && environment
-            .value("AWS_REGION")
-            .is_some_and(looks_like_aws_region)
-    {
-        return result;
+    let has_outage = first_result.as_ref().is_err_and(CloudError::is_outage);
+    if has_outage && has_region_variable(environment) {
+        return first_result;
     }
-    if result.as_ref().is_ok_and(|found| !found.is_empty()) {
-        return result;
+    let has_found_agents = first_result.as_ref().is_ok_and(|found| !found.is_empty());
+    if has_found_agents {
+        return first_result;
     }
 
     // The configured region had no agents or returned an error, so look in this machine's own
@@ -66,7 +65,7 @@ pub(crate) async fn discover(
     // the regions in use, and a name such as `auto`, meant for an S3-compatible store, does not
     // exist in AWS.
     let Some(machine_region) = region.fallback(&settings).await else {
-        return result;
+        return first_result;
     };
     log.warn(format!(
         "the search found no agents in {region}, so it also tries {machine_region}: set region in \
@@ -83,7 +82,8 @@ pub(crate) async fn discover(
         },
     };
     match list(join, &settings, &machine_region, keys).await {
-        Ok(found) if found.is_empty() && result.is_err() => result,
+        // An error in the first region tells the operator more than an empty second region.
+        Ok(found) if found.is_empty() && first_result.is_err() => first_result,
         Ok(found) if found.is_empty() => {
             log.set_location(format!("{region} and {machine_region}"));
             Ok(found)
@@ -93,6 +93,13 @@ pub(crate) async fn discover(
             second_result
         }
     }
+}
+
+/// True if the environment variable `AWS_REGION` is set to the name of an AWS region.
+fn has_region_variable(environment: &Environment) -> bool {
+    environment
+        .value("AWS_REGION")
+        .is_some_and(looks_like_aws_region)
 }
 
 /// True for a name such as `eu-west-1`. False for one such as `auto`, which S3-compatible stores of
@@ -116,6 +123,7 @@ fn is_from_sts(error: &CloudError) -> bool {
     )
 }
 
+/// Lists the addresses of the matching EC2 instances or ECS tasks in one region.
 async fn list(
     join: &CloudJoin,
     settings: &AwsSettings<'_>,

@@ -22,6 +22,7 @@ const SCOPE: &str = "https://www.googleapis.com/auth/compute.readonly";
 const IMPERSONATION_SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
 const TOKEN_URI_DEFAULT: &str = "https://oauth2.googleapis.com/token";
 
+/// The JSON file, with the fields of all types of credentials.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct KeyFile {
@@ -29,6 +30,7 @@ pub(super) struct KeyFile {
     kind: Option<KeyKind>,
     pub project_id: Option<String>,
     pub quota_project_id: Option<String>,
+    /// The domain of the installation of Google Cloud that the credentials belong to.
     universe_domain: String,
     token_uri: Option<String>,
     // The fields of the type `service_account`.
@@ -79,39 +81,50 @@ impl KeyFile {
     /// Fails if the credentials belong to a separate installation of Google Cloud (a "universe"),
     /// but `url` or one of the login URLs belongs to the public Google Cloud.
     pub fn check_universe(&self, url: &str) -> Result<(), SettingsError> {
-        let source = self.source_credentials.as_deref().unwrap_or(self);
-        for url in [
+        let source = self.login_credentials();
+        for used_url in [
             url,
             source.login_url(),
             &self.service_account_impersonation_url,
         ] {
-            universe::check(&self.universe_domain, url)?;
-            universe::check(&source.universe_domain, url)?;
+            universe::check(&self.universe_domain, used_url)?;
+            universe::check(&source.universe_domain, used_url)?;
         }
         Ok(())
     }
 
+    /// Logs in and returns an access token. If the file names a service account to impersonate, the
+    /// first token is then exchanged for one of that account.
     pub async fn access_token(&self) -> Result<String, CloudError> {
         let now = Timestamp::now();
         let url = &self.service_account_impersonation_url;
         if url.is_empty() {
             return oauth::access_token(&self.login(SCOPE, now).await?).await;
         }
-        // A file of the type `impersonated_service_account` logs in with its `source_credentials`.
-        // Any other file logs in with its own credentials.
-        let source = self.source_credentials.as_deref().unwrap_or(self);
-        let token = oauth::access_token(&source.login(IMPERSONATION_SCOPE, now).await?).await?;
+        let source = self.login_credentials();
+        let login = source.login(IMPERSONATION_SCOPE, now).await?;
+        let source_token = oauth::access_token(&login).await?;
         let call = Call {
             action: "impersonate the service account",
             method: Method::POST,
             body: json!({ "delegates": self.delegates, "scope": [SCOPE] }).to_string(),
-            ..Call::list("iam.serviceAccounts.getAccessToken", url.clone(), &token)
+            ..Call::list(
+                "iam.serviceAccounts.getAccessToken",
+                url.clone(),
+                &source_token,
+            )
         };
         let call = call.with_header("content-type", "application/json");
         let response: ImpersonatedToken = call.json().await?;
         response
             .access_token
             .ok_or_else(|| call.failed(CallError::NoAccessToken))
+    }
+
+    /// Returns the credentials to log in with. A file of the type `impersonated_service_account`
+    /// uses its `source_credentials`, and any other file uses its own.
+    fn login_credentials(&self) -> &KeyFile {
+        self.source_credentials.as_deref().unwrap_or(self)
     }
 
     fn login_url(&self) -> &str {
@@ -146,7 +159,7 @@ impl KeyFile {
                     .with_secret(&self.refresh_token)
                     .with_secret(&self.client_secret))
             }
-            Some(KeyKind::ExternalAccount) => self.exchange(scope).await,
+            Some(KeyKind::ExternalAccount) => self.external_account_login(scope).await,
             Some(KeyKind::Other(kind)) => {
                 Err(SettingsError::UnsupportedKeyFile(kind.clone()).into())
             }
@@ -154,7 +167,8 @@ impl KeyFile {
         }
     }
 
-    async fn exchange(&self, scope: &str) -> Result<Call, CloudError> {
+    /// Builds the request that exchanges a token of another identity provider for one of Google.
+    async fn external_account_login(&self, scope: &str) -> Result<Call, CloudError> {
         if !self.client_id.is_empty() {
             return Err(SettingsError::UnsupportedKeyFile(
                 "external_account with client_id".into(),

@@ -1,5 +1,9 @@
-//! The rows of keys that are accepted but not meant for users. Test helpers set some; others are
-//! Enterprise edition keys, which have no effect here.
+//! The agent's configuration keys that are accepted but not meant for users. Test helpers set some
+//! of them. Others belong to Consul Enterprise, and have no effect here.
+//!
+//! Each row has the form `"key" Type "default" options : "description";`. The option `dev` gives
+//! the default under `-dev`, `flag` names the command-line flag that sets the key, and `idle` says
+//! why it is safe to ignore a security setting.
 
 use super::row::{KeyType, Row, keys};
 

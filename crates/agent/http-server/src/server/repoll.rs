@@ -1,5 +1,9 @@
 //! Polls a future again immediately if it wakes itself. hyper does so for each request with a body,
 //! and tokio would react by waking another thread, which then finds nothing to do.
+//!
+//! The future gets a waker that only sets `is_woken` while `is_polling` is true. No wake-up is
+//! lost: the waker sets `is_woken` before it reads `is_polling`, and `run` clears `is_polling`
+//! before it reads `is_woken`, so at least one of them sees the other's write.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -14,8 +18,10 @@ pub const POLLS_MAX: usize = 3;
 /// A waker that wakes the task, except while the future is being polled. During a poll, it sets a
 /// flag instead.
 struct Wakeups {
-    task: Waker,
+    /// The real waker of the tokio task.
+    task_waker: Waker,
     is_polling: AtomicBool,
+    /// True if the future has been woken since its latest poll began.
     is_woken: AtomicBool,
 }
 
@@ -27,18 +33,18 @@ impl Wake for Wakeups {
     fn wake_by_ref(self: &Arc<Self>) {
         self.is_woken.store(true, SeqCst);
         if !self.is_polling.load(SeqCst) {
-            self.task.wake_by_ref();
+            self.task_waker.wake_by_ref();
         }
     }
 }
 
 /// Runs a future to completion. The returned future must stay in the task that first polls it.
 pub async fn run<F: Future + Unpin>(mut future: F) -> F::Output {
-    let task = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
+    let task_waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
     let wakeups = Arc::new(Wakeups {
-        task,
-        is_polling: false.into(),
-        is_woken: false.into(),
+        task_waker,
+        is_polling: AtomicBool::new(false),
+        is_woken: AtomicBool::new(false),
     });
     let waker = Waker::from(wakeups.clone());
     poll_fn(|_| {
@@ -51,7 +57,8 @@ pub async fn run<F: Future + Unpin>(mut future: F) -> F::Output {
                 return polled;
             }
         }
-        wakeups.task.wake_by_ref();
+        // The future still has work to do. Let other tasks run, and have this one polled again.
+        wakeups.task_waker.wake_by_ref();
         Poll::Pending
     })
     .await

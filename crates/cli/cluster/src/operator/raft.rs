@@ -48,7 +48,7 @@ fn remove_peer(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let refuse = |why: &str| Err(Failure::text(format!("Error removing peer: {why}")));
     let client = console.client(flags)?;
     let operator = client.operator();
-    let (write, removed) = match (id, address) {
+    let (request, peer_description) = match (id, address) {
         ("", "") => return refuse("an address or id is required for the peer to remove"),
         (id, "") => (operator.remove_peer(id), format!("id {id:?}")),
         ("", address) => (
@@ -57,8 +57,8 @@ fn remove_peer(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         ),
         _ => return refuse("cannot give both an address and id"),
     };
-    console.wait(write, "Error removing peer")?;
-    console.line(&format!("Removed peer with {removed}"));
+    console.wait(request, "Error removing peer")?;
+    console.line(&format!("Removed peer with {peer_description}"));
     Ok(())
 }
 
@@ -69,9 +69,9 @@ fn remove_peer(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 fn transfer_leader(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let id = flags.given("id");
-    let write = client.operator().transfer_leader(id);
+    let request = client.operator().transfer_leader(id);
     let transfer = async {
-        write
+        request
             .await
             .map_err(|error| format!("Failed to transfer leadership {error}"))
     };
@@ -94,20 +94,22 @@ is behind. Without a leader, use -stale.
     ..Command::FOR_SERVERS
 };
 
+/// Prints a table of the servers in the Raft configuration.
+///
 /// Source: transcripts/cli/operator.txt.
 fn list_peers(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
-    let read = client.operator().raft_configuration();
-    let found = console.wait(
-        read,
+    let request = client.operator().raft_configuration();
+    let configuration = console.wait(
+        request,
         "Error getting peers: Failed to retrieve raft configuration",
     )?;
-    console.print(&table(&rows(&found.servers)));
+    console.print(&table(&rows(&configuration.servers)));
     Ok(())
 }
 
 fn rows(servers: &[RaftServer]) -> Vec<Vec<String>> {
-    let head = [
+    let headings = [
         "Node",
         "ID",
         "Address",
@@ -118,7 +120,7 @@ fn rows(servers: &[RaftServer]) -> Vec<Vec<String>> {
         "Trails Leader By",
     ];
     let leader = servers.iter().find(|server| server.leader);
-    let mut rows = vec![head.map(str::to_owned).to_vec()];
+    let mut rows = vec![headings.map(str::to_owned).to_vec()];
     rows.extend(servers.iter().map(|server| row(server, leader)));
     rows
 }

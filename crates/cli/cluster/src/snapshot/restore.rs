@@ -58,20 +58,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if prefix == Some("") {
         return Err(Failure::text("Error restoring snapshot: -prefix is empty"));
     }
-    let only_acl = match (flags.text("only"), prefix) {
-        (None, _) => false,
-        (Some("acl"), None) => true,
-        _ => {
-            return Err(Failure::text(
-                "Error restoring snapshot: -only must be acl, and cannot be used with -prefix",
-            ));
-        }
-    };
+    let only_acl = is_only_acl(flags, prefix)?;
     if flags.bool("dry-run") {
         return dry_run(console, flags, file, only_acl);
     }
     let client = console.client(flags)?;
-    let has_warned = super::origin::check(console, flags, &client, &mut file)?;
+    let has_warned_of_origin = super::origin::check(console, flags, &client, &mut file)?;
     let mut params = Vec::new();
     let route = match prefix {
         Some(prefix) => {
@@ -87,6 +79,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     let restore = raw::restore(&client, route, &params, tokio::fs::File::from_std(file));
     let report = runtime()?.block_on(with_progress(console, restore));
+    // Clear the line that showed the progress.
     console.progress("");
     let report = report.map_err(|why| Failure::text(format!("Error restoring snapshot: {why}")))?;
     match prefix {
@@ -106,19 +99,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             console.eprint(&token_changes::warnings(tokens));
         }
     } else {
-        if !has_warned {
+        if !has_warned_of_origin {
             warn_of_origin(console, &report);
         }
         if let Some(tokens) = &report.tokens {
             console.eprint(&token_changes::text(tokens));
         }
-        if let Some(SavedBackup { node, path }) = &report.previous {
-            let only = if only_acl { " -only=acl" } else { "" };
-            let path = shell_word(path);
-            console.error(&format!(
-                "The previous data is saved on {node}. To go back, run there:"
-            ));
-            console.error(&format!("  tribune snapshot restore{only} {path}"));
+        if let Some(previous) = &report.previous {
+            explain_how_to_undo(console, previous, only_acl);
         }
         warn_of_copies(console, flags, &report)?;
     }
@@ -126,6 +114,28 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         console.error(&format!("Warning: {STANDBY_WARNING}"));
     }
     Ok(())
+}
+
+/// Validates the flag `-only`, and returns true if it limits the restore to access control.
+fn is_only_acl(flags: &Parsed, prefix: Option<&str>) -> Result<bool, Failure> {
+    match flags.text("only") {
+        None => Ok(false),
+        Some("acl") if prefix.is_none() => Ok(true),
+        Some(_) => Err(Failure::text(
+            "Error restoring snapshot: -only must be acl, and cannot be used with -prefix",
+        )),
+    }
+}
+
+/// Prints the command that restores the data which a server saved before this restore.
+fn explain_how_to_undo(console: &mut Console, previous: &SavedBackup, only_acl: bool) {
+    let SavedBackup { node, path } = previous;
+    let only = if only_acl { " -only=acl" } else { "" };
+    let path = shell_word(path);
+    console.error(&format!(
+        "The previous data is saved on {node}. To go back, run there:"
+    ));
+    console.error(&format!("  tribune snapshot restore{only} {path}"));
 }
 
 /// Waits for `restore`, and shows the elapsed seconds on a terminal meanwhile.
@@ -144,22 +154,25 @@ async fn with_progress(
     }
 }
 
+/// Checks the file, and shows what a restore would change.
 fn dry_run(
     console: &mut Console,
     flags: &Parsed,
-    mut file: File,
+    file: File,
     only_acl: bool,
 ) -> Result<(), Failure> {
     let prefix = super::prefix(flags);
-    let mut selected = 0;
+    let mut selected_rows = 0;
     let contents = super::read(&file, |row| {
         if is_selected(&row, prefix) {
-            selected += 1;
+            selected_rows += 1;
         }
     })?;
     let mut report = contents.report;
     if let Some(prefix) = prefix {
-        report.keep_keys(prefix, selected).map_err(Failure::text)?;
+        report
+            .keep_keys(prefix, selected_rows)
+            .map_err(Failure::text)?;
     }
     if only_acl {
         report.keep_acl().map_err(Failure::text)?;
@@ -174,29 +187,7 @@ fn dry_run(
         report.index
     ));
     console.print(&contents_text(&report));
-    let mut params = Vec::new();
-    if let Some(prefix) = prefix {
-        params.push(("prefix", prefix));
-    }
-    if only_acl {
-        params.push(("only", "acl"));
-    }
-    match file.rewind() {
-        Ok(()) => {
-            let sent = file
-                .try_clone()
-                .map_err(super::failed("Error reading snapshot"))?;
-            if let Some(report) = dry_run_on_cluster(console, flags, &params, sent)?
-                && let Err(failure) = preview::show(console, flags, file, &report, only_acl)
-            {
-                let why = failure.text.unwrap_or_default();
-                console.error(&format!(
-                    "The file was not compared with the cluster: {why}"
-                ));
-            }
-        }
-        Err(_) => console.error(&format!("{NOT_CHECKED}: a pipe can be read only once")),
-    }
+    compare_with_cluster(console, flags, file, prefix, only_acl)?;
     console.print(match prefix {
         Some(_) => "\nOther keys with the prefix are deleted. Those that a session holds stay.",
         None if only_acl => "\nThis replaces all tokens, policies, roles and auth methods.",
@@ -204,6 +195,41 @@ fn dry_run(
     });
     console.print(" `snapshot diff` lists the changes.");
     console.print("\nThis was a dry run: nothing was changed.\n");
+    Ok(())
+}
+
+/// Reads `file` again from its start, so that the cluster can check it, and then shows how it
+/// differs from the cluster's data.
+fn compare_with_cluster(
+    console: &mut Console,
+    flags: &Parsed,
+    mut file: File,
+    prefix: Option<&str>,
+    only_acl: bool,
+) -> Result<(), Failure> {
+    if file.rewind().is_err() {
+        console.error(&format!("{NOT_CHECKED}: a pipe can be read only once"));
+        return Ok(());
+    }
+    let mut params = Vec::new();
+    if let Some(prefix) = prefix {
+        params.push(("prefix", prefix));
+    }
+    if only_acl {
+        params.push(("only", "acl"));
+    }
+    let upload = file
+        .try_clone()
+        .map_err(super::failed("Error reading snapshot"))?;
+    let Some(report) = dry_run_on_cluster(console, flags, &params, upload)? else {
+        return Ok(());
+    };
+    if let Err(failure) = preview::show(console, flags, file, &report, only_acl) {
+        let why = failure.text.unwrap_or_default();
+        console.error(&format!(
+            "The file was not compared with the cluster: {why}"
+        ));
+    }
     Ok(())
 }
 
@@ -266,8 +292,10 @@ fn warn_of_copies(
         return Ok(());
     }
     let client = console.client(flags)?;
-    let names = runtime()?.block_on(raw::get(&client, "/v1/catalog/datacenters", "", &[]));
-    if names.is_ok_and(|names| names.as_array().is_some_and(|names| names.len() > 1)) {
+    let datacenters = runtime()?.block_on(raw::get(&client, "/v1/catalog/datacenters", "", &[]));
+    let has_other_datacenters =
+        datacenters.is_ok_and(|json| json.as_array().is_some_and(|names| names.len() > 1));
+    if has_other_datacenters {
         console.error(
             "Warning: tokens that the file lacks keep working in the datacenters that copy from \
              this one. Delete them, or settle them with `tribune operator copies`",
@@ -297,13 +325,12 @@ fn contents_text(report: &RestoreReport) -> String {
     if report.left_out.is_empty() {
         return text;
     }
-    let left_out = report.left_out.iter();
-    let left_out = left_out.map(|(what, left)| {
+    let left_out_rows = report.left_out.iter().map(|(what, records)| {
         vec![
-            format!("  {}", left.count),
-            format!("{what}: {}", left.reason),
+            format!("  {}", records.count),
+            format!("{what}: {}", records.reason),
         ]
     });
-    let left_out = table(&left_out.collect::<Vec<_>>());
+    let left_out = table(&left_out_rows.collect::<Vec<_>>());
     format!("{text}Not taken:\n{left_out}Keep the archive: it is the only copy of these records.\n")
 }

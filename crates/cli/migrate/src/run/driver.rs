@@ -1,5 +1,10 @@
-//! Carries out a move: observes both clusters, asks `decision` for one step, takes it, and
-//! observes again. It decides nothing.
+//! Carries out a move from Consul to Tribune. A loop observes both clusters, asks the `decision`
+//! module for one step, takes it, and observes again. This file decides nothing itself.
+//!
+//! The usual steps are: stop the spare servers, which Consul's quorum does not need; stop the
+//! remaining followers; save a snapshot of the leader and restore it into Tribune; stop the leader;
+//! and let Tribune serve. Writes fail from the stop of the followers until the end, which is called
+//! the gap. Progress is saved in a file, the journal, so that an interrupted move can continue.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -26,11 +31,15 @@ pub(super) struct Driver<'a> {
     directory: &'a Directory,
     journal: Journal,
     tribune: &'a Tribune,
+    /// The connection to Consul's leader.
     leader: Leader,
+    /// Stops Consul's servers, by running the operator's command or by asking the operator.
     stops: Requests,
+    /// The servers that the operator has declared as stopped, with the flag `-stopped`.
     switched_off: Vec<String>,
     /// True if `-trust-snapshot` was given, or if this process has verified the snapshot itself.
     trusts_snapshot: bool,
+    /// How long the same step may be repeated before the move fails.
     time_max: Duration,
     /// The Consul servers whose stop has already been announced to the agents.
     announced: BTreeSet<String>,
@@ -91,40 +100,44 @@ impl<'a> Driver<'a> {
     }
 
     async fn step_until_done(&mut self, console: &mut Console) -> Result<(), Failure> {
-        let mut current = None;
-        let mut began = Instant::now();
-        let mut is_shown = false;
+        let mut current_step = None;
+        let mut step_began = Instant::now();
+        let mut is_step_printed = false;
         loop {
             let facts = self.observe().await?;
             let step = decision::next(&facts, &self.journal.progress);
-            if current.as_ref() == Some(&step) {
+            let is_repeated = current_step.as_ref() == Some(&step);
+            if is_repeated {
                 sleep(POLL_INTERVAL).await;
-                if began.elapsed() > self.time_max {
+                if step_began.elapsed() > self.time_max {
                     return Err(Failure::text(self.overdue(&step)));
                 }
             } else {
-                current = Some(step.clone());
-                began = Instant::now();
-                is_shown = false;
+                current_step = Some(step.clone());
+                step_began = Instant::now();
+                is_step_printed = false;
             }
-            let is_brief_wait = matches!(step, Step::Wait(_)) && began.elapsed() <= QUIET_TIME;
-            if !is_shown && !is_brief_wait {
+
+            let is_brief_wait = matches!(step, Step::Wait(_)) && step_began.elapsed() <= QUIET_TIME;
+            if !is_step_printed && !is_brief_wait {
                 if let Some(line) = self.describe(&step, &facts) {
                     console.line(&line);
                 }
-                is_shown = true;
+                is_step_printed = true;
             }
+
             self.stops.poll(console);
             self.stops
                 .forget_ended(|name| facts.servers.get(name) == Some(&Liveness::Stopped));
             let is_last = matches!(step, Step::Serve | Step::Done);
-            self.take(console, step, &facts).await?;
+            self.take_step(console, step, &facts).await?;
             if is_last {
                 return Ok(());
             }
         }
     }
 
+    /// Collects the current state of Tribune and of Consul's servers.
     async fn observe(&mut self) -> Result<Facts, Failure> {
         let report = self.tribune.report().await?;
         self.journal.servers.extend(servers::alive_in_pool(&report));
@@ -138,6 +151,8 @@ impl<'a> Driver<'a> {
         };
         let running = facts.with(Liveness::Running);
         let stopped = facts.with(Liveness::Stopped);
+        // Agents may still call a stopped server until its stop is announced. If a server comes
+        // back, its next stop must be announced again.
         self.announced.retain(|name| stopped.contains(name));
         facts.lingering.extend(
             stopped
@@ -155,7 +170,7 @@ impl<'a> Driver<'a> {
         Ok(facts)
     }
 
-    async fn take(
+    async fn take_step(
         &mut self,
         console: &mut Console,
         step: Step,
@@ -169,29 +184,26 @@ impl<'a> Driver<'a> {
                 self.announced.extend(names);
                 Ok(())
             }
-            Step::RecordLead(lead) => self.record(lead).await,
+            Step::RecordLead(lead) => self.record_leader(lead).await,
             Step::StopFollowers(names) => {
-                if facts.raft.as_ref().is_some_and(|raft| raft.is_leader) {
+                // The gap is measured from the last time at which Consul had a quorum.
+                let has_quorum = facts.raft.as_ref().is_some_and(|raft| raft.is_leader);
+                if has_quorum {
                     self.journal.quorum_ms = wall_ms();
                 }
                 self.stop(console, &names)
             }
             Step::Save(saved) => {
-                let archive = consul::snapshot(self.leader.client()?, true).await?;
+                // Consul has lost its quorum by now, so only a stale read can succeed.
+                let is_stale = true;
+                let archive = consul::snapshot(self.leader.client()?, is_stale).await?;
                 self.directory.write(SNAPSHOT, &archive)?;
                 self.set_saved(Some(saved))
             }
-            Step::Discard => self.set_saved(None),
+            Step::Discard => self.discard_snapshot(),
             Step::Restore => self.restore().await,
             Step::StopLeader(name) => {
-                let saved = self.journal.progress.saved.clone();
-                if let Some(saved) = saved.filter(|saved| !saved.is_verified) {
-                    self.set_saved(Some(Saved {
-                        is_verified: true,
-                        ..saved
-                    }))?;
-                }
-                self.trusts_snapshot = true;
+                self.mark_snapshot_verified()?;
                 self.stop(console, &[name])
             }
             Step::Serve => {
@@ -218,7 +230,7 @@ impl<'a> Driver<'a> {
     /// Saves Consul's leader in the migration's progress file, once a consistent read has confirmed
     /// the leader. The read waits until a new leader has committed its first entry. Until then, the
     /// leader does not know which entries are committed.
-    async fn record(&mut self, lead: Lead) -> Result<(), Failure> {
+    async fn record_leader(&mut self, lead: Lead) -> Result<(), Failure> {
         if let Err(error) = consul::confirm_leader(self.leader.client()?).await {
             self.last_error = Some(error.to_string());
             return Ok(());
@@ -229,11 +241,12 @@ impl<'a> Driver<'a> {
         self.directory.store(JOURNAL, &self.journal)
     }
 
+    /// Restores the saved snapshot into Tribune. If its file is missing, forgets the snapshot.
     async fn restore(&mut self) -> Result<(), Failure> {
         let archive = self.directory.read(SNAPSHOT)?;
         let saved = self.journal.progress.saved.clone();
         let (Some(saved), Some(archive)) = (saved, archive) else {
-            return self.set_saved(None);
+            return self.discard_snapshot();
         };
         self.tribune
             .restore(archive.into(), saved.last_log_index)
@@ -242,6 +255,24 @@ impl<'a> Driver<'a> {
             is_restored: true,
             ..saved
         }))
+    }
+
+    /// Records that the saved snapshot has every write that Consul has acknowledged.
+    fn mark_snapshot_verified(&mut self) -> Result<(), Failure> {
+        let saved = self.journal.progress.saved.clone();
+        if let Some(saved) = saved.filter(|saved| !saved.is_verified) {
+            self.set_saved(Some(Saved {
+                is_verified: true,
+                ..saved
+            }))?;
+        }
+        self.trusts_snapshot = true;
+        Ok(())
+    }
+
+    /// Forgets the saved snapshot, so that a new one is taken.
+    fn discard_snapshot(&mut self) -> Result<(), Failure> {
+        self.set_saved(None)
     }
 
     fn set_stage(&mut self, stage: Stage) -> Result<(), Failure> {
@@ -254,6 +285,7 @@ impl<'a> Driver<'a> {
         self.directory.store(JOURNAL, &self.journal)
     }
 
+    /// Returns the line that tells the operator about `step`, if it deserves one.
     fn describe(&self, step: &Step, facts: &Facts) -> Option<String> {
         let leader = facts.raft.as_ref().map_or("", |raft| &raft.server);
         Some(match step {

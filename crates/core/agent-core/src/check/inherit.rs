@@ -1,7 +1,9 @@
-//! An agent that replaces Consul's on a node does not find the status of most checks on disk. They
-//! would begin as critical, and take healthy services out of discovery. So each one begins with its
-//! status in the catalog. A check may be missing there, because the agent's token may not be
-//! allowed to read every service. Such checks run before anything is written.
+//! Takes over the statuses of checks when this agent replaces a Consul agent on a node.
+//!
+//! Most statuses are not on disk. Those checks would begin as critical, and take healthy services
+//! out of discovery. So `begin` lists them, and `on_catalog` gives each its status from the
+//! catalog. The agent's token may not be allowed to read all of them, so the remaining checks are
+//! run, and `count_results` waits for their results.
 //!
 //! Invariant: nothing is written to the catalog until each check has a status, or the wait ends.
 
@@ -33,11 +35,15 @@ const FIRST_RUN_AT: Duration = INTERVAL_MIN;
 pub(crate) fn begin(state: &mut State, saved: &SortedSet<CheckId>) {
     let mut unknown = SortedSet::new();
     for (id, check) in state.checks.by_id() {
-        match check.plan.run {
-            Run::Ttl(_) if saved.contains(id) => continue,
-            Run::Alias(_) | Run::Fixed => continue,
-            Run::Probe(_) | Run::Follow(..) | Run::Ttl(_) => unknown.insert(id.clone()),
+        let needs_lookup = match check.plan.run {
+            Run::Probe(_) | Run::Follow(..) => true,
+            Run::Ttl(_) => !saved.contains(id),
+            Run::Alias(_) | Run::Fixed => false,
         };
+        if !needs_lookup {
+            continue;
+        }
+        unknown.insert(id.clone());
         let timer = Timer::Run(id.clone());
         if let Some(due) = state.schedule.timers.get(&timer) {
             state.schedule.timers.set(timer, due.max(FIRST_RUN_AT));
@@ -54,20 +60,7 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     };
     let mut unknown = std::mem::take(unknown);
     unknown.retain(|id| state.checks.get(id).is_some_and(lacks_result));
-    for id in &unknown {
-        // An alias check of another node retries its read of that node immediately. The first
-        // attempt may have failed only because the agent knew no server yet.
-        if state
-            .checks
-            .get(id)
-            .is_some_and(|check| matches!(check.plan.run, Run::Follow(..)))
-        {
-            state
-                .schedule
-                .timers
-                .set(Timer::Follow(id.clone()), state.now);
-        }
-    }
+    retry_remote_aliases(state, &unknown);
 
     for row in &snapshot.checks {
         let was_unknown = unknown.remove(&row.id);
@@ -80,19 +73,36 @@ pub(crate) fn on_catalog(state: &mut State, snapshot: &CatalogSnapshot) {
     // checks, because the agent cannot run them: only an application can report their status.
     let is_ttl = |check: &Check| matches!(check.plan.run, Run::Ttl(_));
     unknown.retain(|id| !state.checks.get(id).is_some_and(is_ttl));
-    for timer in unknown.iter().cloned().map(Timer::Run) {
-        if state.schedule.timers.get(&timer).is_some() {
-            state
-                .schedule
-                .timers
-                .set(timer, state.now.max(FIRST_RUN_AT));
-        }
-    }
+    run_soon(state, &unknown);
     state
         .schedule
         .timers
         .set(Timer::FirstResults, state.now + RESULTS_WAIT_MAX);
     state.inheritance = Inheritance::AwaitsResults(unknown);
+}
+
+/// Makes each alias check of another node among `ids` read that node again immediately. The first
+/// attempt may have failed only because the agent knew no server yet.
+fn retry_remote_aliases(state: &mut State, ids: &SortedSet<CheckId>) {
+    let is_remote_alias = |check: &Check| matches!(check.plan.run, Run::Follow(..));
+    for id in ids {
+        if state.checks.get(id).is_some_and(is_remote_alias) {
+            let timer = Timer::Follow(id.clone());
+            state.schedule.timers.set(timer, state.now);
+        }
+    }
+}
+
+/// Moves the next scheduled run of these checks to the earliest time at which probes may run.
+fn run_soon(state: &mut State, ids: &SortedSet<CheckId>) {
+    let earliest = state.now.max(FIRST_RUN_AT);
+    for id in ids {
+        let timer = Timer::Run(id.clone());
+        let is_scheduled = state.schedule.timers.get(&timer).is_some();
+        if is_scheduled {
+            state.schedule.timers.set(timer, earliest);
+        }
+    }
 }
 
 /// Resumes writes to the catalog once every check has a real status. After replacing a Consul
@@ -102,6 +112,7 @@ pub(crate) fn count_results(state: &mut State) {
     let Inheritance::AwaitsResults(unknown) = &mut state.inheritance else {
         return;
     };
+    // Stop at the first check that still lacks a result. A later call will look at the others.
     while let Some(id) = unknown.first()
         && !state.checks.get(id).is_some_and(lacks_result)
     {
@@ -112,12 +123,15 @@ pub(crate) fn count_results(state: &mut State) {
     }
 }
 
+/// Ends the takeover of statuses, so that the agent writes to the catalog again.
 pub(crate) fn complete(state: &mut State) {
     state.inheritance = Inheritance::Complete;
     state.journal.put(&Line::InheritsStatuses(false));
     state.schedule.timers.remove(&Timer::FirstResults);
 }
 
+/// True if a check has had no result yet. For an alias check of another node (`Run::Follow`), that
+/// means that the node has never been read from the catalog.
 fn lacks_result(check: &Check) -> bool {
     match check.plan.run {
         Run::Follow(..) => check.history.seen == SeenIndexes::default(),

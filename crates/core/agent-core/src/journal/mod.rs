@@ -2,6 +2,10 @@
 //! change would be slow, so each change appends a JSON line, and a start replays the lines. Once
 //! the file has grown, the current state replaces it. `registration_file.rs` writes the bytes.
 //!
+//! This module does no I/O. It requests one write at a time with `Effect::Persist`, and learns the
+//! result in `on_persisted`. A change is on disk once the counter `saved` reaches the value that
+//! the counter `put` had when the change was queued.
+//!
 //! Invariant: each prefix of the file that ends with a whole line is an earlier state of the agent.
 
 mod first_agents;
@@ -33,9 +37,12 @@ pub(crate) enum Line {
     /// marker's own byte offset. All bytes before that offset were already synced to disk.
     Saved(usize),
     Service(Box<PersistedService>),
+    /// A service was deregistered.
     ServiceGone(ServiceId),
     Check(CheckId, Box<PersistedCheck>),
+    /// A check was deregistered.
     CheckGone(CheckId),
+    /// The status and output of a check.
     State(PersistedState),
     /// True while this agent is taking over from a Consul agent: the checks have been imported, but
     /// their last statuses have yet to be copied from the catalog.
@@ -79,10 +86,11 @@ pub(crate) struct Journal {
     pub saved: u64,
     /// While a write to the file is in progress, the number of lines that will be on disk once it
     /// succeeds.
-    under_way: Option<u64>,
+    put_being_saved: Option<u64>,
+    /// The length of the file, including a write that is in progress.
     file_bytes: usize,
     /// The length of the file right after it was last rewritten from scratch.
-    whole_bytes: usize,
+    rewritten_bytes: usize,
     /// The bytes appended for new services and checks since the file was last compacted. Compaction
     /// would keep these bytes, so they do not count towards triggering it. A deregistration resets
     /// the count, because it may have made some of them obsolete.
@@ -166,6 +174,11 @@ impl Journal {
         }
     }
 
+    /// True while a write to the file is in progress.
+    fn is_saving(&self) -> bool {
+        self.put_being_saved.is_some()
+    }
+
     fn append(&mut self, line: &impl Serialize) {
         if self.is_on {
             write_line(line, &mut self.lines);
@@ -189,72 +202,77 @@ pub(crate) fn read(bytes: &[u8]) -> Result<SavedRegistrations, RestoreError> {
     let complete_bytes = bytes
         .iter()
         .rposition(|byte| *byte == b'\n')
-        .map_or(0, |at| at + 1);
-    let body = bytes.get(..complete_bytes).unwrap_or_default();
+        .map_or(0, |last_newline| last_newline + 1);
+    let complete_lines = bytes.get(..complete_bytes).unwrap_or_default();
 
-    let mut offset: usize = 0;
+    let mut line_end: usize = 0;
+    // The first line states the format of the file, which may call for another parser.
     let mut parse: fn(&[u8]) -> _ = parse_line;
-    for (number, text) in body.split_inclusive(|byte| *byte == b'\n').enumerate() {
-        let begins_at = offset;
-        offset += text.len();
+    let lines = complete_lines.split_inclusive(|byte| *byte == b'\n');
+    for (index, text) in lines.enumerate() {
+        let line_start = line_end;
+        line_end += text.len();
         let text = text.strip_suffix(b"\n").unwrap_or(text);
         if text.is_empty() {
             continue;
         }
+        let damaged = |why: String| RestoreError::Line {
+            line: index + 1,
+            why,
+        };
         let line = match parse(text) {
             Ok(line) => line,
-            Err(_) if !is_saved_after(body, offset) => {
-                persisted.torn_bytes = bytes.len() - begins_at;
+            Err(error) if is_saved_after(complete_lines, line_end) => {
+                return Err(damaged(error.to_string()));
+            }
+            Err(_) => {
+                persisted.torn_bytes = bytes.len() - line_start;
                 return Ok(persisted);
             }
-            Err(error) => {
-                return Err(RestoreError::Line {
-                    line: number + 1,
-                    why: error.to_string(),
-                });
-            }
         };
-        if number == 0 && !matches!(line, Line::Registrations(_)) {
-            return Err(RestoreError::Line {
-                line: 1,
-                why: "it does not state the format of the file".to_owned(),
-            });
+        if index == 0 && !matches!(line, Line::Registrations(_)) {
+            let why = "it does not state the format of the file".to_owned();
+            return Err(damaged(why));
         }
         match line {
             Line::Registrations(FORMAT) => {}
             Line::Registrations(FORMAT_OF_FIRST_AGENTS) => parse = first_agents::parse_line,
             Line::Registrations(other) => return Err(RestoreError::Format(other)),
-            Line::Saved(before) if before != begins_at => {
-                let why = format!("{begins_at} bytes precede it, not {before}");
-                return Err(RestoreError::Line {
-                    line: number + 1,
-                    why,
-                });
+            Line::Saved(stated_offset) if stated_offset != line_start => {
+                let why = format!("{line_start} bytes precede it, not {stated_offset}");
+                return Err(damaged(why));
             }
-            Line::Saved(_) => {}
-            Line::InheritsStatuses(inherits) => persisted.inherits_statuses = inherits,
-            Line::Service(service) => {
-                persisted
-                    .services
-                    .insert(service.definition.id.as_str().into(), *service);
-            }
-            Line::ServiceGone(id) => {
-                persisted.services.remove(&id);
-            }
-            Line::Check(id, check) => {
-                persisted.checks.insert(id, *check);
-            }
-            Line::CheckGone(id) => {
-                persisted.checks.remove(&id);
-                persisted.states.remove(&id);
-            }
-            Line::State(state) => {
-                persisted.states.insert(state.check.clone(), state);
-            }
+            change => replay(change, &mut persisted),
         }
     }
     persisted.torn_bytes = bytes.len() - complete_bytes;
     Ok(persisted)
+}
+
+/// Applies the change that a line records.
+fn replay(line: Line, persisted: &mut SavedRegistrations) {
+    match line {
+        Line::Registrations(_) | Line::Saved(_) => {}
+        Line::InheritsStatuses(inherits) => persisted.inherits_statuses = inherits,
+        Line::Service(service) => {
+            persisted
+                .services
+                .insert(service.definition.id.as_str().into(), *service);
+        }
+        Line::ServiceGone(id) => {
+            persisted.services.remove(&id);
+        }
+        Line::Check(id, check) => {
+            persisted.checks.insert(id, *check);
+        }
+        Line::CheckGone(id) => {
+            persisted.checks.remove(&id);
+            persisted.states.remove(&id);
+        }
+        Line::State(state) => {
+            persisted.states.insert(state.check.clone(), state);
+        }
+    }
 }
 
 fn parse_line(text: &[u8]) -> serde_json::Result<Line> {
@@ -279,21 +297,20 @@ fn is_saved_after(body: &[u8], from: usize) -> bool {
 /// Starts to write pending registrations and deregistrations to disk. If only check statuses have
 /// changed, the write is delayed by `STATES_WAIT`, so that more of them can be batched.
 pub(crate) fn flush(state: &mut State) {
-    let journal = &mut state.journal;
+    let journal = &state.journal;
     let has_changes = !journal.lines.is_empty() || !journal.states.is_empty();
-    if journal.under_way.is_some() || !has_changes {
+    if journal.is_saving() || !has_changes {
         return;
     }
-    if journal.lines.is_empty() {
-        if state.schedule.timers.get(&Timer::Persist).is_none() {
-            state
-                .schedule
-                .timers
-                .set(Timer::Persist, state.now + STATES_WAIT);
-        }
+    let has_registration_changes = !journal.lines.is_empty();
+    if has_registration_changes {
+        save(state);
         return;
     }
-    save(state);
+    let timers = &mut state.schedule.timers;
+    if timers.get(&Timer::Persist).is_none() {
+        timers.set(Timer::Persist, state.now + STATES_WAIT);
+    }
 }
 
 /// Schedules an immediate rewrite of the journal file, which replaces its content with the agent's
@@ -310,53 +327,49 @@ pub(crate) fn rewrite_now(state: &mut State) {
 
 /// Saves everything that is not on disk yet.
 pub(crate) fn save(state: &mut State) {
-    if state.journal.under_way.is_some() {
+    if state.journal.is_saving() {
         return;
     }
     state.schedule.timers.remove(&Timer::Persist);
 
-    let mut bytes = Vec::new();
-    write_line(&Line::Saved(state.journal.file_bytes), &mut bytes);
-    bytes.append(&mut state.journal.lines);
-    let states = std::mem::take(&mut state.journal.states);
-    for line in states.iter().filter_map(|id| state_line(state, id)) {
-        write_line(&line, &mut bytes);
+    let batch = take_batch(state);
+    let journal = &state.journal;
+    let live_bytes = journal.rewritten_bytes + journal.added_bytes;
+    let is_too_long = journal.file_bytes + batch.len() > live_bytes * GROWTH_FACTOR + GROWTH_BYTES;
+    let save = if is_too_long || !journal.can_append {
+        let whole_file = encode_whole_file(state);
+        state.journal.file_bytes = whole_file.len();
+        state.journal.rewritten_bytes = whole_file.len();
+        state.journal.added_bytes = 0;
+        Save::Replace(whole_file)
+    } else {
+        state.journal.file_bytes += batch.len();
+        Save::Append(batch)
+    };
+    state.journal.can_append = true;
+    state.journal.put_being_saved = Some(state.journal.put);
+    state.effects.push(Effect::Persist(save));
+}
+
+/// Takes all queued changes out of the journal, and encodes them as a batch to append to the file.
+fn take_batch(state: &mut State) -> Vec<u8> {
+    let mut batch = Vec::new();
+    write_line(&Line::Saved(state.journal.file_bytes), &mut batch);
+    batch.append(&mut state.journal.lines);
+    let changed_checks = std::mem::take(&mut state.journal.states);
+    for line in changed_checks.iter().filter_map(|id| state_line(state, id)) {
+        write_line(&line, &mut batch);
     }
-    if !states.is_empty() {
+    if !changed_checks.is_empty() {
         state.journal.put += 1;
     }
-
-    let journal = &state.journal;
-    let live_bytes = journal.whole_bytes + journal.added_bytes;
-    let is_grown = journal.file_bytes + bytes.len() > live_bytes * GROWTH_FACTOR + GROWTH_BYTES;
-    let rewritten = if is_grown || !journal.can_append {
-        Some(encode_whole_file(state))
-    } else {
-        None
-    };
-
-    let journal = &mut state.journal;
-    journal.can_append = true;
-    journal.under_way = Some(journal.put);
-    let save = match rewritten {
-        Some(whole) => {
-            journal.file_bytes = whole.len();
-            journal.whole_bytes = whole.len();
-            journal.added_bytes = 0;
-            Save::Replace(whole)
-        }
-        None => {
-            journal.file_bytes += bytes.len();
-            Save::Append(bytes)
-        }
-    };
-    state.effects.push(Effect::Persist(save));
+    batch
 }
 
 /// Handles the end of the save that was under way, and schedules a retry if it has failed.
 pub(crate) fn on_persisted(state: &mut State, is_saved: bool) {
     let journal = &mut state.journal;
-    let Some(put) = journal.under_way.take() else {
+    let Some(put) = journal.put_being_saved.take() else {
         return;
     };
     if is_saved {
@@ -374,7 +387,7 @@ pub(crate) fn unsaved(state: &State) -> Option<Save> {
     let journal = &state.journal;
     let is_saved = journal.lines.is_empty()
         && journal.states.is_empty()
-        && journal.under_way.is_none()
+        && !journal.is_saving()
         && journal.saved == journal.put;
     if !journal.is_on || is_saved {
         return None;
@@ -392,6 +405,7 @@ fn encode_whole_file(state: &State) -> Vec<u8> {
         write_line(&RegistrationLine::Service(&service.persisted), &mut bytes);
     }
     for (id, check) in state.checks.by_id() {
+        // A check from the configuration files is read from there at the next start.
         if !check.is_declared {
             write_line(&RegistrationLine::Check(id, &check.persisted), &mut bytes);
         }
@@ -403,9 +417,10 @@ fn encode_whole_file(state: &State) -> Vec<u8> {
     bytes
 }
 
+/// Returns the line that saves a check's current state, or `None` if the check is gone.
 fn state_line(state: &State, id: &CheckId) -> Option<Line> {
     let check = state.checks.get(id)?;
-    let until = state
+    let until_wall_ms = state
         .schedule
         .timers
         .get(&Timer::Ttl(id.clone()))
@@ -424,7 +439,7 @@ fn state_line(state: &State, id: &CheckId) -> Option<Line> {
         check: id.clone(),
         status: check.row.status.clone(),
         output: output.to_owned(),
-        until_wall_ms: until,
+        until_wall_ms,
     }))
 }
 

@@ -44,8 +44,11 @@ pub(crate) type TimerQueue = Deadlines<Timer>;
 /// and those that deregister critical services. This relies on `Timer::Ttl` and `Timer::Remove`
 /// being adjacent variants.
 pub(crate) fn pausing(timers: &TimerQueue) -> impl Iterator<Item = (&Timer, &Duration)> {
-    let from_first = timers.keys_from(Timer::Ttl(CheckId::default()));
-    from_first.take_while(|(timer, _)| matches!(timer, Timer::Ttl(_) | Timer::Remove(_)))
+    // Timers sort by variant and then by id, and the default id is empty, so it sorts first.
+    let lowest_ttl_timer = Timer::Ttl(CheckId::default());
+    timers
+        .keys_from(lowest_ttl_timer)
+        .take_while(|(timer, _)| matches!(timer, Timer::Ttl(_) | Timer::Remove(_)))
 }
 
 #[cfg(test)]

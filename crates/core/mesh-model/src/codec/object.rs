@@ -1,5 +1,8 @@
 //! The macro that declares structs with named JSON fields, and the code that decodes and encodes
 //! all such structs.
+//!
+//! The macro only lists a struct's keys and fields, by implementing `Object`. The functions below
+//! walk those lists through `dyn Object`, so they are compiled once and not for each struct.
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
@@ -11,7 +14,7 @@ use super::{Decoder, DurationForm, Expected, Field, Opaque, Shape, Visitor};
 
 /// Declares structs that are read from and written to JSON. The type of each field is followed by
 /// its JSON key, and optionally by its [`FieldFlag`]s. Fields are encoded in the order of
-/// declaration.
+/// declaration. A field looks like this: `pub port: u16 = "Port" [Always],`.
 macro_rules! objects {
     ($(
         $(#[$attribute:meta])*
@@ -65,12 +68,14 @@ pub trait Object {
     fn fields_mut(&mut self) -> Vec<&mut dyn Field>;
 }
 
+/// The JSON name of a field, and its flags.
 #[derive(Clone, Copy, Debug)]
 pub struct Key {
     pub name: &'static str,
     pub marks: &'static [FieldFlag],
 }
 
+/// A special property of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldFlag {
     /// The field is encoded even if its value is zero or empty.
@@ -115,6 +120,7 @@ impl<T: Object> Field for T {
     }
 }
 
+/// Fills the fields of `object` from a JSON object. Mistakes are collected in `decoder`.
 fn decode_object(object: &mut dyn Object, value: &Value, decoder: &mut Decoder) {
     let members = decoder.members(value);
     let keys = object.keys();
@@ -123,17 +129,17 @@ fn decode_object(object: &mut dyn Object, value: &Value, decoder: &mut Decoder) 
     }
     for (key, field) in keys.iter().zip(object.fields_mut()) {
         // If a key occurs in several spellings, that is a mistake, and the exact spelling wins.
-        let given = || {
+        let spellings = || {
             members
                 .iter()
                 .filter(|(name, _)| is_same_field(name, key.name))
         };
-        let exact = given().find(|(name, _)| *name == key.name);
-        let Some((_, value)) = exact.or(given().next()) else {
+        let exact = spellings().find(|(name, _)| *name == key.name);
+        let Some((_, value)) = exact.or(spellings().next()) else {
             continue;
         };
         decoder.in_field(key.name, &mut |decoder| {
-            if given().count() > 1 {
+            if spellings().count() > 1 {
                 decoder.expected(Expected::OneValue);
             }
             field.decode(value, decoder);
@@ -141,9 +147,12 @@ fn decode_object(object: &mut dyn Object, value: &Value, decoder: &mut Decoder) 
     }
 }
 
+/// Records the member `name` as unknown, unless it is one of `keys` or may be ignored.
 fn check_key(keys: &[Key], name: &str, value: &Value, decoder: &mut Decoder) {
-    let is_name = |known: &&str| is_same_field(known, name);
-    let tenancy = ["namespace", "partition"].into_iter().find(is_name);
+    let matches_name = |candidate: &&str| is_same_field(candidate, name);
+    // Namespaces and partitions ("tenancy") are not supported, so an entry may only name the
+    // default ones.
+    let tenancy = ["namespace", "partition"].into_iter().find(matches_name);
     if let Some(tenancy) = tenancy
         && decoder.is_entry
     {
@@ -156,9 +165,10 @@ fn check_key(keys: &[Key], name: &str, value: &Value, decoder: &mut Decoder) {
         }
         return;
     }
-    let is_computed = decoder.is_entry && COMPUTED_KEYS.iter().any(is_name);
-    if !is_computed && !keys.iter().any(|key| is_name(&key.name)) {
-        decoder.unknown(name, None);
+    let is_computed = decoder.is_entry && COMPUTED_KEYS.iter().any(matches_name);
+    if !is_computed && !keys.iter().any(|key| matches_name(&key.name)) {
+        let tenancy = None;
+        decoder.unknown(name, tenancy);
     }
 }
 
@@ -176,6 +186,7 @@ fn has_set_field(object: &dyn Object) -> bool {
     object.fields().into_iter().any(Field::is_set)
 }
 
+/// Calls `visit` for each field that is set, at any depth. Inner fields come before outer ones.
 fn visit_object(object: &dyn Object, path: &str, visit: Visitor<'_>) {
     for (key, field) in object.keys().iter().zip(object.fields()) {
         if field.is_set() {

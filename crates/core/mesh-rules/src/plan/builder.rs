@@ -1,4 +1,8 @@
-//! Builds the parts of a plan that are common to all kinds of proxies.
+//! Builds the parts of a plan that are common to all kinds of proxies. A plan is the configuration
+//! that an agent computes for one mesh proxy: its listeners, routes, targets and intentions. A site
+//! is one service behind a listener.
+//!
+//! The size of a plan is limited, so each part reserves its bytes before it is added.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -31,10 +35,13 @@ pub(super) struct Builder<'a> {
     /// merged `Config`.
     pub proxy: ConnectProxy,
     pub config: ProxyConfig,
+    /// The settings that are invalid or have no effect. They become warnings in `finish`.
     pub findings: Findings,
+    /// Builds the routes and targets, and keeps count of the plan's size.
     pub routing: Routing<'a>,
     /// Converts intentions into the rules that the proxy enforces. It is created on first use.
     caller_rules: Option<CallerRules<'a>>,
+    /// True if incoming connections must use TLS 1.3.
     needs_tls13: bool,
     pub plan: Plan,
 }
@@ -59,8 +66,8 @@ impl<'a> Builder<'a> {
 
         let mesh = inputs.entries.mesh();
         let tls = mesh.tls.unwrap_or_default();
-        let is_strict = |side: Option<TlsSettings>| {
-            side.is_some_and(|side| needs_tls13(&side.min_version, &side.cipher_suites))
+        let requires_tls13 = |settings: Option<TlsSettings>| {
+            settings.is_some_and(|tls| needs_tls13(&tls.min_version, &tls.cipher_suites))
         };
         let plan = Plan {
             http: mesh.http.unwrap_or_default(),
@@ -77,20 +84,22 @@ impl<'a> Builder<'a> {
             routing: Routing::new(
                 inputs.entries,
                 inputs.agent_memory_bytes,
-                is_strict(tls.outgoing),
+                requires_tls13(tls.outgoing),
             ),
             caller_rules: None,
-            needs_tls13: is_strict(tls.incoming),
+            needs_tls13: requires_tls13(tls.incoming),
             plan,
         }
     }
 
+    /// Adds the remaining listeners, the log settings and the warnings, and returns the plan.
     pub fn finish(mut self) -> Plan {
         if self.registration.kind != ProxyKind::Sidecar {
             self.add_gateway_bindings();
         }
         self.add_metrics_listener();
         self.add_access_log();
+        self.add_envoy_settings();
         if self.routing.is_full() {
             let error = ChainError::PlanTooLarge(self.routing.bytes_max);
             self.warn(format!("{error}, so a part of it is left out"));
@@ -153,9 +162,11 @@ impl<'a> Builder<'a> {
         Some(restriction)
     }
 
+    /// Returns the rules that decide which callers may reach `service`.
     pub fn intentions(&mut self, service: &str) -> Vec<Rule> {
         if let Some(restriction) = self.restriction(service) {
-            return vec![Rule::for_all(&restriction.to_string(), false)];
+            let allows = false;
+            return vec![Rule::for_all(&restriction.to_string(), allows)];
         }
         let PlanInputs {
             entries,
@@ -168,6 +179,8 @@ impl<'a> Builder<'a> {
         rules.of(service)
     }
 
+    /// Returns the address at which to listen on `port`. The host is the configured bind address,
+    /// or else the registered IP address, or else all interfaces.
     pub fn public_address(&self, port: i64) -> String {
         let registered = &self.registration.address;
         let default_host = if registered.parse::<IpAddr>().is_ok() {
@@ -181,38 +194,11 @@ impl<'a> Builder<'a> {
     /// Copies each listener of a gateway to the addresses in `envoy_gateway_bind_addresses`. Nomad
     /// uses this setting to make a gateway listen on other addresses than its registered one.
     fn add_gateway_bindings(&mut self) {
-        let bindings = self.config.gateway_bindings.clone();
-        if bindings.is_empty() {
+        if self.config.gateway_bindings.is_empty() {
             return;
         }
-        let keeps_default = !self.config.gateway_no_default_bind;
         for listener in std::mem::take(&mut self.plan.listeners) {
-            let listener_port = listener
-                .address
-                .rsplit(':')
-                .next()
-                .and_then(|port| port.parse().ok());
-            let mut addresses = BTreeSet::new();
-            if keeps_default {
-                addresses.insert(listener.address.clone());
-            }
-            for binding in bindings.values() {
-                // An ingress gateway ignores the port of a binding, because its entry
-                // defines its ports.
-                let has_port = binding.port > 0 && listener.role == Role::Inbound;
-                let port = if has_port {
-                    binding.port
-                } else {
-                    listener_port.unwrap_or(0)
-                };
-                addresses.insert(host_and_port(or(&binding.address, ALL_INTERFACES), port));
-            }
-
-            // A port cannot be bound both on one IPv4 address and on all interfaces, so
-            // keep only the latter.
-            let all_addresses = addresses.clone();
-            addresses.retain(|address| !is_covered_by_all_interfaces(address, &all_addresses));
-
+            let addresses = self.gateway_addresses(&listener);
             let bytes = size::of_listener(&listener, &self.routing.targets);
             for (position, address) in addresses.into_iter().enumerate() {
                 // The listener is cloned for each address. The first clone is already counted
@@ -227,12 +213,43 @@ impl<'a> Builder<'a> {
         }
     }
 
+    /// Returns all the addresses to which a gateway binds `listener`.
+    fn gateway_addresses(&self, listener: &Listener) -> BTreeSet<String> {
+        let listener_port = listener
+            .address
+            .rsplit(':')
+            .next()
+            .and_then(|port| port.parse().ok());
+        let mut addresses = BTreeSet::new();
+        if !self.config.gateway_no_default_bind {
+            addresses.insert(listener.address.clone());
+        }
+        for binding in self.config.gateway_bindings.values() {
+            // An ingress gateway ignores the port of a binding, because its configuration entry
+            // defines its ports.
+            let uses_binding_port = binding.port > 0 && listener.role == Role::Inbound;
+            let port = if uses_binding_port {
+                binding.port
+            } else {
+                listener_port.unwrap_or(0)
+            };
+            addresses.insert(host_and_port(or(&binding.address, ALL_INTERFACES), port));
+        }
+
+        // A port cannot be bound both on one IPv4 address and on all interfaces, so keep only the
+        // latter.
+        let all_addresses = addresses.clone();
+        addresses.retain(|address| !is_covered_by_all_interfaces(address, &all_addresses));
+        addresses
+    }
+
     /// Counts `bytes` against the memory limit of the proxy's configuration, for a listener that is
     /// cloned to listen on one more address.
     fn reserve_listener_copy(&mut self, bytes: usize) -> Result<(), ChainError> {
-        let site = self.reserve_site(&[]);
-        let contents = self.routing.reserve(bytes);
-        site.and(contents)
+        // The second reservation is attempted even if the first one fails.
+        let site_result = self.reserve_site(&[]);
+        let contents_result = self.routing.reserve(bytes);
+        site_result.and(contents_result)
     }
 
     fn add_metrics_listener(&mut self) {
@@ -264,6 +281,10 @@ impl<'a> Builder<'a> {
         } else {
             LogSink::Stdout
         };
+    }
+
+    fn add_envoy_settings(&mut self) {
+        let logs = &self.proxy.access_logs;
         self.plan.envoy = EnvoySettings {
             irrelevant_warnings: Vec::new(),
             addresses_for_both_families: Vec::new(),

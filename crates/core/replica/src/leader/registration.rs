@@ -1,3 +1,5 @@
+//! Builds the commands that register the leader in the catalog, and that remove a former server.
+//!
 //! Clients find the servers in the catalog, but they can also remove those rows. So the leader
 //! registers itself, and regularly restores what is missing: its node, the `consul` service, and
 //! the check `serfHealth`. The `node_reconciliation` module maintains the status of that check.
@@ -71,48 +73,50 @@ impl OwnRegistration {
 /// higher than the create index (transcript catalog/basic).
 pub(crate) fn own_registration(view: &View, registration: &Register) -> Vec<Command> {
     let catalog = view.catalog();
-    let node = catalog.node(&registration.node.node);
-    let is_node_current = node.is_some_and(|row| {
-        row.address == registration.node.address
-            && row.id == registration.node.id
-            && row.datacenter == registration.node.datacenter
-            && row.meta == registration.node.meta
-            && row.locality == registration.node.locality
-            && row.tagged_addresses == registration.node.tagged_addresses
-    });
+    let node_name = &registration.node.node;
+    let stored_node = catalog.node(node_name);
+    let is_node_current = stored_node.is_some_and(|row| has_same_fields(row, &registration.node));
     let is_service_current = registration.service.as_ref().is_none_or(|service| {
-        catalog
-            .service(&registration.node.node, &service.id)
-            .is_some_and(|row| {
-                row.port == service.port && row.meta == service.meta && row.tags == service.tags
-            })
+        catalog.service(node_name, &service.id).is_some_and(|row| {
+            row.port == service.port && row.meta == service.meta && row.tags == service.tags
+        })
     });
     let missing_checks: Vec<CheckRow> = registration
         .checks
         .iter()
-        .filter(|check| catalog.check(&registration.node.node, &check.id).is_none())
+        .filter(|check| catalog.check(node_name, &check.id).is_none())
         .cloned()
         .collect();
     if is_node_current && is_service_current && missing_checks.is_empty() {
         return Vec::new();
     }
 
-    let registration = Register {
+    let update = Register {
         checks: missing_checks,
         ..registration.clone()
     };
-    if node.is_some() {
-        return vec![register(registration)];
+    if stored_node.is_some() {
+        return vec![register(update)];
     }
-    let mut bare = registration.clone();
-    bare.node.meta = None;
-    bare.node.tagged_addresses = None;
-    let full = Register {
+    let mut without_metadata = update.clone();
+    without_metadata.node.meta = None;
+    without_metadata.node.tagged_addresses = None;
+    let complete_node = Register {
         service: None,
         checks: Vec::new(),
-        ..registration
+        ..update
     };
-    vec![register(bare), register(full)]
+    vec![register(without_metadata), register(complete_node)]
+}
+
+/// True if the two rows of a node agree in the fields that a server registers.
+fn has_same_fields(stored: &NodeRow, wanted: &NodeRow) -> bool {
+    stored.address == wanted.address
+        && stored.id == wanted.id
+        && stored.datacenter == wanted.datacenter
+        && stored.meta == wanted.meta
+        && stored.locality == wanted.locality
+        && stored.tagged_addresses == wanted.tagged_addresses
 }
 
 /// Returns the commands that remove a former server from the cluster and record it in the list of
@@ -125,14 +129,7 @@ pub(crate) fn removal(view: &View, row: &ServerRow) -> Vec<Command> {
         let reason = LeaveReason::Gone;
         commands.push(Command::System(SystemCommand::Leave { raft_id, reason }));
     }
-    let node_has_other_id = view.catalog().node(&row.name).is_some_and(|node| {
-        !node.id.is_empty() && !node.id.eq_ignore_ascii_case(&row.node_id.to_string())
-    });
-    let is_name_reused = node_has_other_id
-        || view
-            .servers()
-            .any(|other| other.name == row.name && other.raft_id != row.raft_id);
-    if !is_name_reused {
+    if !is_name_reused(view, row) {
         let node = Deregister {
             node: row.name.clone(),
             service_id: None,
@@ -144,6 +141,17 @@ pub(crate) fn removal(view: &View, row: &ServerRow) -> Vec<Command> {
     // is still there, and the next leader repeats the whole removal.
     commands.push(Command::System(SystemCommand::RemoveServer(raft_id)));
     commands
+}
+
+/// True if another agent or server now has the name of the former server `row`.
+fn is_name_reused(view: &View, row: &ServerRow) -> bool {
+    let node_has_other_id = view.catalog().node(&row.name).is_some_and(|node| {
+        !node.id.is_empty() && !node.id.eq_ignore_ascii_case(&row.node_id.to_string())
+    });
+    node_has_other_id
+        || view
+            .servers()
+            .any(|other| other.name == row.name && other.raft_id != row.raft_id)
 }
 
 fn register(register: Register) -> Command {

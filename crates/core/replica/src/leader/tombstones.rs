@@ -16,9 +16,10 @@ const STEP: Duration = Duration::from_secs(30);
 /// Samples of the current index over time, from which the leader derives the age of a tombstone.
 #[derive(Debug, Default)]
 pub(crate) struct Tombstones {
+    /// The time of each sample and the index at that time, oldest first.
     samples: VecDeque<(Duration, Index)>,
     /// Tombstones up to this index are old enough to be removed.
-    due: Index,
+    removable_through: Index,
 }
 
 /// The maximum number of tombstones that one entry removes, so that applying it takes little time.
@@ -30,20 +31,20 @@ impl Tombstones {
     /// tombstones may be removed.
     pub fn tick(&mut self, now: Duration, current: Index, oldest: Option<Index>) -> Option<Index> {
         let needs_sample = match self.samples.back() {
-            Some((at, index)) => now >= *at + STEP && *index != current,
+            Some((sampled_at, index)) => now >= *sampled_at + STEP && *index != current,
             None => true,
         };
         if needs_sample {
             self.samples.push_back((now, current));
         }
-        while let Some((at, index)) = self.samples.front()
-            && now >= *at + AGE_MAX
+        while let Some((sampled_at, index)) = self.samples.front()
+            && now >= *sampled_at + AGE_MAX
         {
-            self.due = *index;
+            self.removable_through = *index;
             self.samples.pop_front();
         }
         match oldest {
-            Some(oldest) if oldest <= self.due => Some(self.due),
+            Some(oldest) if oldest <= self.removable_through => Some(self.removable_through),
             _ => None,
         }
     }

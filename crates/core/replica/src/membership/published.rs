@@ -1,4 +1,5 @@
-//! What the driver already knows about the members, so that it is told only of changes.
+//! Remembers which facts about the cluster's members have been reported to the driver (the code
+//! that runs the replica and does its I/O), so that the driver is told only of changes.
 
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ pub(crate) struct DriverState {
     /// The Raft ids and addresses of the servers that the network layer was last told to stay
     /// connected to.
     pub(super) connected: Vec<(u64, String)>,
+    /// The names of the voters and learners when they were last compared.
     names: MemberNames,
     /// True once the network layer has been given this server's `Hello` message, which it sends
     /// first on every new connection.
@@ -94,9 +96,10 @@ impl DriverState {
             voters: sorted_names(view, &members.voters),
             learners: sorted_names(view, &members.learners),
         };
-        let is_changed = self.names != names && members.only().is_none();
+        let is_single_server = members.only().is_some();
+        let must_report = self.names != names && !is_single_server;
         self.names.clone_from(&names);
-        is_changed.then_some(names)
+        must_report.then_some(names)
     }
 }
 

@@ -1,4 +1,8 @@
-//! Lists the other routes for the host of a request, and explains why each one does not get it.
+//! Part of the explanation of how a load balancer routes a request. The route that gets the request
+//! is the winner. This file lists the other routes for the same host (the losers), each with the
+//! reason why it does not get the request.
+
+use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 use tribune_balancer_core::matcher::path;
@@ -44,6 +48,7 @@ pub(super) fn of(
             other_routes.push(entry);
         }
     }
+    // Sorting is stable, so matching routes come first, and each group is in the order of rank.
     other_routes.order_by(|one, other| one.rank().cmp(&other.rank()));
     other_routes.order_by_cached_key(|entry| !matches(&entry.route));
 
@@ -83,19 +88,26 @@ fn reason_for_losing(loser: &Entry, winner: Option<&Entry>, request: &Request<'_
     if let Some(winner) = winner
         && has_overtaken(winner, loser)
     {
-        if loser.precedence.is_down {
-            return "it has no healthy instance".to_owned();
-        }
-        if loser.precedence.is_unplaced {
-            return "it is for an unknown listener, and another route names this one".to_owned();
-        }
-        let reason = "over HTTPS, a router with tls comes first";
-        if winner.route.transport.accepts(false) {
-            return format!("{reason}, and a closed or protected route before that");
-        }
-        return reason.to_owned();
+        return reason_for_being_overtaken(loser, winner);
     }
-    precedence(route, winner.map(|winner| &winner.route))
+    reason_for_lower_rank(route, winner.map(|winner| &winner.route))
+}
+
+/// Names the exception by which `winner` got the request, although `loser` normally comes first.
+fn reason_for_being_overtaken(loser: &Entry, winner: &Entry) -> String {
+    if loser.precedence.is_down {
+        return "it has no healthy instance".to_owned();
+    }
+    if loser.precedence.is_unplaced {
+        return "it is for an unknown listener, and another route names this one".to_owned();
+    }
+    let reason = "over HTTPS, a router with tls comes first";
+    let is_tls = false;
+    let winner_accepts_plain_text = winner.route.transport.accepts(is_tls);
+    if winner_accepts_plain_text {
+        return format!("{reason}, and a closed or protected route before that");
+    }
+    reason.to_owned()
 }
 
 /// True if `loser` comes before `winner` in the normal order of routes, and both are of the same
@@ -125,7 +137,7 @@ fn failed_test<'a>(condition: &'a Condition, request: &Request<'_>) -> Option<&'
 }
 
 /// Explains why `loser` ranks after `winner`, when both routes match the request.
-fn precedence(loser: &Route, winner: Option<&Route>) -> String {
+fn reason_for_lower_rank(loser: &Route, winner: Option<&Route>) -> String {
     use Priority::{FabioHost, FabioPattern, Fallback, Settings, Traefik};
 
     let Some(winner) = winner else {
@@ -138,36 +150,35 @@ fn precedence(loser: &Route, winner: Option<&Route>) -> String {
         (Settings { .. }, Settings { .. }) => "it comes later in the setting routes",
         (_, Fallback) => "it gets only what no other route takes",
         (Settings { .. }, _) => "the setting routes comes before tags",
-        (Traefik(first), Traefik(second))
-            if first == second
+        (Traefik(winning), Traefik(losing))
+            if winning == losing
                 && winner.transport == Transport::Https
                 && loser.transport == Transport::HttpOrHttps =>
         {
             "over HTTPS, a router with tls comes first"
         }
-        (first, second) if first == second => "it has the same priority, and sorts later",
-        (Traefik(first), Traefik(second)) if first < second => {
-            return format!("its priority {} is below {}", second.0, first.0);
+        (winning, losing) if winning == losing => "it has the same priority, and sorts later",
+        (Traefik(Reverse(winning)), Traefik(Reverse(losing))) if winning > losing => {
+            return format!("its priority {losing} is below {winning}");
         }
-        (
-            FabioHost {
-                host_bytes: first, ..
-            },
-            FabioHost {
-                host_bytes: second, ..
-            },
-        )
-        | (
-            FabioPattern {
-                host_bytes: first, ..
-            },
-            FabioPattern {
-                host_bytes: second, ..
-            },
-        ) if first == second => "its path is shorter",
+        (winning, losing) if are_fabio_hosts_equally_specific(winning, losing) => {
+            "its path is shorter"
+        }
         (FabioHost { .. }, Traefik(_)) => "a Fabio tag with a whole host name comes first",
         (Traefik(_), FabioPattern { .. }) => "a Traefik router comes first",
         _ => "its host is less specific",
     };
     reason.to_owned()
+}
+
+/// True if both priorities belong to Fabio tags whose hosts are equally long, and of the same kind:
+/// both whole names, or both patterns.
+fn are_fabio_hosts_equally_specific(one: Priority, other: Priority) -> bool {
+    use Priority::{FabioHost, FabioPattern};
+
+    match (one, other) {
+        (FabioHost { host_bytes: a, .. }, FabioHost { host_bytes: b, .. })
+        | (FabioPattern { host_bytes: a, .. }, FabioPattern { host_bytes: b, .. }) => a == b,
+        _ => false,
+    }
 }

@@ -1,12 +1,15 @@
-//! The setting `allowed_hosts`, which says which hosts the tags of each service may claim. The
-//! hosts of the entry `*` are open to all services. If the entry of one service lists a narrower
-//! part of those hosts, that part is reserved for that service.
+//! The load balancer's setting `allowed_hosts`, which limits the hosts for which a service may
+//! declare routes in its tags. It maps service names to host patterns, and the key `*` stands for
+//! all services. With `"*" = ["*.example.org"]` and `shop = ["pay.example.org"]`, any service may
+//! use `a.example.org`, but `pay.example.org` is reserved for `shop`.
 
 use tribune_balancer_core::matcher::host;
 use tribune_sorted::SortedMap;
 
 use super::block::{Block, SettingsError};
 use crate::model::Condition;
+
+const KEY: &str = "allowed_hosts";
 
 /// Says which hosts each service may declare routes for in its tags. Hosts are given as patterns: a
 /// host name, a wildcard such as `*.example.org`, or `*`.
@@ -71,13 +74,13 @@ impl AllowedHosts {
             return None;
         }
 
-        let mut shared = vec![any_host(&self.shared)];
+        let mut shared_conditions = vec![any_host(&self.shared)];
         if !self.reserved.is_empty() {
-            shared.push(Condition::Not(Box::new(any_host(&self.reserved))));
+            shared_conditions.push(Condition::Not(Box::new(any_host(&self.reserved))));
         }
         Some(Condition::any([
             any_host(service_patterns),
-            Condition::all(shared),
+            Condition::all(shared_conditions),
         ]))
     }
 
@@ -88,31 +91,12 @@ impl AllowedHosts {
     /// Reads the setting `allowed_hosts`. A plain list of hosts, which is what a command-line flag
     /// produces, applies to all services.
     pub(super) fn read(top: &mut Block<'_>) -> Result<Option<AllowedHosts>, SettingsError> {
-        const KEY: &str = "allowed_hosts";
-        let is_list = top
-            .value(KEY)
-            .is_some_and(|value| value.get(0).unwrap_or(value).is_string());
-        let mut by_service = SortedMap::<String, Vec<String>>::new();
-        if is_list {
-            by_service.insert("*".to_owned(), top.list(KEY)?);
-        } else if let Some(mut block) = top.block(KEY)? {
-            for service in block.keys() {
-                if service != "*" && service.contains('*') {
-                    return Err(block.error(service, "must be the name of a service, or \"*\""));
-                }
-                let patterns = by_service.entry(service.to_ascii_lowercase()).or_default();
-                patterns.extend(block.list::<String>(service)?);
-            }
-        } else {
+        let Some(mut by_service) = read_patterns(top)? else {
             return Ok(None);
-        }
-
+        };
         for pattern in by_service.values_mut().flatten() {
             pattern.make_ascii_lowercase();
-            let name = pattern.strip_prefix("*.").unwrap_or(pattern);
-            let is_name = host::is_valid(name.as_bytes()) && host::name(name) == name;
-            let is_literal_name = is_name && !name.is_empty() && !name.contains('*');
-            if pattern != "*" && !is_literal_name {
+            if !is_valid_pattern(pattern) {
                 let reason =
                     format!("has {pattern:?}: write a name, or one like \"*.example.org\"");
                 return Err(top.error(KEY, reason));
@@ -143,6 +127,43 @@ impl AllowedHosts {
     }
 }
 
+/// Reads the host patterns by service name or `*`. Returns `None` if the setting is absent.
+fn read_patterns(
+    top: &mut Block<'_>,
+) -> Result<Option<SortedMap<String, Vec<String>>>, SettingsError> {
+    // A plain list is either a single string, or an array that starts with a string.
+    let is_list = top
+        .value(KEY)
+        .is_some_and(|value| value.get(0).unwrap_or(value).is_string());
+    let mut by_service = SortedMap::<String, Vec<String>>::new();
+    if is_list {
+        by_service.insert("*".to_owned(), top.list(KEY)?);
+        return Ok(Some(by_service));
+    }
+    let Some(mut block) = top.block(KEY)? else {
+        return Ok(None);
+    };
+    for service in block.keys() {
+        if service != "*" && service.contains('*') {
+            return Err(block.error(service, "must be the name of a service, or \"*\""));
+        }
+        let patterns = by_service.entry(service.to_ascii_lowercase()).or_default();
+        patterns.extend(block.list::<String>(service)?);
+    }
+    Ok(Some(by_service))
+}
+
+/// True for `*`, and for a host name with or without a leading `*.`.
+fn is_valid_pattern(pattern: &str) -> bool {
+    if pattern == "*" {
+        return true;
+    }
+    let name = pattern.strip_prefix("*.").unwrap_or(pattern);
+    // `host::name` removes a port and trailing dots, which a pattern must not have.
+    let is_bare_host = host::is_valid(name.as_bytes()) && host::name(name) == name;
+    is_bare_host && !name.is_empty() && !name.contains('*')
+}
+
 fn any_host(patterns: &[String]) -> Condition {
     Condition::any(patterns.iter().map(|pattern| Condition::host(pattern)))
 }
@@ -167,8 +188,13 @@ fn covers(allowed: &str, pattern: &str) -> bool {
 /// True if some host may match both `allowed` and `pattern`.
 fn overlaps(allowed: &str, pattern: &str) -> bool {
     match (allowed.strip_prefix('*'), pattern.split_once('*')) {
-        (Some(one), Some((_, other))) => one.ends_with(other) || other.ends_with(one),
+        // Both have a wildcard.
+        (Some(allowed_suffix), Some((_, pattern_suffix))) => {
+            allowed_suffix.ends_with(pattern_suffix) || pattern_suffix.ends_with(allowed_suffix)
+        }
+        // `allowed` is a single host.
         (None, Some(_)) => host::matches(pattern, allowed),
+        // `pattern` is a single host.
         (_, None) => covers(allowed, pattern),
     }
 }

@@ -1,5 +1,7 @@
-//! The settings of a `load_balancer` block that make it a front door: routes, extra listeners,
-//! certificates and logs. They are split off from the block, and the plain balancer reads the rest.
+//! Reads the advanced settings of a `load_balancer` configuration block: routes, extra listeners,
+//! certificates and logs. A load balancer that uses any of them is called a front door. These
+//! settings are split off from the block, and the basic load balancer reads the rest.
+//!
 //! Invariant: a block that uses none of these settings reaches the balancer as it was written.
 
 mod allowed_hosts;
@@ -26,12 +28,14 @@ pub use self::listeners::Listener;
 pub use self::observation::{AccessLogSettings, LogFormat, TracingSettings};
 use crate::model::{Redirect, RedirectStatus, RedirectTarget, Route, Step};
 
+/// The advanced settings of one load balancer.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Settings {
     /// All listeners, in the order of the settings `listen`, `listen_https` and `listeners`.
     pub listeners: Vec<Listener>,
     /// The routes from the setting `routes`, followed by the catch-all route for `service`.
     pub routes: Vec<Route>,
+    /// Named lists of request processing steps, which routes can refer to.
     pub middlewares: SortedMap<String, Vec<Step>>,
     pub routes_from_tags: bool,
     pub tags: TagSettings,
@@ -42,6 +46,7 @@ pub struct Settings {
     pub proxy_protocol_from: Vec<IpNet>,
     pub access_log: Option<AccessLogSettings>,
     pub tracing: Option<TracingSettings>,
+    /// True if the balancer gives each request an id.
     pub request_id: bool,
     /// The service name that the balancer uses as its identity when it calls into the mesh.
     pub mesh_service: Option<String>,
@@ -67,6 +72,7 @@ pub struct TagSettings {
     pub datacenter: String,
     /// The hosts for which each service may declare routes in its tags. `None` allows any host.
     pub allowed_hosts: Option<AllowedHosts>,
+    /// The files with users and passwords that tags may name for authentication.
     pub allowed_user_files: Vec<String>,
     /// The URLs that tags may use for forward authentication. Each entry also allows all paths
     /// below its own.
@@ -113,35 +119,36 @@ impl Settings {
     /// # Errors
     /// Returns an error for the first advanced setting that is invalid.
     pub fn split(block: &Value) -> Result<SplitBlock, SettingsError> {
-        let Some(all) = block.as_object() else {
+        let Some(members) = block.as_object() else {
             return Ok(SplitBlock {
                 front_door: None,
                 rest: block.clone(),
             });
         };
-        refuse_typos(all)?;
-        let is_used = Settings::is_used_by(block);
+        refuse_typos(members)?;
+        let is_front_door = Settings::is_used_by(block);
         let mut rest = Map::new();
-        for (key, value) in all {
-            let is_front_door_routes = is_used && key == "routes";
+        for (key, value) in members {
+            let is_front_door_routes = is_front_door && key == "routes";
             if !KEYS.contains(&key.as_str()) && !is_front_door_routes {
                 rest.insert(key.clone(), value.clone());
             }
         }
-        if !is_used {
+        if !is_front_door {
             return Ok(SplitBlock {
                 front_door: None,
                 rest: rest.into(),
             });
         }
 
-        let settings = Settings::read(&mut Block::top(all))?;
-        let address = settings
+        let settings = Settings::read(&mut Block::top(members))?;
+        // The basic load balancer requires `listen` and `service`, which a front door may omit.
+        let first_address = settings
             .listeners
             .first()
             .map(|listener| listener.address.to_string());
         if !rest.get("listen").is_some_and(block::is_set) {
-            rest.insert("listen".to_owned(), address.into());
+            rest.insert("listen".to_owned(), first_address.into());
         }
         if !rest.get("service").is_some_and(block::is_set) {
             rest.insert("service".to_owned(), NO_SERVICE.into());
@@ -201,8 +208,8 @@ impl Settings {
         if settings.routes.is_empty() && !routes_from_tags {
             return Err(block.error("service", "is missing: set it, routes or routes_from_tags"));
         }
-        if settings.tls.acme.is_some() && routes_from_tags && settings.tags.allowed_hosts.is_none()
-        {
+        let tags_may_claim_any_host = routes_from_tags && settings.tags.allowed_hosts.is_none();
+        if settings.tls.acme.is_some() && tags_may_claim_any_host {
             let reason = "needs allowed_hosts, or any service could order any certificate";
             return Err(block.error("acme", reason));
         }
@@ -297,14 +304,21 @@ fn is_url_within(url: &str, allowed: &str) -> bool {
 /// Refuses keys that look like a misspelling of one of `KEYS`, and suggests the right spelling.
 /// `LoadBalancer::parse` would refuse them later too, but it does not know `KEYS` and so could not
 /// make the suggestion.
-fn refuse_typos(all: &Map<String, Value>) -> Result<(), SettingsError> {
-    for key in all.keys().filter(|key| !KEYS.contains(&key.as_str())) {
-        let is_near = |known: &&&str| edit_distance(key, known) <= (known.len() / 4).min(2);
-        if let Some(known) = KEYS.iter().find(is_near) {
-            return Err(Block::top(all).error(key, format!("is unknown; did you mean {known}?")));
+fn refuse_typos(members: &Map<String, Value>) -> Result<(), SettingsError> {
+    for key in members.keys().filter(|key| !KEYS.contains(&key.as_str())) {
+        if let Some(known) = KEYS.iter().find(|known| is_misspelling(key, known)) {
+            return Err(
+                Block::top(members).error(key, format!("is unknown; did you mean {known}?"))
+            );
         }
     }
     Ok(())
+}
+
+/// True if `key` differs from `known` by at most one edit per four characters, and two in all.
+fn is_misspelling(key: &str, known: &str) -> bool {
+    let edits_max = (known.len() / 4).min(2);
+    edit_distance(key, known) <= edits_max
 }
 
 /// The keys of a `load_balancer` configuration block that this crate reads. They are removed from

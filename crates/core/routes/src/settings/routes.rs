@@ -1,4 +1,9 @@
-//! Reads the setting `routes`, and builds the catch-all route for the setting `service`.
+//! Reads a load balancer's setting `routes`, and builds the catch-all ("fallback") route for its
+//! setting `service`.
+//!
+//! A route has a condition that requests must meet, steps that process them (middlewares), and an
+//! action: forward, redirect or respond. A backend names the instances to forward to, and a subset
+//! narrows them by `tags` and `filter`. `block.error("", ..)` blames a whole block, not one key.
 
 use serde_json::Value;
 use tribune_balancer_core::matcher::host;
@@ -10,7 +15,7 @@ use super::{Listener, Settings, steps};
 use crate::model::{
     Action, BackendKey, Condition, Forward, HostHeader, InstanceProtocol, Origin, PathMatch,
     Priority, ProxyProtocol, Redirect, RedirectStatus, RedirectTarget, Route, SameSite, Share,
-    Split, StickyCookie, Subset, TlsNeeds, Transport, ValueMatch, is_token,
+    Split, Step, StickyCookie, Subset, TlsNeeds, Transport, ValueMatch, is_token,
 };
 
 /// Reads routes, using the other settings that a route can refer to.
@@ -21,6 +26,7 @@ struct RouteReader<'a> {
     fallback: BackendKey,
 }
 
+/// Returns the routes of the `load_balancer` block `top`, followed by its catch-all routes.
 pub(super) fn read(
     top: &mut Block<'_>,
     settings: &Settings,
@@ -32,12 +38,12 @@ pub(super) fn read(
         subset: subset(top)?,
         ..BackendKey::default()
     };
-    let is_unused = fallback.service.is_empty() && fallback.subset != Subset::All;
-    if is_unused && settings.routes_from_tags {
+    let has_unused_subset = fallback.service.is_empty() && fallback.subset != Subset::All;
+    if has_unused_subset && settings.routes_from_tags {
         let reason = "and filter do not select the services with routing tags; use allowed_hosts";
         return Err(top.error("tags", reason));
     }
-    if is_unused && !top.has("routes") {
+    if has_unused_subset && !top.has("routes") {
         return Err(top.error("tags", "and filter have no effect without service"));
     }
     let reader = RouteReader {
@@ -93,35 +99,13 @@ impl RouteReader<'_> {
         }
     }
 
+    /// Reads the entry of the setting `routes` at `position`.
     fn route(&self, mut block: Block<'_>, position: usize) -> Result<Route, SettingsError> {
         let transport = block.choice("protocol", &TRANSPORTS)?.unwrap_or_default();
-        if transport.is_tcp()
-            && let Some(key) = HTTP_KEYS.iter().find(|key| block.has(key))
-        {
-            return Err(block.error(
-                key,
-                format!("does not work with protocol = \"{transport}\""),
-            ));
-        }
-        if transport == Transport::Tcp && block.has("host") {
-            return Err(block.error("host", "needs protocol = \"tls\" or \"passthrough\""));
-        }
+        refuse_unsuitable_keys(&block, transport)?;
 
         let path = block.text("path")?;
-        let mut steps = Vec::new();
-        for name in block.list::<String>("middlewares")? {
-            let Some(named_steps) = self.settings.middlewares.get(&name) else {
-                return Err(block.error("middlewares", format!("has {name:?}, which is unknown")));
-            };
-            steps.extend_from_slice(named_steps);
-        }
-        steps.extend(steps::read(&mut block, path.as_deref(), self.https_port)?);
-        if transport.is_tcp()
-            && let Some(step) = steps.iter().find(|step| !step.fits_tcp())
-        {
-            return Err(block.error("", format!("is a TCP route, which cannot do this: {step}")));
-        }
-
+        let steps = self.steps(&mut block, path.as_deref(), transport)?;
         let listeners = self.listeners(&mut block, transport)?;
         let condition = condition(&mut block, path.as_deref())?;
         let tls = self.tls(&mut block, transport)?;
@@ -142,6 +126,30 @@ impl RouteReader<'_> {
         })
     }
 
+    /// Reads the steps of a route: first those of the middlewares that it names, then its own.
+    fn steps(
+        &self,
+        block: &mut Block<'_>,
+        path: Option<&str>,
+        transport: Transport,
+    ) -> Result<Vec<Step>, SettingsError> {
+        let mut steps = Vec::new();
+        for name in block.list::<String>("middlewares")? {
+            let Some(named_steps) = self.settings.middlewares.get(&name) else {
+                return Err(block.error("middlewares", format!("has {name:?}, which is unknown")));
+            };
+            steps.extend_from_slice(named_steps);
+        }
+        steps.extend(steps::read(block, path, self.https_port)?);
+        if transport.is_tcp()
+            && let Some(step) = steps.iter().find(|step| !step.fits_tcp())
+        {
+            return Err(block.error("", format!("is a TCP route, which cannot do this: {step}")));
+        }
+        Ok(steps)
+    }
+
+    /// Reads the names of the listeners to which a route is limited, in sorted order.
     fn listeners(
         &self,
         block: &mut Block<'_>,
@@ -157,12 +165,12 @@ impl RouteReader<'_> {
                 }
             }
         }
-        if !self
+        let has_suitable_listener = self
             .settings
             .listeners
             .iter()
-            .any(|listener| listener.carries(transport))
-        {
+            .any(|listener| listener.carries(transport));
+        if !has_suitable_listener {
             return Err(block.error("", format!("needs a listener for {transport}")));
         }
         names.order();
@@ -171,8 +179,8 @@ impl RouteReader<'_> {
     }
 
     fn tls(&self, block: &mut Block<'_>, transport: Transport) -> Result<TlsNeeds, SettingsError> {
-        let is_only_tls = matches!(transport, Transport::Https | Transport::TlsTerminated);
-        if is_only_tls && !self.settings.tls.has_certificates() {
+        let needs_certificate = matches!(transport, Transport::Https | Transport::TlsTerminated);
+        if needs_certificate && !self.settings.tls.has_certificates() {
             return Err(block.error("protocol", NEEDS_CERTIFICATE));
         }
         let needs_client_certificate = block.flag("client_certificate")?;
@@ -189,17 +197,19 @@ impl RouteReader<'_> {
         })
     }
 
-    fn action(&self, block: &mut Block<'_>) -> Result<Option<Action>, SettingsError> {
-        let backend = self.backend(block, &BackendKey::default())?;
+    /// Reads the backends to which a route forwards, with their shares of the requests. The list is
+    /// empty if the route has neither `split` nor `service`.
+    fn splits(&self, block: &mut Block<'_>) -> Result<Vec<Split>, SettingsError> {
+        let route_backend = self.backend(block, &BackendKey::default())?;
         let mut splits = Vec::new();
         let mut percent_sum = 0_u64;
-        for mut inner in block.blocks("split")? {
-            let backend = self.backend(&mut inner, &backend)?;
-            let percent: u32 = inner.required("percent")?;
+        for mut split_block in block.blocks("split")? {
+            let backend = self.backend(&mut split_block, &route_backend)?;
+            let percent: u32 = split_block.required("percent")?;
             if backend.service.is_empty() {
-                return Err(inner.error("service", "is missing"));
+                return Err(split_block.error("service", "is missing"));
             }
-            inner.finish()?;
+            split_block.finish()?;
             percent_sum += u64::from(percent);
             splits.push(Split {
                 backend,
@@ -210,10 +220,15 @@ impl RouteReader<'_> {
         if !splits.is_empty() && percent_sum != 100 {
             return Err(block.error("split", format!("must add up to 100, not {percent_sum}")));
         }
-        if splits.is_empty() && !backend.service.is_empty() {
-            splits = Forward::to(backend).splits;
+        if splits.is_empty() && !route_backend.service.is_empty() {
+            splits = Forward::to(route_backend).splits;
         }
+        Ok(splits)
+    }
 
+    /// Reads what a route does with a request, or returns `None` if the block does not say.
+    fn action(&self, block: &mut Block<'_>) -> Result<Option<Action>, SettingsError> {
+        let splits = self.splits(block)?;
         let sticky = sticky_cookie(block)?;
         let mut actions = Vec::new();
         let forwards = !splits.is_empty();
@@ -249,17 +264,7 @@ impl RouteReader<'_> {
         let service = block
             .text("service")?
             .unwrap_or_else(|| inherited.service.clone());
-        let subset = match subset(block)? {
-            Subset::All if service == inherited.service || inherited.service.is_empty() => {
-                inherited.subset.clone()
-            }
-            selected => selected,
-        };
-        // The load balancer's top-level settings `tags` and `filter` select the instances of its
-        // top-level `service`. They also apply to any route that forwards to that service, as they
-        // do in a load balancer without advanced routing.
-        let matches_fallback = self.fallback.service == service || self.fallback.service == "*";
-        let is_fallback = !service.is_empty() && matches_fallback;
+        let subset = self.backend_subset(subset(block)?, &service, inherited);
         let host = match block.text("host_header")? {
             None => inherited.host.clone(),
             Some(name) if name == "instance" => HostHeader::Instance,
@@ -269,10 +274,7 @@ impl RouteReader<'_> {
         let versions = [("v1", ProxyProtocol::V1), ("v2", ProxyProtocol::V2)];
         let backend = BackendKey {
             service,
-            subset: match subset {
-                Subset::All if is_fallback => self.fallback.subset.clone(),
-                selected => selected,
-            },
+            subset,
             port: block.optional("port")?.or(inherited.port),
             protocol: block
                 .choice("instance_protocol", &PROTOCOLS)?
@@ -294,8 +296,45 @@ impl RouteReader<'_> {
         }
         Ok(backend)
     }
+
+    /// Decides which instances of `service` a backend uses. The first of these that selects
+    /// anything applies: the block's `own` subset, the inherited one, and the top-level one.
+    fn backend_subset(&self, own: Subset, service: &str, inherited: &BackendKey) -> Subset {
+        if own != Subset::All {
+            return own;
+        }
+        let may_inherit = service == inherited.service || inherited.service.is_empty();
+        if may_inherit && inherited.subset != Subset::All {
+            return inherited.subset.clone();
+        }
+        // The load balancer's top-level settings `tags` and `filter` select the instances of its
+        // top-level `service`. They also apply to any route that forwards to that service, as they
+        // do in a load balancer without advanced routing.
+        let matches_fallback = self.fallback.service == service || self.fallback.service == "*";
+        if !service.is_empty() && matches_fallback {
+            return self.fallback.subset.clone();
+        }
+        Subset::All
+    }
 }
 
+/// Refuses the keys of a route that cannot work with its `protocol`.
+fn refuse_unsuitable_keys(block: &Block<'_>, transport: Transport) -> Result<(), SettingsError> {
+    if transport.is_tcp()
+        && let Some(key) = HTTP_KEYS.iter().find(|key| block.has(key))
+    {
+        return Err(block.error(
+            key,
+            format!("does not work with protocol = \"{transport}\""),
+        ));
+    }
+    if transport == Transport::Tcp && block.has("host") {
+        return Err(block.error("host", "needs protocol = \"tls\" or \"passthrough\""));
+    }
+    Ok(())
+}
+
+/// Reads the keys `tags` and `filter`, which select some of a service's instances.
 fn subset(block: &mut Block<'_>) -> Result<Subset, SettingsError> {
     let tags = block.list("tags")?;
     let filter = block.text("filter")?;
@@ -308,6 +347,7 @@ fn subset(block: &mut Block<'_>) -> Result<Subset, SettingsError> {
     })
 }
 
+/// Reads the keys that say which requests a route takes. A request must satisfy all of them.
 fn condition(block: &mut Block<'_>, path: Option<&str>) -> Result<Condition, SettingsError> {
     let mut parts = Vec::new();
     let mut hosts: Vec<String> = block.list("host")?;
@@ -440,15 +480,20 @@ fn sticky_cookie(route: &mut Block<'_>) -> Result<Option<StickyCookie>, Settings
     } else {
         return Ok(None);
     };
-    let mut attributes = cookie
+    if !is_valid_cookie(&cookie) {
+        return Err(route.error("sticky_cookie", "has a character that a cookie cannot have"));
+    }
+    Ok(Some(cookie))
+}
+
+/// True if the cookie's name, path and domain can be written in a `Set-Cookie` header.
+fn is_valid_cookie(cookie: &StickyCookie) -> bool {
+    let mut attribute_bytes = cookie
         .path
         .iter()
         .chain(&cookie.domain)
         .flat_map(|text| text.bytes());
-    if !is_token(&cookie.name) || attributes.any(|byte| !byte.is_ascii_graphic() || byte == b';') {
-        return Err(route.error("sticky_cookie", "has a character that a cookie cannot have"));
-    }
-    Ok(Some(cookie))
+    is_token(&cookie.name) && attribute_bytes.all(|byte| byte.is_ascii_graphic() && byte != b';')
 }
 
 const TRANSPORTS: [(&str, Transport); 5] = [

@@ -26,15 +26,16 @@ pub fn may_ask(
     permissions: &Permissions,
     query: &Query,
 ) -> Result<(), Denial> {
-    let read_all = |resource: Resource| resource.read("").and_below();
+    // A read that can be refused returns from within the `match`. Any other read yields the
+    // permissions that its rows need, which are only recorded as used, and not enforced here.
     let row_needs: &[Need<'_>] = match query {
         Query::Kv(KvQuery::Get(key)) => return permissions.require(Key.read(key)),
         Query::Kv(KvQuery::List(prefix) | KvQuery::Keys { prefix, .. }) => {
-            &[keys_below(settings, permissions, prefix)?]
+            &[check_key_listing(settings, permissions, prefix)?]
         }
         Query::List(query) => match &query.list {
             List::Keys(prefix) | List::Folder(prefix) => {
-                &[keys_below(settings, permissions, prefix)?]
+                &[check_key_listing(settings, permissions, prefix)?]
             }
             List::Services | List::FoldedServices | List::Instances => {
                 &[read_all(Service), read_all(Node)]
@@ -52,11 +53,12 @@ pub fn may_ask(
             PushQuery::Steps(prefix, _)
             | PushQuery::Rollouts(prefix)
             | PushQuery::Held(prefix)
-            | PushQuery::Intact(prefix, _) => &[keys_below(settings, permissions, prefix)?],
+            | PushQuery::Intact(prefix, _) => &[check_key_listing(settings, permissions, prefix)?],
             PushQuery::Origin(prefix) => return permissions.require(Key.read(prefix).and_below()),
-            PushQuery::Followers(prefix) => {
-                &[keys_below(settings, permissions, prefix)?, read_all(Node)]
-            }
+            PushQuery::Followers(prefix) => &[
+                check_key_listing(settings, permissions, prefix)?,
+                read_all(Node),
+            ],
         },
         Query::Entries(query) => return crate::config_entry::may_ask(permissions, query),
         Query::Copies(query) => return crate::copies::may_ask(permissions, query),
@@ -113,6 +115,12 @@ pub fn may_ask(
     Ok(())
 }
 
+/// Returns the permission to read every resource of a type, whatever its name.
+fn read_all<'a>(resource: Resource) -> Need<'a> {
+    resource.read("").and_below()
+}
+
+/// Checks the permissions for a read of the change history of keys.
 fn may_ask_history(
     settings: &AclSettings,
     permissions: &Permissions,
@@ -124,7 +132,7 @@ fn may_ask_history(
         | HistoryQuery::At(target, _)
         | HistoryQuery::Diff { target, .. } => {
             if target.is_prefix {
-                let need = keys_below(settings, permissions, &target.key)?;
+                let need = check_key_listing(settings, permissions, &target.key)?;
                 permissions.count(need);
                 Ok(())
             } else {

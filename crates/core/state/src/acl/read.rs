@@ -13,7 +13,9 @@ use crate::{Body, Index};
 /// A read of ACL data. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum AclQuery {
+    /// The object with this id.
     Get(AclKind, String),
+    /// The object with this name.
     Named(AclKind, String),
     List(AclKind),
     /// The token of the caller.
@@ -22,6 +24,7 @@ pub enum AclQuery {
     OwnRules,
 }
 
+/// Returns the index at which the requested kind of object last changed, and the objects.
 pub(crate) fn answer(
     tables: &AclTables,
     query: &AclQuery,
@@ -42,13 +45,14 @@ pub(crate) fn answer(
     };
 
     let shows_secrets = *query == AclQuery::OwnToken || permissions.allows(Resource::Acl.write(""));
-    let mut shown = Vec::with_capacity(rows.len());
-    for row in read_ahead(rows.into_iter(), |row| first_bytes(row)) {
-        let mut row = with_names(tables, row);
+    let mut answer_rows = Vec::with_capacity(rows.len());
+    // `read_ahead` yields the rows unchanged. It only speeds up long lists, by prefetching memory.
+    for stored in read_ahead(rows.into_iter(), |row| prefetch(row)) {
+        let mut row = with_names(tables, stored);
         if !shows_secrets && let Details::Token(token) = &mut row.details {
             token.secret = HIDDEN.into();
         }
-        shown.push(row);
+        answer_rows.push(row);
     }
 
     let index = tables
@@ -57,20 +61,22 @@ pub(crate) fn answer(
         .get(kind)
         .copied()
         .unwrap_or_default();
-    (index, Body::Acl(shown))
+    (index, Body::Acl(answer_rows))
 }
 
 /// Reads the first byte of a row's main strings, so that the processor loads them into its cache.
 /// The returned sum has no meaning; it only keeps the compiler from removing the reads.
-fn first_bytes(row: &AclRow) -> usize {
-    let first = |text: &str| text.bytes().next().map_or(0, usize::from);
+fn prefetch(row: &AclRow) -> usize {
+    let first_byte = |text: &str| text.bytes().next().map_or(0, usize::from);
     let grants = row.grants().iter().map(|grant| match grant {
-        Grant::Link { id, .. } => first(id),
-        Grant::Service { name, .. } | Grant::Node { name, .. } => first(name),
-        Grant::Template { template, .. } => first(template),
+        Grant::Link { id, .. } => first_byte(id),
+        Grant::Service { name, .. } | Grant::Node { name, .. } => first_byte(name),
+        Grant::Template { template, .. } => first_byte(template),
     });
-    let secret = row.token().map_or(0, |token| first(token.secret.expose()));
-    first(&row.id) + first(&row.description) + secret + grants.sum::<usize>()
+    let secret = row
+        .token()
+        .map_or(0, |token| first_byte(token.secret.expose()));
+    first_byte(&row.id) + first_byte(&row.description) + secret + grants.sum::<usize>()
 }
 
 /// Returns a copy of the row in which each link has the current name of its policy or role. Links

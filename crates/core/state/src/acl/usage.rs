@@ -29,6 +29,7 @@ const NAMES_PER_STEP: usize = 64;
 /// memory, a use of a longer name is recorded as a use of one of its prefixes.
 const NAME_BYTES_MAX: usize = 512;
 
+/// An agent's counts of used permissions, which all its threads share.
 #[derive(Debug, Default)]
 pub struct UsageCounts(Mutex<Counts>);
 
@@ -36,16 +37,21 @@ pub struct UsageCounts(Mutex<Counts>);
 /// permission that has been seen before allocates nothing.
 #[derive(Debug, Default)]
 struct Counts {
+    /// The counters, by the hash of their token, client address and permission.
     uses: BTreeMap<u64, UsedPermission>,
     /// How many different permissions `uses` holds for each combination of token, client address
     /// and resource type. The key is the hash of that combination.
     names: SortedMap<u64, usize>,
+    /// The estimated memory size of `uses`.
     bytes: usize,
-    restarts: u64,
+    /// How often the counts have been reset.
+    resets: u64,
 }
 
+/// How often one token has used one permission.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct UsedPermission {
+    /// The accessor id of the token.
     pub accessor: String,
     /// The IP address of the client. It is set only for requests without a token, so that operators
     /// can see which clients a default policy of `deny` would lock out. For those requests, `rule`
@@ -69,33 +75,38 @@ pub struct UsageReport {
 }
 
 impl UsageCounts {
+    /// Records that the token with the id `accessor` has used the permission `need`.
     pub fn count(&self, accessor: &str, client: Option<IpAddr>, need: Need<'_>) {
-        let group = hash(&(accessor, client, need.resource));
+        let group_key = hash(&(accessor, client, need.resource));
+        let exact_key = hash(&(group_key, need));
         let mut counts = self.lock();
-        if let Some(used) = counts.uses.get_mut(&hash(&(group, need))) {
+        if let Some(used) = counts.uses.get_mut(&exact_key) {
             used.count += 1;
             return;
         }
 
         if counts.bytes >= USAGE_BYTES_MAX {
             *counts = Counts {
-                restarts: counts.restarts + 1,
+                resets: counts.resets + 1,
                 ..Counts::default()
             };
         }
 
+        // The name has no counter of its own. The more names the token has used already, the
+        // shorter the prefix under which this one is counted.
         let Counts {
             uses, names, bytes, ..
         } = &mut *counts;
-        let name_count = names.entry(group).or_default();
-        let need = widened(need, *name_count / NAMES_PER_STEP);
-        let used = uses.entry(hash(&(group, need))).or_insert_with(|| {
+        let name_count = names.entry(group_key).or_default();
+        let counted_need = widened(need, *name_count / NAMES_PER_STEP);
+        let counted_key = hash(&(group_key, counted_need));
+        let used = uses.entry(counted_key).or_insert_with(|| {
             *name_count += 1;
-            *bytes += size_of::<UsedPermission>() + accessor.len() + need.name.len();
+            *bytes += size_of::<UsedPermission>() + accessor.len() + counted_need.name.len();
             UsedPermission {
                 accessor: accessor.to_owned(),
                 client,
-                rule: need.rule(),
+                rule: counted_need.rule(),
                 count: 0,
             }
         });
@@ -107,7 +118,7 @@ impl UsageCounts {
     /// caller can tell when there is something new to report.
     pub fn version(&self) -> (u64, usize) {
         let counts = self.lock();
-        (counts.restarts, counts.uses.len())
+        (counts.resets, counts.uses.len())
     }
 
     pub fn all(&self) -> Vec<UsedPermission> {
@@ -126,8 +137,11 @@ fn widened(need: Need<'_>, step: usize) -> Need<'_> {
     let mut bytes = need.name.iter().take(NAME_BYTES_MAX);
     let slash = match step {
         0 if need.name.len() <= NAME_BYTES_MAX => return need,
+        // Cut after the last slash.
         0 | 1 => bytes.rposition(|byte| *byte == b'/'),
+        // Cut after the first slash.
         2 => bytes.position(|byte| *byte == b'/'),
+        // Use the empty prefix.
         _ => None,
     };
     let prefix = slash

@@ -49,10 +49,15 @@ pub enum Row {
     /// The index at which the ACL system was bootstrapped with its first management token.
     AclBootstrap(Index),
     CaRoot(Arc<CaRoot>),
+    /// A part of the change history of keys.
     History(Box<HistoryRow>),
+    /// A prepared query.
     Prepared(Arc<PreparedRow>),
+    /// A configuration entry.
     Entry(Arc<EntryRow>),
+    /// The settings of the service mesh's certificate authority.
     MeshCa(Box<MeshCa>),
+    /// A record of which writes this datacenter has seen, for replication between datacenters.
     Lineage(Box<LineageRow>),
 }
 
@@ -151,10 +156,10 @@ impl Row {
             Row::Key(row) => row.lock().lock_index <= INDEX_MAX,
             Row::Coordinate(row) => row.coordinate.is_finite(),
             Row::Autopilot(AutopilotRow { settings, .. }) => {
-                let time = settings
+                let longest_time = settings
                     .last_contact_threshold
                     .max(settings.server_stabilization_time);
-                time.as_secs() <= INDEX_MAX
+                longest_time.as_secs() <= INDEX_MAX
             }
             _ => true,
         };
@@ -187,30 +192,27 @@ impl RowDecoder {
         mut visit: impl FnMut(Row) -> Result<(), E>,
     ) -> Result<Result<(), E>, RowError> {
         self.rest.extend_from_slice(part);
-        let mut rest = self.rest.as_slice();
-        let mut visited = Ok(());
-        while let Some((length, after)) = rest.split_first_chunk() {
-            let length = u32::from_le_bytes(*length) as usize;
+        let mut undecoded = self.rest.as_slice();
+        let mut visit_result = Ok(());
+        while let Some((length_prefix, after_length)) = undecoded.split_first_chunk() {
+            let length = u32::from_le_bytes(*length_prefix) as usize;
             if length > ROW_BYTES_MAX {
                 return Err(RowError::TooLong {
                     bytes: length,
                     bytes_max: ROW_BYTES_MAX,
                 });
             }
-            let Some((bytes, after)) = after.split_at_checked(length) else {
+            let Some((encoded_row, after_row)) = after_length.split_at_checked(length) else {
                 break;
             };
-            let Ok((row, [])) = postcard::take_from_bytes::<Row>(bytes) else {
-                return Err(RowError::Damaged);
-            };
-            row.check()?;
-            if visited.is_ok() {
-                visited = visit(row);
+            let row = decode_row(encoded_row)?;
+            if visit_result.is_ok() {
+                visit_result = visit(row);
             }
-            rest = after;
+            undecoded = after_row;
         }
-        self.rest = rest.to_vec();
-        Ok(visited)
+        self.rest = undecoded.to_vec();
+        Ok(visit_result)
     }
 
     /// Checks that the backup's data did not end in the middle of a row. Call this after decoding
@@ -227,6 +229,17 @@ impl RowDecoder {
     }
 }
 
+/// Decodes and validates one row, which must take up all of `encoded`.
+fn decode_row(encoded: &[u8]) -> Result<Row, RowError> {
+    let (row, surplus) =
+        postcard::take_from_bytes::<Row>(encoded).map_err(|_| RowError::Damaged)?;
+    if !surplus.is_empty() {
+        return Err(RowError::Damaged);
+    }
+    row.check()?;
+    Ok(row)
+}
+
 /// Returns every row of a backup of these tables, ordered by `Row::rank`.
 pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
     let Tables {
@@ -237,8 +250,11 @@ pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
         settings,
         ..
     } = tables;
-    let bootstrap = Some(tables.acl.indexes.bootstrap).filter(|index| index.0 > 0);
-    let entries = tables.connect.mesh.entries.list("");
+    let bootstrap_index = tables.acl.indexes.bootstrap;
+    let is_bootstrapped = bootstrap_index != Index(0);
+    let bootstrap_row = is_bootstrapped.then_some(Row::AclBootstrap(bootstrap_index));
+    let any_kind = "";
+    let entries = tables.connect.mesh.entries.list(any_kind);
     let ca = &tables.connect.mesh.ca;
     let ca_row = if *ca == MeshCa::default() {
         None
@@ -246,6 +262,7 @@ pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
         Some(Row::MeshCa(ca.clone().into()))
     };
 
+    // `section` boxes an iterator, so that those of different tables fit into one list.
     let sections = vec![
         section(catalog.all_nodes().cloned().map(Row::Node)),
         section(catalog.all_services().cloned().map(Row::Service)),
@@ -256,7 +273,7 @@ pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
         section(settings.autopilot.clone().map(Row::Autopilot)),
         section(settings.feature_gates.clone().map(Row::FeatureGates)),
         section(tables.acl.all().cloned().map(Row::Acl)),
-        section(bootstrap.map(Row::AclBootstrap)),
+        section(bootstrap_row),
         section(tables.connect.roots.iter().cloned().map(Row::CaRoot)),
         section(tables.history.rows().map(Box::new).map(Row::History)),
         section(tables.prepared.iter().cloned().map(Row::Prepared)),
@@ -274,13 +291,14 @@ pub(crate) fn rows(tables: &Tables) -> impl Iterator<Item = Row> {
 /// Returns the sum of [`Row::bytes`] over the rows that `is_saved` accepts. `is_saved` must accept
 /// all keys, instances and checks, because their sizes come from running totals.
 pub(crate) fn bytes(tables: &Tables, is_saved: impl Fn(&Row) -> bool) -> u64 {
-    let mut others = Tables {
+    // Measure a copy of the tables without keys, instances and checks, then add their totals.
+    let mut small_tables = Tables {
         kv: KvTables::default(),
         ..tables.clone()
     };
-    others.catalog.services = Default::default();
-    others.catalog.checks = Default::default();
-    let other_bytes: u64 = rows(&others)
+    small_tables.catalog.services = Default::default();
+    small_tables.catalog.checks = Default::default();
+    let other_bytes: u64 = rows(&small_tables)
         .filter(is_saved)
         .map(|row| row.bytes() as u64)
         .sum();

@@ -1,7 +1,7 @@
-//! Decides whether an instance is returned to clients, and if not, why. Health reads with
-//! `passing`, DNS, and the endpoint that explains both share these rules, so an explanation cannot
-//! disagree with the real answers. The rules look only at the catalog, not at changes that an agent
-//! has yet to sync.
+//! Decides whether an instance is returned to clients, and if not, why. The same rules serve
+//! health queries with `?passing`, DNS queries, and the endpoint that explains their answers, so an
+//! explanation cannot disagree with the real answers. The rules look only at the catalog, not at
+//! changes that an agent has yet to sync.
 //!
 //! Invariant: a consumer omits an instance if and only if `exclusion_reasons` gives a reason.
 
@@ -40,19 +40,25 @@ impl Consumer {
     /// Returns the reasons why a query for these tags omits an instance. If there are none, the
     /// instance is included.
     pub fn exclusion_reasons(self, instance: &Instance, tags: &[String]) -> Vec<Reason> {
-        let missing = tags.iter().filter(|tag| !has_tag(&instance.service, tag));
-        let missing = missing.map(|tag| Reason::MissingTag { tag: tag.clone() });
-        let checks = instance
+        let tag_reasons = tags
+            .iter()
+            .filter(|tag| !has_tag(&instance.service, tag))
+            .map(|tag| Reason::MissingTag { tag: tag.clone() });
+        let check_reasons = instance
             .checks
             .iter()
-            .filter(|row| self.excludes(&row.status));
-        missing.chain(checks.map(|row| reason(row))).collect()
+            .filter(|check| self.excludes(&check.status))
+            .map(|check| reason_of_check(check));
+        tag_reasons.chain(check_reasons).collect()
     }
 
     /// Detects a mass failure: the share of healthy instances is below their panic threshold. DNS
     /// then ignores the checks, and returns every instance that is not in maintenance.
-    pub fn mass_failure<'a>(self, all: impl Iterator<Item = &'a Instance>) -> Option<MassFailure> {
-        let in_service = all.filter(|instance| !is_in_maintenance(instance));
+    pub fn mass_failure<'a>(
+        self,
+        instances: impl Iterator<Item = &'a Instance>,
+    ) -> Option<MassFailure> {
+        let in_service = instances.filter(|instance| !is_in_maintenance(instance));
         MassFailure::of(in_service.map(|instance| {
             let is_healthy = !instance
                 .checks
@@ -75,7 +81,8 @@ pub fn panic_threshold(service: &ServiceRow) -> Option<&str> {
     service.meta.as_ref()?.get(PANIC_THRESHOLD)
 }
 
-fn reason(check: &CheckRow) -> Reason {
+/// Describes a check that excludes its instance.
+fn reason_of_check(check: &CheckRow) -> Reason {
     let notes = || check.notes.to_string();
     let check_id = check.id.to_string();
     let status = check.status.as_str().to_owned();
@@ -96,7 +103,7 @@ pub fn has_tag(service: &ServiceRow, tag: &str) -> bool {
         .as_deref()
         .unwrap_or_default()
         .iter()
-        .any(|known| is_same_tag(known, tag))
+        .any(|own_tag| is_same_tag(own_tag, tag))
 }
 
 /// Compares two tags, ignoring case. It does not allocate, as an instance may have thousands.

@@ -1,5 +1,9 @@
 //! Raises the indexes of the queries whose answers contain a changed instance, and emits the events
 //! that wake those queries. This is called "touching" the instance.
+//!
+//! The catalog keeps an index for each service (`by_service`), for the mesh endpoints of each
+//! service (`by_connect`), for each node, and for whole tables (`all`). When a service loses its
+//! last instance or endpoint, its index is removed, and the shared index `extinct` rises instead.
 
 use tribune_ordering::CollectOrdered;
 
@@ -23,14 +27,19 @@ pub(super) fn touch_instance(writer: &mut Writer<'_>, row: &ServiceRow) {
     } = writer;
     let catalog = &mut tables.catalog;
     let index = *index;
-    if catalog.first_instance(&row.service).is_some() {
+
+    let has_instances = catalog.first_instance(&row.service).is_some();
+    if has_instances {
         catalog.indexes.set_service(&row.service, index);
     } else {
         catalog.indexes.by_service.remove(&row.service.folded());
         catalog.indexes.all.extinct = index;
     }
+
+    // A mesh endpoint, such as a proxy, also appears in queries for the service that it serves.
     if let Some(service) = row.connect_destination() {
-        if catalog.endpoints(&service).next().is_some() {
+        let has_endpoints = catalog.endpoints(&service).next().is_some();
+        if has_endpoints {
             catalog.indexes.set_connect(&service, index);
         } else {
             catalog.indexes.by_connect.remove(&service);
@@ -38,6 +47,7 @@ pub(super) fn touch_instance(writer: &mut Writer<'_>, row: &ServiceRow) {
         }
         events.push(Event::MeshTouched { service });
     }
+
     catalog.indexes.all.services = index;
     catalog.indexes.all.nodes = index;
     if catalog.node(&row.node).is_some() {
@@ -58,7 +68,8 @@ pub(super) fn touch_checked(writer: &mut Writer<'_>, row: &ServiceRow) {
 /// node or one of its node-level checks has changed.
 pub(super) fn touch_instances_on(writer: &mut Writer<'_>, node: &NodeName) {
     // Doing this once per node and Raft log entry is enough. If the same entry adds an instance to
-    // the node later, adding it raises the index of its service anyway.
+    // the node later, adding it raises the index of its service anyway. Clusters at an older
+    // format level repeat the work, because all their servers must emit the same events.
     let is_first_touch = writer.touched_nodes.insert(node.folded());
     if !is_first_touch && writer.tables.system.level >= LEVEL_TOUCH_ONCE_PER_ENTRY {
         return;
@@ -82,6 +93,7 @@ pub(super) fn touch_instances_on(writer: &mut Writer<'_>, node: &NodeName) {
     }
 }
 
+/// Raises the index of the queries for the mesh endpoints of `service`, and wakes them.
 fn touch_mesh(writer: &mut Writer<'_>, service: ServiceName) {
     let indexes = &mut writer.tables.catalog.indexes;
     indexes.set_connect(&service, writer.index);

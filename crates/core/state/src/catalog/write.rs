@@ -2,6 +2,9 @@
 //! not wake blocking queries. Each row is therefore compared with the stored one, and only a
 //! difference raises indexes. Removing a row also removes its checks and ends their sessions.
 //!
+//! `load_*` and `unload_*` only insert a row into the tables or remove it. `touch_*` then raises
+//! the indexes of the queries that show the row, so that they wake up.
+//!
 //! Source: transcripts catalog/*; Consul 2.1 documentation, "Catalog HTTP API", "Anti-entropy".
 
 use serde::{Deserialize, Deserializer, Serialize};
@@ -60,6 +63,16 @@ enum BatchItem {
     Deregister(Deregister),
 }
 
+/// What has happened to the row that an event reports.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RowChange {
+    Written,
+    Removed,
+}
+
+/// The outcome of a command that has succeeded.
+const SUCCESS: Outcome = Outcome::Flag(true);
+
 fn decode_batch<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<CatalogCommand>, D::Error> {
     let items = Vec::<BatchItem>::deserialize(from)?.into_iter();
     let commands = items.map(|item| match item {
@@ -84,13 +97,13 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &CatalogCommand) -> Outcom
                 apply_register(writer, register)
             };
             match result {
-                Ok(()) => Outcome::Flag(true),
+                Ok(()) => SUCCESS,
                 Err(refusal) => Outcome::Refused(refusal),
             }
         }
         CatalogCommand::Deregister(deregister) => {
             apply_deregister(writer, deregister);
-            Outcome::Flag(true)
+            SUCCESS
         }
         CatalogCommand::Batch(commands) => {
             let mut first_refusal = None;
@@ -100,7 +113,7 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &CatalogCommand) -> Outcom
                     first_refusal = Some(outcome);
                 }
             }
-            first_refusal.unwrap_or(Outcome::Flag(true))
+            first_refusal.unwrap_or(SUCCESS)
         }
     }
 }
@@ -188,6 +201,7 @@ pub(crate) fn put_service(
     row.modify_index = writer.index;
     let old = catalog.service(node, &row.id).cloned();
     if let Some(old) = &old {
+        // Copy the fields that clients do not set, so that the comparison ignores them.
         row.uuid = old.uuid;
         row.create_index = old.create_index;
         row.modify_index = old.modify_index;
@@ -206,20 +220,24 @@ pub(crate) fn put_service(
             touch_instance(writer, &old);
         }
         if is_renamed {
-            writer.events.push(service_event(&row, &old.service, true));
+            writer
+                .events
+                .push(service_event(&row, &old.service, RowChange::Removed));
             touch_checks_of(writer, &row);
         }
     }
-    writer.events.push(service_event(&row, &row.service, false));
+    writer
+        .events
+        .push(service_event(&row, &row.service, RowChange::Written));
     Ok(())
 }
 
-fn service_event(row: &ServiceRow, service: &ServiceName, removed: bool) -> Event {
+fn service_event(row: &ServiceRow, service: &ServiceName, change: RowChange) -> Event {
     Event::Service {
         node: row.node.clone(),
         id: row.id.clone(),
         service: service.clone(),
-        removed,
+        removed: change == RowChange::Removed,
     }
 }
 
@@ -237,8 +255,9 @@ fn touch_checks_of(writer: &mut Writer<'_>, row: &ServiceRow) {
     } = writer;
     let events_before = events.len();
     let checks = tables.catalog.checks_of(&row.node, &row.id);
-    events.extend(checks.map(|check| check_event(check, Some(row), false)));
-    if events.len() > events_before {
+    events.extend(checks.map(|check| check_event(check, Some(row), RowChange::Written)));
+    let has_checks = events.len() > events_before;
+    if has_checks {
         tables.catalog.indexes.all.checks = *index;
     }
 }
@@ -266,6 +285,7 @@ pub(crate) fn put_check(
     if row.status.as_str().is_empty() {
         row.status = CheckStatus::Critical;
     }
+    // The check of an instance gets a copy of its service name and tags. A node check has neither.
     let instance = if row.service_id.is_empty() {
         row.service_name = ServiceName::default();
         row.service_tags = None;
@@ -284,6 +304,7 @@ pub(crate) fn put_check(
     let old = catalog.check(node, &row.id).cloned();
     row.changes = StatusChanges::after(old.as_deref(), &row.status, writer.tables.system.stamp_ms);
     if let Some(old) = old {
+        // Copy the indexes, so that the comparison ignores them.
         row.create_index = old.create_index;
         row.modify_index = old.modify_index;
         if row == *old {
@@ -296,7 +317,7 @@ pub(crate) fn put_check(
     }
 
     let row = writer.tables.catalog.load_check(row);
-    touch_check(writer, &row, instance.as_deref(), false);
+    touch_check(writer, &row, instance.as_deref(), RowChange::Written);
     if row.status == CheckStatus::Critical {
         session::end_for_check(writer, node, &row.id);
     }
@@ -315,7 +336,9 @@ pub(crate) fn remove_service(writer: &mut Writer<'_>, node: &NodeName, id: &Serv
     }
     writer.tables.catalog.unload_service(node, id);
     touch_instance(writer, &row);
-    writer.events.push(service_event(&row, &row.service, true));
+    writer
+        .events
+        .push(service_event(&row, &row.service, RowChange::Removed));
 }
 
 /// Removes a check and ends the sessions that depend on it.
@@ -328,7 +351,7 @@ pub(crate) fn remove_check(writer: &mut Writer<'_>, node: &NodeName, id: &CheckI
         .catalog
         .service(node, &row.service_id)
         .cloned();
-    touch_check(writer, &row, instance.as_deref(), true);
+    touch_check(writer, &row, instance.as_deref(), RowChange::Removed);
     session::end_for_check(writer, node, id);
 }
 
@@ -337,26 +360,27 @@ fn touch_check(
     writer: &mut Writer<'_>,
     row: &CheckRow,
     instance: Option<&ServiceRow>,
-    removed: bool,
+    change: RowChange,
 ) {
     writer.tables.catalog.indexes.all.checks = writer.index;
-    writer.events.push(check_event(row, instance, removed));
+    writer.events.push(check_event(row, instance, change));
     match instance {
         Some(instance) => touch_checked(writer, instance),
         None => touch_instances_on(writer, &row.node),
     }
 }
 
-fn check_event(row: &CheckRow, instance: Option<&ServiceRow>, removed: bool) -> Event {
+fn check_event(row: &CheckRow, instance: Option<&ServiceRow>, change: RowChange) -> Event {
     let service = instance.map(|instance| instance.service.clone());
     Event::Check {
         node: row.node.clone(),
         id: row.id.clone(),
         service,
-        removed,
+        removed: change == RowChange::Removed,
     }
 }
 
+/// Returns the id of an instance, which defaults to its service name.
 pub(crate) fn service_id_of(service: &ServiceRow) -> ServiceId {
     if service.id.is_empty() {
         service.service.as_str().into()
@@ -365,6 +389,7 @@ pub(crate) fn service_id_of(service: &ServiceRow) -> ServiceId {
     }
 }
 
+/// Returns the id of a check, which defaults to its name.
 pub(crate) fn check_id_of(check: &CheckRow) -> CheckId {
     if check.id.is_empty() {
         check.name.as_str().into()

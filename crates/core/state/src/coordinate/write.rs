@@ -1,4 +1,5 @@
-//! Writes of coordinates, in batches that the leader collects.
+//! Writes the network coordinates of nodes, from which round-trip times are estimated. The leader
+//! collects the updates and writes them in batches.
 
 use std::sync::Arc;
 
@@ -8,13 +9,15 @@ use crate::ids::NodeName;
 use crate::outcome::Outcome;
 use crate::store::Writer;
 
-/// Writes several coordinates, skipping nodes that are not registered.
+/// Writes several coordinates, skipping nodes that are not registered. The outcome says whether
+/// any coordinate has changed.
 pub(crate) fn apply(writer: &mut Writer<'_>, updates: &[CoordinateRow]) -> Outcome {
     let mut is_changed = false;
     for update in updates {
         let Some(node) = writer.tables.catalog.node(&update.node) else {
             continue;
         };
+        // Node names are compared without regard to case, so store the catalog's spelling.
         let row = CoordinateRow {
             node: node.node.clone(),
             ..update.clone()
@@ -40,6 +43,7 @@ pub(crate) fn remove_of_node(writer: &mut Writer<'_>, node: &NodeName) {
     }
 }
 
+/// Raises the index of the coordinates, and wakes the queries that block on them.
 fn record_change(writer: &mut Writer<'_>) {
     writer.tables.coordinates.index = writer.index;
     writer.events.push(Event::Coordinates);

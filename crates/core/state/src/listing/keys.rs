@@ -26,22 +26,22 @@ pub(super) fn folder<'a>(
     let mut previous_name = None;
     let mut on_page = Vec::new();
     for row in rows {
-        let rest = row.key().get(prefix_bytes..).unwrap_or_default();
-        let end = memchr::memchr(b'/', rest).map_or(rest.len(), |slash| slash + 1);
-        let name = row.key().get(..prefix_bytes + end).unwrap_or_default();
+        // All keys in one subfolder have the same entry name, and follow each other.
+        let name = entry_name(row.key(), prefix_bytes);
         let is_new = previous_name != Some(name);
         previous_name = Some(name);
         if is_new {
             total += 1;
         }
-        if total <= query.offset || total > query.end() {
+        let is_on_page = total > query.offset && total <= query.end();
+        if !is_on_page {
             continue;
         }
         if is_new {
             on_page.push((name, ListedKey::default()));
         }
         if let Some((_, entry)) = on_page.last_mut() {
-            count(entry, row);
+            add_to_totals(entry, row);
         }
     }
 
@@ -58,6 +58,17 @@ pub(super) fn folder<'a>(
     })
 }
 
+/// Returns the name under which a key appears in the folder that its first `prefix_bytes` name. For
+/// the folder `a/`, the key `a/b` appears as itself, and the key `a/b/c` as the subfolder `a/b/`.
+fn entry_name(key: &[u8], prefix_bytes: usize) -> &[u8] {
+    let below_prefix = key.get(prefix_bytes..).unwrap_or_default();
+    let segment_bytes = match memchr::memchr(b'/', below_prefix) {
+        Some(slash) => slash + 1,
+        None => below_prefix.len(),
+    };
+    key.get(..prefix_bytes + segment_bytes).unwrap_or_default()
+}
+
 /// Lists the keys whose names contain the search string, followed by those whose values do.
 pub(super) fn matches<'a>(
     rows: impl Iterator<Item = &'a Arc<KvRow>>,
@@ -68,7 +79,7 @@ pub(super) fn matches<'a>(
     let mut by_name = Vec::new();
     let mut by_value = Vec::new();
     for row in rows {
-        let found = if search.find(row.key()).is_some() {
+        let group = if search.find(row.key()).is_some() {
             &mut by_name
         } else if search.find(row.value()).is_some() {
             &mut by_value
@@ -76,36 +87,35 @@ pub(super) fn matches<'a>(
             continue;
         };
         total += 1;
-        if found.len() < query.end() {
-            found.push(row);
+        // Rows after the end of the requested page are only counted.
+        if group.len() < query.end() {
+            group.push(row);
         }
     }
-    query.page(
-        total,
-        HealthCounts::default(),
-        by_name.into_iter().chain(by_value),
-        |row| {
-            let excerpt = excerpt(row.value(), search.find(row.value()).unwrap_or(0));
-            let key = row.key_owned().to_string();
-            let mut entry = ListedKey {
-                key,
-                excerpt,
-                ..ListedKey::default()
-            };
-            count(&mut entry, row);
-            entry
-        },
-    )
+    let matching_rows = by_name.into_iter().chain(by_value);
+    query.page(total, HealthCounts::default(), matching_rows, |row| {
+        // If only the name matches, the excerpt shows the start of the value.
+        let match_offset = search.find(row.value()).unwrap_or(0);
+        let mut entry = ListedKey {
+            excerpt: excerpt(row.value(), match_offset),
+            key: row.key_owned().to_string(),
+            ..ListedKey::default()
+        };
+        add_to_totals(&mut entry, row);
+        entry
+    })
 }
 
-fn count(entry: &mut ListedKey, row: &KvRow) {
+/// Adds a key to the totals of the listed key or subfolder `entry`.
+fn add_to_totals(entry: &mut ListedKey, row: &KvRow) {
     entry.keys += 1;
     entry.bytes += row.value().len();
     entry.locked |= row.session().is_some();
 }
 
-fn excerpt(value: &[u8], at: usize) -> String {
-    let from = at.saturating_sub(EXCERPT_BEFORE_BYTES);
+/// Returns the text around `match_offset` in a value.
+fn excerpt(value: &[u8], match_offset: usize) -> String {
+    let from = match_offset.saturating_sub(EXCERPT_BEFORE_BYTES);
     let part = value
         .get(from..value.len().min(from + EXCERPT_BYTES))
         .unwrap_or_default();

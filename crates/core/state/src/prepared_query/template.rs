@@ -1,5 +1,6 @@
-//! Fills in the variables of a template: `${name.full}`, `${name.prefix}`, `${name.suffix}`,
-//! `${match(N)}` and `${agent.segment}`. They may appear in any string of its `Service` block.
+//! A template is a prepared query that answers for every name that starts with its own name. This
+//! file fills in its variables: `${name.full}`, `${name.prefix}`, `${name.suffix}`, `${match(N)}`
+//! and `${agent.segment}`. They may appear in any string of its `Service` block.
 //!
 //! Invariant: substituted values are not expanded again, so a name cannot inject a variable.
 
@@ -38,6 +39,8 @@ pub(super) fn render(template: &PreparedQuery, name: &str) -> Result<PreparedQue
     Ok(query)
 }
 
+/// Counts the uses of variables. The template is taken by value only because `strings_of` needs
+/// mutable access.
 pub(super) fn count_variables(mut template: PreparedQuery) -> usize {
     strings_of(&mut template.service)
         .iter()
@@ -96,16 +99,19 @@ fn bad_regexp(error: FilterError) -> TemplateError {
 /// The values of the template variables for one queried name.
 struct Variables<'a> {
     name: &'a str,
+    /// The name of the template.
     prefix: &'a str,
+    /// The capture groups of the template's regular expression in `name`, if it has one.
     groups: Option<Groups<'a>>,
 }
 
 impl<'a> Variables<'a> {
+    /// Returns `text` with each `${variable}` replaced by its value.
     fn fill(&mut self, text: &str) -> Result<String, TemplateError> {
         let mut filled = String::new();
         let mut rest = text;
-        while let Some((before, after)) = rest.split_once("${") {
-            let Some((variable, after)) = after.split_once('}') else {
+        while let Some((before, after_opening)) = rest.split_once("${") {
+            let Some((variable, after_closing)) = after_opening.split_once('}') else {
                 return Err(TemplateError::Unclosed(text.to_owned()));
             };
             let Some(value) = self.value(variable.trim())? else {
@@ -113,7 +119,7 @@ impl<'a> Variables<'a> {
             };
             filled.push_str(before);
             filled.push_str(value);
-            rest = after;
+            rest = after_closing;
         }
         Ok(filled + rest)
     }
@@ -124,6 +130,7 @@ impl<'a> Variables<'a> {
             "name.full" => self.name,
             "name.prefix" => self.prefix,
             "name.suffix" => self.name.strip_prefix(self.prefix).unwrap_or(self.name),
+            // Network segments exist only in Consul Enterprise.
             "agent.segment" => "",
             _ => {
                 let Some(number) = parse_match(variable) else {

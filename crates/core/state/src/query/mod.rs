@@ -121,7 +121,9 @@ impl Query {
             }
             Query::Prepared(read) => *read == PreparedRead::List,
             Query::Feed(query) => {
-                query.after.is_none() && query.topics.iter().any(|topic| topic.query().reads_many())
+                // A reader without a position in the feed first gets all current rows.
+                let is_first_read = query.after.is_none();
+                is_first_read && query.topics.iter().any(|topic| topic.query().reads_many())
             }
             Query::Entries(query) => matches!(**query, EntryQuery::List(_) | EntryQuery::Copies),
             Query::Copies(query) => query.detail == CopyDetail::All,
@@ -202,6 +204,7 @@ pub enum Body {
     Rules(Option<acl::TokenRules>),
     /// A page of a list.
     List(listing::Listed),
+    /// The index at which the data of a list last changed.
     ListIndex(Index),
     /// The auth methods for single sign-on.
     SignOnMethods(Vec<tribune_api::listing::SignOnMethod>),
@@ -213,8 +216,11 @@ pub enum Body {
     /// Staged rollouts (KV changes that reach the nodes in steps), or the nodes that report which
     /// version of the keys they use.
     Push(push::PushBody),
+    /// The definitions of prepared queries.
     Prepared(Result<Vec<PreparedRow>, PreparedError>),
+    /// Configuration entries.
     Entries(Vec<std::sync::Arc<EntryRow>>),
+    /// The CA root certificates that the service mesh trusts.
     Trust(connect::Trust),
     /// The changes for another datacenter to copy, or `None` until all servers are new enough to
     /// record the origin and version of rows.

@@ -74,14 +74,14 @@ pub struct AutopilotSet {
 }
 
 /// Writes the autopilot settings. Returns false if the check-and-set condition does not hold.
-pub(super) fn set(row: &mut Option<AutopilotRow>, set: &AutopilotSet, index: Index) -> bool {
-    let modify_index = row.as_ref().map_or(Index(0), |row| row.modify_index);
-    if set.cas.is_some_and(|cas| cas != modify_index) {
+pub(super) fn set(row: &mut Option<AutopilotRow>, command: &AutopilotSet, index: Index) -> bool {
+    let stored_index = row.as_ref().map_or(Index(0), |row| row.modify_index);
+    if command.cas.is_some_and(|cas| cas != stored_index) {
         return false;
     }
     let create_index = row.as_ref().map_or(index, |row| row.create_index);
     *row = Some(AutopilotRow {
-        settings: set.settings.clone(),
+        settings: command.settings.clone(),
         create_index,
         modify_index: index,
     });

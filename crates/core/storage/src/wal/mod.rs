@@ -1,5 +1,8 @@
-//! The write-ahead log. An entry is safe only after a sync, and syncs are slow. So a whole batch of
-//! entries and the hard state go into one frame, which takes one write and one sync.
+//! The write-ahead log of Raft. An entry is safe only after a sync, and syncs are slow. So a whole
+//! batch of entries and the hard state (term, vote and commit index) go into one record, called a
+//! frame, which takes one write and one sync. Frames are appended to files called segments. A
+//! closing frame is empty, and proves that the frame before it was durable. A reset frame discards
+//! all entries in favour of a snapshot. The ballast is a file that reserves space for a full disk.
 //!
 //! recover/mod.rs reads the log at start, and frame.rs encodes a batch. Invariants: the log writes
 //! a batch only after the sync of the batch before it. When `append` returns `Ok`, the batch is
@@ -68,10 +71,21 @@ impl LogState {
 
 /// The content of the next frame.
 struct NewFrame<'a> {
+    /// Any combination of `FLAG_CLOSING` and `FLAG_RESET`.
     flags: u8,
     hard_state: HardState,
     floor_index: u64,
     entries: &'a [LogEntry],
+}
+
+impl NewFrame<'_> {
+    fn is_closing(&self) -> bool {
+        self.flags & FLAG_CLOSING != 0
+    }
+
+    fn is_reset(&self) -> bool {
+        self.flags & FLAG_RESET != 0
+    }
 }
 
 impl<D: Disk> Wal<D> {
@@ -84,7 +98,8 @@ impl<D: Disk> Wal<D> {
     /// If the log has any other damage, or the disk fails.
     pub fn open(mut disk: D, options: WalOptions) -> Result<(Wal<D>, RecoveredLog), OpenError> {
         let (state, recovered) = recover::run(&mut disk, &options)?;
-        let ballast = if state.frames == 0 {
+        let is_new_log = state.frames == 0;
+        let ballast = if is_new_log {
             Ballast::new(options.ballast_bytes)
         } else {
             Ballast::reopen(&mut disk, options.ballast_bytes)?
@@ -127,7 +142,7 @@ impl<D: Disk> Wal<D> {
             floor_index = index;
             hard_state.commit = hard_state.commit.max(index);
         }
-        self.check(batch, hard_state)?;
+        self.check_batch(batch, hard_state)?;
         self.write_frame(&NewFrame {
             flags,
             hard_state,
@@ -176,7 +191,8 @@ impl<D: Disk> Wal<D> {
             floor_index,
             ..
         } = &mut self.state;
-        *floor_index = (*floor_index).max(segments.last_dropped(through_index, synced.segment));
+        let last_dropped_index = segments.last_dropped(through_index, synced.segment);
+        *floor_index = last_dropped_index.max(*floor_index);
         segments.drop_through(&mut self.disk, through_index, synced.segment)
     }
 
@@ -252,7 +268,8 @@ impl<D: Disk> Wal<D> {
         let LogState {
             segments, synced, ..
         } = &mut self.state;
-        let dropped = segments.drop_through(&mut self.disk, u64::MAX, synced.segment);
+        let any_index = u64::MAX;
+        let dropped = segments.drop_through(&mut self.disk, any_index, synced.segment);
         dropped.map(|_| ()).map_err(|error| self.fail(&error))
     }
 
@@ -280,8 +297,8 @@ impl<D: Disk> Wal<D> {
         }
     }
 
-    /// Checks a batch against the rules of the log.
-    fn check(&self, batch: &Batch, hard_state: HardState) -> Result<(), AppendError> {
+    /// Refuses a batch that would leave a gap, replace committed entries, or commit too far.
+    fn check_batch(&self, batch: &Batch, hard_state: HardState) -> Result<(), AppendError> {
         let mut last_index = self.state.last_index;
         let mut committed = self.state.compacted_index.max(self.state.hard_state.commit);
         if let Some(index) = batch.reset {
@@ -344,22 +361,19 @@ impl<D: Disk> Wal<D> {
         if segments::segment_bytes(frame_bytes) > self.options.ballast_bytes {
             return result;
         }
-        match self.ballast.release(&mut self.disk) {
-            Ok(true) => self.try_write_frame(new, frame_bytes),
-            Ok(false) => Err(AppendError::Full),
-            Err(error) => Err(self.fail(&error)),
+        let released = self.ballast.release(&mut self.disk);
+        let has_freed_space = released.map_err(|error| self.fail(&error))?;
+        if !has_freed_space {
+            return Err(AppendError::Full);
         }
+        self.try_write_frame(new, frame_bytes)
     }
 
-    fn try_write_frame(&mut self, new: &NewFrame<'_>, frame_bytes: u64) -> Result<(), AppendError> {
-        if !self.is_in_place() {
-            return Err(AppendError::Removed);
-        }
-
+    /// Ensures that the active segment has room for a frame, by starting another one if necessary.
+    fn make_room_for(&mut self, new: &NewFrame<'_>, frame_bytes: u64) -> Result<(), AppendError> {
         // Leave room in the segment for the empty record (`FLAG_CLOSING`) that may follow this one
         // to prove that it was durable.
-        let is_closing = new.flags & FLAG_CLOSING != 0;
-        let needed_bytes = if is_closing {
+        let needed_bytes = if new.is_closing() {
             frame_bytes
         } else {
             frame_bytes + FRAME_HEADER_BYTES as u64
@@ -377,6 +391,15 @@ impl<D: Disk> Wal<D> {
             .segments
             .make_room(&mut self.disk, &self.options, needed_bytes, is_space_low)
             .map_err(|error| self.classify_error(&error))?;
+        Ok(())
+    }
+
+    /// Makes one attempt to write and sync a frame.
+    fn try_write_frame(&mut self, new: &NewFrame<'_>, frame_bytes: u64) -> Result<(), AppendError> {
+        if !self.is_in_place() {
+            return Err(AppendError::Removed);
+        }
+        self.make_room_for(new, frame_bytes)?;
 
         let active = self.state.segments.active();
         let name = active.name().to_owned();
@@ -414,11 +437,11 @@ impl<D: Disk> Wal<D> {
         let state = &mut self.state;
         let first_index = new.entries.first().map(|entry| entry.index);
         let last_index = new.entries.last().map(|entry| entry.index);
-        let is_reset = new.flags & FLAG_RESET != 0;
-        if is_reset {
+        if new.is_reset() {
             // A frame with `FLAG_RESET` restarts the log after a snapshot, so it makes all earlier
             // entries obsolete.
-            state.segments.supersede(1);
+            let first_index_of_log = 1;
+            state.segments.supersede(first_index_of_log);
         } else if let Some(first_index) = first_index
             && first_index <= state.last_index
         {
@@ -434,8 +457,8 @@ impl<D: Disk> Wal<D> {
         };
         state.frames += 1;
         state.hard_state = new.hard_state;
-        state.closed = new.flags & FLAG_CLOSING != 0;
-        if is_reset {
+        state.closed = new.is_closing();
+        if new.is_reset() {
             state.floor_index = new.floor_index;
             state.compacted_index = new.floor_index;
             state.last_index = new.floor_index;
@@ -448,13 +471,14 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Overwrites the header of a frame whose write failed on a full disk: the frame may be
-    /// complete, and recovery must not find it.
+    /// complete, and recovery must not find it. Always returns an error, which is `Full` if the
+    /// header was erased.
     fn erase_frame(&mut self, name: &str, offset: u64) -> Result<(), AppendError> {
         let zeroes = [0; FRAME_HEADER_BYTES];
         let mut erased = self.disk.write(name, offset, &zeroes);
         if erased == Err(DiskError::Full) {
-            let released = self.ballast.release(&mut self.disk);
-            if released == Ok(true) {
+            let has_freed_space = self.ballast.release(&mut self.disk) == Ok(true);
+            if has_freed_space {
                 erased = self.disk.write(name, offset, &zeroes);
             }
         }

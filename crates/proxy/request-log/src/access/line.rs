@@ -1,4 +1,6 @@
-//! Formats an access log line in a buffer that each thread reuses.
+//! Formats an access log line in a buffer that each thread reuses. A text line is in Apache's
+//! combined log format, followed by further fields as `name=value`. A JSON line has the same facts.
+//! This runs for every request, so numbers are formatted by hand and not with `write!`.
 //!
 //! Invariant: a line is printable ASCII, and no value from a client can break out of its field.
 
@@ -13,11 +15,13 @@ use crate::ids::write_hex;
 use crate::query::redact;
 use crate::record::{Summary, bytes_of, truncate};
 
+/// The buffers that are reused from one line to the next.
 #[derive(Default)]
 pub(super) struct Line {
     bytes: Vec<u8>,
     /// The second and the format for which `time` was rendered, so that it can be reused.
     time_key: Option<(u64, Format)>,
+    /// The formatted time, together with the fixed text that surrounds it in a line.
     time: String,
 }
 
@@ -29,16 +33,7 @@ struct Output<'a> {
 
 impl Line {
     pub fn format(&mut self, summary: &Summary<'_>, format: Format) -> &[u8] {
-        let second = summary.end.as_secs();
-        if self.time_key != Some((second, format)) {
-            self.time_key = Some((second, format));
-            let time = Timestamp::from_second(second.cast_signed()).unwrap_or_default();
-            let pattern = match format {
-                Format::Text => " - - [%d/%b/%Y:%H:%M:%S +0000] \"",
-                Format::Json => "{\"time\":\"%Y-%m-%dT%H:%M:%S",
-            };
-            self.time = time.strftime(pattern).to_string();
-        }
+        self.update_time(summary.end.as_secs(), format);
         self.bytes.clear();
         let mut out = Output {
             bytes: &mut self.bytes,
@@ -52,9 +47,27 @@ impl Line {
         out.raw(if format == Format::Json { "}\n" } else { "\n" });
         &self.bytes
     }
+
+    /// Formats the time of `second` (since 1970), unless the previous line already did.
+    fn update_time(&mut self, second: u64, format: Format) {
+        if self.time_key == Some((second, format)) {
+            return;
+        }
+        self.time_key = Some((second, format));
+        let time = Timestamp::from_second(second.cast_signed()).unwrap_or_default();
+        let pattern = match format {
+            // This ends with the opening quote of the request line.
+            Format::Text => " - - [%d/%b/%Y:%H:%M:%S +0000] \"",
+            // This leaves the string open, so that milliseconds can follow.
+            Format::Json => "{\"time\":\"%Y-%m-%dT%H:%M:%S",
+        };
+        self.time = time.strftime(pattern).to_string();
+    }
 }
 
 impl Output<'_> {
+    /// Writes `client - - [time] "request" status bytes "referer" "user agent"`.
+    ///
     /// Source: Apache HTTP Server 2.4 documentation, "Log Files", "Combined Log Format".
     fn combined(&mut self, summary: &Summary<'_>, time: &str) {
         self.address(summary.client.address);
@@ -73,13 +86,14 @@ impl Output<'_> {
         self.number(status_of(summary));
         self.symbol(b' ');
         self.number(summary.sent_bytes);
-        let (referer, user_agent) = summary.request.map_or((&None, &None), |request| {
-            (&request.referer, &request.user_agent)
-        });
+        let referer = summary.request.and_then(|request| request.referer.as_ref());
+        let user_agent = summary
+            .request
+            .and_then(|request| request.user_agent.as_ref());
         self.raw(" \"");
-        self.url(referer.as_ref().map_or(b"-", |value| value.as_bytes()));
+        self.url(referer.map_or(b"-", |value| value.as_bytes()));
         self.raw("\" \"");
-        self.text(user_agent.as_ref().map_or(b"-", |value| value.as_bytes()));
+        self.text(user_agent.map_or(b"-", |value| value.as_bytes()));
         self.symbol(b'"');
     }
 
@@ -103,16 +117,15 @@ impl Output<'_> {
         self.number(summary.sent_bytes);
     }
 
+    /// Writes the fields that the combined log format lacks.
     fn named_fields(&mut self, summary: &Summary<'_>) {
         if let Some(request) = summary.request {
-            self.field(
-                "scheme",
-                if summary.client.is_tls {
-                    b"https"
-                } else {
-                    b"http"
-                },
-            );
+            let scheme = if summary.client.is_tls {
+                "https"
+            } else {
+                "http"
+            };
+            self.field("scheme", scheme.as_bytes());
             self.field("host", bytes_of(&request.host));
         }
         self.field("route", summary.labels.route.as_bytes());
@@ -135,6 +148,7 @@ impl Output<'_> {
         self.field("error", summary.problem.as_bytes());
     }
 
+    /// Appends text without escaping it.
     #[inline]
     fn raw(&mut self, text: &str) {
         self.bytes.extend_from_slice(text.as_bytes());
@@ -146,6 +160,7 @@ impl Output<'_> {
         self.bytes.push(symbol);
     }
 
+    /// Starts a named field: `,"name":` in JSON, and a space and `name=` in text.
     #[inline]
     fn name(&mut self, name: &str) {
         if self.format == Format::Json {
@@ -179,14 +194,19 @@ impl Output<'_> {
         }
     }
 
+    /// Appends a URL like `text`, but hides the values of parameters that look like secrets.
     fn url(&mut self, url: &[u8]) {
         redact(truncate(url), &mut |piece| self.text(piece));
     }
 
+    /// Appends a value from a client, truncated and escaped.
     fn text(&mut self, text: &[u8]) {
         let text = truncate(text);
         // Unlike `all`, this fold has no early exit, so the compiler can check many bytes at once.
-        if text.iter().fold(true, |all, byte| all & is_plain(*byte)) {
+        let is_all_plain = text
+            .iter()
+            .fold(true, |so_far, byte| so_far & is_plain(*byte));
+        if is_all_plain {
             self.bytes.extend_from_slice(text);
         } else {
             self.escaped(text);
@@ -225,18 +245,21 @@ impl Output<'_> {
                     self.number(octet.into());
                     self.symbol(b'.');
                 }
+                // Remove the dot after the last octet.
                 self.bytes.pop();
             }
             IpAddr::V6(address) => drop(write!(self.bytes, "{address}")),
         }
     }
 
+    /// Appends a named field with a duration in milliseconds, to three decimal places.
     fn milliseconds(&mut self, name: &str, time: Duration) {
         self.name(name);
         self.number(time.as_secs().saturating_mul(1000) + u64::from(time.subsec_millis()));
         self.fraction(u64::from(time.subsec_micros() % 1000));
     }
 
+    /// Appends a decimal point and three digits.
     fn fraction(&mut self, thousandths: u64) {
         let [first, second, third] =
             [thousandths / 100, thousandths / 10, thousandths].map(last_digit);
@@ -262,6 +285,7 @@ fn last_digit(number: u64) -> u8 {
     b'0' + (number % 10) as u8
 }
 
+/// True if a byte needs no escaping. `&` avoids the branches of `&&`.
 fn is_plain(byte: u8) -> bool {
     (b' '..=b'~').contains(&byte) & (byte != b'"') & (byte != b'\\')
 }

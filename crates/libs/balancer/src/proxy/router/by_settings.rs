@@ -1,4 +1,8 @@
-//! The handlers of a balancer that has no `Admission`, and so routes by its own settings.
+//! The default routing of a load balancer, which uses only its own settings to choose the service
+//! for an HTTP request or a TCP connection. It applies unless the program that embeds the balancer
+//! supplies its own routing, as an `Admission`.
+//!
+//! `RulesAndPools` holds those settings, and this thread's connections to the instances.
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -11,6 +15,9 @@ use crate::proxy::instance::routed::RulesAndPools;
 use crate::proxy::refusal::Refusal;
 use crate::selection::Policy;
 
+/// The hash key of a request under the balancing policies that do not use one.
+const NO_HASH_KEY: u64 = 0;
+
 impl Handler for RulesAndPools {
     fn decide<'a>(
         self: Rc<Self>,
@@ -18,32 +25,38 @@ impl Handler for RulesAndPools {
         client: ClientAddress<'_>,
         _: Dispatch<'a>,
     ) -> MaybePending<'a> {
-        MaybePending::Ready(decide(self, head, client))
+        MaybePending::Ready(route_request(self, head, client))
     }
 }
 
 impl TcpHandler for RulesAndPools {
     fn decide(self: Rc<Self>, _: IpAddr) -> Option<Forward> {
         let service = self.rules.services.get(&self.rules.settings.service)?;
-        let pools = self;
-        Some(Forward::new(Destination::Service { pools, service }))
+        Some(Forward::new(Destination::Service {
+            pools: self,
+            service,
+        }))
     }
 }
 
-fn decide(
+/// Chooses the service for an HTTP request.
+fn route_request(
     pools: Rc<RulesAndPools>,
     head: &mut Parts,
     client: ClientAddress<'_>,
 ) -> Result<Decision, Refusal> {
     let settings = &pools.rules.settings;
-    let key = if settings.policy == Policy::Hash {
-        let header = |name: &str| head.headers.get(name)?.to_str().ok().map(str::to_owned);
-        settings.hash_on.hash(client.resolve(&head.headers), header)
+    // With the hash policy, requests with the same key go to the same instance.
+    let hash_key = if settings.policy == Policy::Hash {
+        let header_value = |name: &str| head.headers.get(name)?.to_str().ok().map(str::to_owned);
+        settings
+            .hash_on
+            .hash(client.resolve(&head.headers), header_value)
     } else {
-        0
+        NO_HASH_KEY
     };
     let service = pools.rules.service_of(head)?;
     let mut forward = Forward::new(Destination::Service { pools, service });
-    forward.key = key;
+    forward.key = hash_key;
     Ok(Decision::Forward(forward))
 }

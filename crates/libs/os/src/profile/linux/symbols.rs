@@ -1,4 +1,5 @@
-//! The names of the functions in this process, from the program's symbol table.
+//! Translates the code addresses in a profile of this process into function names. It looks in the
+//! program's ELF symbol table first, and then asks the dynamic loader about shared libraries.
 //!
 //! Debug information is not read, so an inlined function counts as part of its caller.
 #![expect(unsafe_code, reason = "the dynamic loader has no safe interface")]
@@ -20,8 +21,9 @@ use crate::profile::Name;
 pub fn names(addresses: &BTreeSet<usize>) -> HashMap<usize, Name> {
     let mut names = in_program(addresses).unwrap_or_default();
     for &address in addresses {
-        let elsewhere = || in_library(address).unwrap_or_else(|| format!("{address:#x}").into());
-        names.entry(address).or_insert_with(elsewhere);
+        let library_name_or_hex =
+            || in_library(address).unwrap_or_else(|| format!("{address:#x}").into());
+        names.entry(address).or_insert_with(library_name_or_hex);
     }
     names
 }
@@ -34,8 +36,12 @@ fn in_program(addresses: &BTreeSet<usize>) -> Option<HashMap<usize, Name>> {
     let mut program = ElfStream::<NativeEndian, _>::open_stream(file).ok()?;
     // SAFETY: the call takes and returns a number.
     let entry_point = unsafe { libc::getauxval(libc::AT_ENTRY) };
+    // The program may be loaded at any address. The entry point in memory and the one in the file
+    // differ by the same offset as every symbol does.
     let load_offset = entry_point.checked_sub(program.ehdr.e_entry)?;
-    let (symbols, strings) = program.symbol_table().ok()??;
+    let Ok(Some((symbols, strings))) = program.symbol_table() else {
+        return None;
+    };
     let mut names = HashMap::new();
     for symbol in symbols
         .iter()
@@ -43,10 +49,11 @@ fn in_program(addresses: &BTreeSet<usize>) -> Option<HashMap<usize, Name>> {
     {
         let start = usize::try_from(symbol.st_value.checked_add(load_offset)?).ok()?;
         let end = start.checked_add(usize::try_from(symbol.st_size).ok()?)?;
-        let mut inside = addresses.range(start..end).peekable();
-        if inside.peek().is_some() {
-            let name = demangle(strings.get(usize::try_from(symbol.st_name).ok()?).ok()?);
-            names.extend(inside.map(|address| (*address, name.clone())));
+        let mut addresses_in_function = addresses.range(start..end).peekable();
+        if addresses_in_function.peek().is_some() {
+            let name_offset = usize::try_from(symbol.st_name).ok()?;
+            let name = demangle(strings.get(name_offset).ok()?);
+            names.extend(addresses_in_function.map(|address| (*address, name.clone())));
         }
     }
     Some(names)
@@ -68,6 +75,7 @@ fn in_library(address: usize) -> Option<Name> {
     Some(demangle(&symbol.to_string_lossy()))
 }
 
+/// Returns the Rust name of a symbol. The format `{:#}` leaves out the hash at its end.
 fn demangle(symbol: &str) -> Name {
     format!("{:#}", rustc_demangle::demangle(symbol)).into()
 }
