@@ -1,5 +1,8 @@
 //! The API for ACL tokens and policies.
 //!
+//! Each method builds a request from an HTTP method, a route and the name that follows the route,
+//! and pairs it with the function that decodes the response, such as `json` or `nothing`.
+//!
 //! Source: recording acl/basic.
 
 use serde::de::DeserializeOwned;
@@ -8,6 +11,9 @@ use tribune_api::decode::{Unknown, from_value};
 
 use crate::call::{Call, Read, Reply, Transport, Write, json, nothing, optional};
 use crate::error::Error;
+
+const TOKEN_ROUTE: &str = "/v1/acl/token/";
+const POLICY_ROUTE: &str = "/v1/acl/policy/";
 
 /// The API for ACL tokens and policies, which [`crate::Client::acl`] returns. Reads need the
 /// permission `acl = "read"`, and writes need `acl = "write"`.
@@ -40,12 +46,12 @@ impl Acl<'_> {
     /// Reads a token by its accessor id. An unknown id is an error.
     #[inline]
     pub fn token(&self, accessor_id: &str) -> Read<Token> {
-        Read::new(self.0, Call::new("GET", TOKEN, accessor_id), json)
+        Read::new(self.0, Call::new("GET", TOKEN_ROUTE, accessor_id), json)
     }
 
     /// Reads the token that this request is sent with. No permission is required.
     pub fn own_token(&self) -> Read<Token> {
-        Read::new(self.0, Call::new("GET", TOKEN, "self"), json)
+        Read::new(self.0, Call::new("GET", TOKEN_ROUTE, "self"), json)
     }
 
     /// Lists all tokens. Set the option `policy` to a policy id to list only the tokens that link
@@ -61,14 +67,18 @@ impl Acl<'_> {
     pub fn update_token(&self, token: &Token) -> Write<Token> {
         Write::new(
             self.0,
-            Call::new("PUT", TOKEN, &token.accessor_id).with_json(token),
+            Call::new("PUT", TOKEN_ROUTE, &token.accessor_id).with_json(token),
             json,
         )
     }
 
     /// Revokes a token.
     pub fn delete_token(&self, accessor_id: &str) -> Write<()> {
-        Write::new(self.0, Call::new("DELETE", TOKEN, accessor_id), nothing)
+        Write::new(
+            self.0,
+            Call::new("DELETE", TOKEN_ROUTE, accessor_id),
+            nothing,
+        )
     }
 
     /// Creates a policy and returns it with its id. The name must be unused.
@@ -84,7 +94,7 @@ impl Acl<'_> {
     /// Reads a policy by its id, or returns `None` if it does not exist.
     #[inline]
     pub fn policy(&self, id: &str) -> Read<Option<Policy>> {
-        Read::new(self.0, Call::new("GET", POLICY, id), optional)
+        Read::new(self.0, Call::new("GET", POLICY_ROUTE, id), optional)
     }
 
     /// Reads a policy by its name, or returns `None` if it does not exist.
@@ -109,14 +119,14 @@ impl Acl<'_> {
     pub fn update_policy(&self, policy: &Policy) -> Write<Policy> {
         Write::new(
             self.0,
-            Call::new("PUT", POLICY, &policy.id).with_json(policy),
+            Call::new("PUT", POLICY_ROUTE, &policy.id).with_json(policy),
             json,
         )
     }
 
     /// Deletes a policy. The tokens that link to it lose its permissions.
     pub fn delete_policy(&self, id: &str) -> Write<()> {
-        Write::new(self.0, Call::new("DELETE", POLICY, id), nothing)
+        Write::new(self.0, Call::new("DELETE", POLICY_ROUTE, id), nothing)
     }
 }
 
@@ -129,6 +139,3 @@ fn list<T: DeserializeOwned>(reply: Reply) -> Result<Vec<T>, Error> {
         cause: error.to_string().into(),
     })
 }
-
-const TOKEN: &str = "/v1/acl/token/";
-const POLICY: &str = "/v1/acl/policy/";

@@ -28,6 +28,7 @@ pub struct TokenKind(&'static str);
 
 /// The name of the token that registers the services and checks of the configuration files.
 pub(crate) const FILES: &str = "config_file_service_registration";
+/// The names of all of the agent's tokens. `effective_tokens` relies on their order.
 const KINDS: [&str; 6] = [
     "default",
     "agent",
@@ -58,10 +59,18 @@ impl TokenKind {
 /// The secret of each token, by the token's name in `acl.tokens`.
 type Secrets = HashMap<String, Credential>;
 
+/// The secrets of the agent's tokens. One that was set through the API overrides a configured one.
+#[derive(Clone, Debug, Default)]
+struct SecretsBySource {
+    from_config: Secrets,
+    from_api: Secrets,
+}
+
 /// The access control state of one agent: its own tokens, and the resolver for callers' tokens.
 #[derive(Debug, Default)]
 pub struct AgentAccess {
     pub resolver: Arc<Resolver>,
+    /// The tokens that are in effect. Subscribers are notified when they change.
     pub tokens: watch::Sender<AgentTokens>,
     /// Notified when a restore needs this agent to tell the leader which tokens it uses.
     pub report_request: Notify,
@@ -71,8 +80,7 @@ pub struct AgentAccess {
     node_token: Caller,
     /// Where tokens set through the API are saved, or `None` if they are not persisted.
     file: Option<PathBuf>,
-    /// The secrets from the configuration, and the secrets set through the API.
-    secrets: Mutex<(Secrets, Secrets)>,
+    secrets: Mutex<SecretsBySource>,
 }
 
 impl AgentAccess {
@@ -88,7 +96,9 @@ impl AgentAccess {
             has_key_list_policy: security.acl_key_list_policy,
             datacenter: config.node.datacenter.clone(),
             is_secondary: config.node.primary_datacenter != config.node.datacenter,
-            initial_management: configured(config, "initial_management").expose().into(),
+            initial_management: configured_secret(config, "initial_management")
+                .expose()
+                .into(),
             initial_rows: crate::initial_file::read(config)?,
         }));
 
@@ -98,10 +108,14 @@ impl AgentAccess {
             _ => None,
         };
         let saved_secrets = match &file {
-            Some(file) => read(file)?,
+            Some(file) => read_token_file(file)?,
             None => Secrets::new(),
         };
-        let secrets = Mutex::new((Secrets::new(), saved_secrets));
+        let secrets = Mutex::new(SecretsBySource {
+            // `reload` fills this in below.
+            from_config: Secrets::new(),
+            from_api: saved_secrets,
+        });
 
         let access = AgentAccess {
             resolver,
@@ -125,7 +139,7 @@ impl AgentAccess {
             // next reload.
             from_api.retain(|_, secret| !secret.is_empty());
             for kind in KINDS {
-                let secret = configured(config, kind);
+                let secret = configured_secret(config, kind);
                 let previous = from_config.insert(kind.to_owned(), secret.clone());
                 let has_changed = previous.is_some_and(|previous| previous != secret);
                 if has_changed && !secret.is_empty() {
@@ -149,16 +163,32 @@ impl AgentAccess {
     /// result, and publishes the tokens that follow from it.
     fn change(&self, change: impl FnOnce(&mut Secrets, &mut Secrets)) -> io::Result<()> {
         let mut secrets = self.secrets.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut from_config, mut from_api) = secrets.clone();
-        change(&mut from_config, &mut from_api);
+        // Edit a copy, so that nothing changes if the file cannot be written.
+        let mut edited = secrets.clone();
+        change(&mut edited.from_config, &mut edited.from_api);
 
-        let (_, saved) = &*secrets;
         if let Some(file) = &self.file
-            && from_api != *saved
+            && edited.from_api != secrets.from_api
         {
-            write(file, &from_api)?;
+            write_token_file(file, &edited.from_api)?;
         }
 
+        let new_tokens = self.effective_tokens(&edited);
+        self.tokens.send_if_modified(|tokens| {
+            let has_changed = *tokens != new_tokens;
+            *tokens = new_tokens;
+            has_changed
+        });
+        *secrets = edited;
+        Ok(())
+    }
+
+    /// Chooses each of the agent's tokens from `secrets`, with the node's own token as a fallback.
+    fn effective_tokens(&self, secrets: &SecretsBySource) -> AgentTokens {
+        let SecretsBySource {
+            from_config,
+            from_api,
+        } = secrets;
         let secret = |kind| {
             from_api
                 .get(kind)
@@ -178,21 +208,14 @@ impl AgentAccess {
         } else {
             dns
         };
-        let new = AgentTokens {
+        AgentTokens {
             default,
             agent,
             files,
             dns,
             recovery,
             replication,
-        };
-        self.tokens.send_if_modified(|tokens| {
-            let has_changed = *tokens != new;
-            *tokens = new;
-            has_changed
-        });
-        *secrets = (from_config, from_api);
-        Ok(())
+        }
     }
 
     pub fn default_token(&self) -> Caller {
@@ -217,10 +240,11 @@ impl AgentAccess {
         if !is_recovery_token {
             return None;
         }
+        let allows_by_default = false;
         let rules = TokenRules {
             accessor: format!("agent-recovery:{node}"),
             policies: vec![templates::recovery(node)],
-            ..TokenRules::none(false)
+            ..TokenRules::none(allows_by_default)
         };
         Some(self.resolver.compile(caller, rules))
     }
@@ -252,7 +276,8 @@ pub fn new_id() -> String {
     uuid::Uuid::new_v4().to_string()
 }
 
-fn configured(config: &RuntimeConfig, kind: &str) -> Credential {
+/// Returns the setting `acl.tokens.<kind>`, which is empty if it is not set.
+fn configured_secret(config: &RuntimeConfig, kind: &str) -> Credential {
     config
         .settings
         .get::<String>(&format!("acl.tokens.{kind}"))
@@ -263,11 +288,11 @@ fn configured(config: &RuntimeConfig, kind: &str) -> Credential {
 /// Returns the node's own token, and generates it on the first start. The secret is written to
 /// disk before any server learns it, so that a crash cannot lose it.
 fn node_token(config: &RuntimeConfig) -> io::Result<Caller> {
-    let may_add_node = !config
+    let has_auto_encrypt_token = !config
         .settings
         .get::<String>("auto_encrypt.token")
         .is_empty();
-    if !may_add_node || !has_auto_encrypt(config) {
+    if !has_auto_encrypt_token || !has_auto_encrypt(config) {
         return Ok(Caller::Anonymous);
     }
     let Some(data_dir) = &config.role.data_dir else {
@@ -296,7 +321,7 @@ pub(crate) fn read_text(file: &Path) -> io::Result<Option<String>> {
 }
 
 /// Writes the token file: a JSON object of secrets, sorted by token name.
-fn write(file: &Path, secrets: &Secrets) -> io::Result<()> {
+fn write_token_file(file: &Path, secrets: &Secrets) -> io::Result<()> {
     let entries = secrets
         .iter()
         .map(|(kind, secret)| (kind.clone(), secret.expose().to_owned()));
@@ -304,7 +329,7 @@ fn write(file: &Path, secrets: &Secrets) -> io::Result<()> {
 }
 
 /// Reads the token file. A missing file counts as one without tokens.
-fn read(file: &Path) -> io::Result<Secrets> {
+fn read_token_file(file: &Path) -> io::Result<Secrets> {
     let secrets = match read_text(file) {
         // The parser's error is dropped, because it could quote a token.
         Ok(Some(text)) => {

@@ -1,5 +1,9 @@
-//! Finds the tokens that must survive a restore. If that depends on who uses them, all agents are
-//! asked, and the restore waits until the leader has their reports.
+//! Finds the ACL tokens that must survive a restore, so that it locks out no agent or operator.
+//!
+//! A restore replaces the cluster's current tokens with those of the backup. Some current tokens
+//! are kept only if an agent uses them. If there are such tokens, all agents are asked to report
+//! their tokens to the leader, and the restore waits for those reports. A report identifies a token
+//! by its fingerprint, which is a hash of its secret.
 //!
 //! Invariant: if a restore removes a token that an agent without a fresh report may be using, the
 //! restore's report lists that agent.
@@ -39,36 +43,34 @@ pub(crate) async fn keep(
     if restored.list(AclKind::Token).next().is_none() {
         return Ok(None);
     }
-    let mut present = match read_tables(cluster, caller).await {
+    let mut current = match read_tables(cluster, caller).await {
         Err(ClusterError::Denied(Denial::Disabled)) => return Ok(None),
         tables => tables?,
     };
     // A secondary datacenter normally gets global tokens back from its primary after a restore.
     // That does not hold if the backup comes from a different cluster, because the secondary then
     // stops replicating from its primary.
-    let is_related = present.origin() == restored.origin();
-    let source = if is_related {
-        token_source(cluster, caller).await
+    let is_same_cluster = current.origin() == restored.origin();
+    let primary = if is_same_cluster {
+        find_primary(cluster, caller).await
     } else {
         None
     };
-    let copied = |tables: &AclTables| {
-        source
-            .as_ref()
-            .map(|source| source.tokens(tables))
-            .unwrap_or_default()
+    let replicated_tokens = |tables: &AclTables| match &primary {
+        Some(primary) => primary.shared_tokens(tables),
+        None => BTreeSet::new(),
     };
-    let of_caller = fingerprint(caller.expose());
     let mut usage = TokenUse {
-        of_caller,
-        copied: copied(&present),
+        of_caller: fingerprint(caller.expose()),
+        copied: replicated_tokens(&current),
         ..TokenUse::default()
     };
 
-    let wanted = at_risk(&present, restored, &usage);
-    let mut missing = Some(Vec::new());
-    if !wanted.is_empty() {
-        missing = await_reports(cluster, access, caller, &wanted, &mut usage.of_agents).await?;
+    let kept_if_used = at_risk(&current, restored, &usage);
+    let mut unreported = Unreported::Agents(Vec::new());
+    if !kept_if_used.is_empty() {
+        unreported =
+            await_reports(cluster, access, caller, &kept_if_used, &mut usage.of_agents).await?;
         // Also fetch the leader's full list of tokens in use. It includes the tokens with which
         // other datacenters replicate from this one.
         match cluster.signal(Signal::Tokens, caller.clone()).await {
@@ -78,27 +80,35 @@ pub(crate) async fn keep(
         }
         // Read the ACL tables again. A token may have been created while we waited for the agents
         // to say which tokens they use, and an agent may already be using it.
-        present = read_tables(cluster, caller).await?;
-        usage.copied = copied(&present);
+        current = read_tables(cluster, caller).await?;
+        usage.copied = replicated_tokens(&current);
     }
 
-    // Find the tokens that the restore may remove. Leave out those that replication will bring back
-    // from the primary datacenter afterwards.
-    let mut lost = at_risk(&present, restored, &usage);
-    let returning = usage
+    let may_lose_used_tokens = endangers_tokens(&current, restored, &usage);
+    let mut changes = keep_needed(&current, (restored, saved_at), &usage);
+    if may_lose_used_tokens {
+        changes.has_older_servers = matches!(unreported, Unreported::Unknown);
+        changes.unreported_agents = match unreported {
+            Unreported::Agents(agents) => agents,
+            Unreported::Unknown => Vec::new(),
+        };
+    }
+    changes.copied_from = primary.map(|primary| primary.datacenter);
+    Ok(Some(changes))
+}
+
+/// True if the restore affects a token that it would have kept, had an agent reported it. Tokens
+/// that replication will bring back from the primary datacenter afterwards do not count.
+fn endangers_tokens(current: &AclTables, restored: &AclTables, usage: &TokenUse) -> bool {
+    let mut endangered = at_risk(current, restored, usage);
+    let replicated = usage
         .copied
         .iter()
-        .filter_map(|id| present.get(AclKind::Token, id)?.token());
-    for token in returning {
-        lost.remove(&fingerprint(token.secret.expose()));
+        .filter_map(|id| current.get(AclKind::Token, id)?.token());
+    for token in replicated {
+        endangered.remove(&fingerprint(token.secret.expose()));
     }
-    let mut changes = keep_needed(&present, (restored, saved_at), &usage);
-    if !lost.is_empty() {
-        changes.has_older_servers = missing.is_none();
-        changes.unreported_agents = missing.unwrap_or_default();
-    }
-    changes.copied_from = source.map(|source| source.datacenter);
-    Ok(Some(changes))
+    !endangered.is_empty()
 }
 
 /// Logs the token problems of a restore. A client that did not ask for the restore's report can
@@ -126,6 +136,7 @@ pub(crate) fn log_warnings(changes: &TokenChanges) {
     }
 }
 
+/// Reads the cluster's current tokens, roles, policies and auth methods.
 async fn read_tables(cluster: &dyn Cluster, caller: &Caller) -> Result<AclTables, ClusterError> {
     let mut tables = AclTables::default();
     for kind in [
@@ -144,34 +155,40 @@ async fn read_tables(cluster: &dyn Cluster, caller: &Caller) -> Result<AclTables
     Ok(tables)
 }
 
+/// The agents that were asked which ACL tokens they use, but have not answered.
+enum Unreported {
+    Agents(Vec<UnreportedAgent>),
+    /// The servers run a version of Tribune that does not track who has answered.
+    Unknown,
+}
+
 /// Asks all agents which ACL tokens they use, and adds the hashes of those tokens to `reported`.
 /// Stops when all `wanted` hashes are there, all agents have answered, or the time is up.
-///
-/// Returns the agents that have not answered, or `None` if the servers are too old to track that.
 async fn await_reports(
     cluster: &dyn Cluster,
     access: &AgentAccess,
     caller: &Caller,
     wanted: &BTreeSet<u64>,
     reported: &mut BTreeSet<u64>,
-) -> Result<Option<Vec<UnreportedAgent>>, ClusterError> {
+) -> Result<Unreported, ClusterError> {
     match cluster.signal(Signal::AskForTokens, caller.clone()).await {
         Err(ClusterError::UnknownRequest) => {
             sleep(BLIND_WAIT).await;
-            return Ok(None);
+            return Ok(Unreported::Unknown);
         }
         outcome => outcome?,
     };
     // Other agents are asked for their tokens by a gossip event. Ask this agent directly, because
     // it receives no events if gossip is disabled.
     access.report_request.notify_one();
-    let mut until = Instant::now() + TOKEN_REPORT_WAIT_MAX;
-    let mut first_term = Some(cluster.status().term);
+    let mut deadline = Instant::now() + TOKEN_REPORT_WAIT_MAX;
+    let first_term = cluster.status().term;
+    let mut has_restarted_timeout = false;
     loop {
         let SignalOutcome::TokenReports(reports) =
             cluster.signal(Signal::TokenReports, caller.clone()).await?
         else {
-            return Ok(None);
+            return Ok(Unreported::Unknown);
         };
         // Keep the tokens from earlier polls too. After an election, the new leader does not know
         // the tokens of agents that have become unreachable.
@@ -179,11 +196,11 @@ async fn await_reports(
         // After an election, the agents must report their tokens again to the new leader, so
         // restart the timeout. Do this only once, so that repeated elections cannot delay a restore
         // forever.
-        if first_term.is_some_and(|term| term != cluster.status().term) {
-            first_term = None;
-            until = Instant::now() + TOKEN_REPORT_WAIT_MAX;
+        if !has_restarted_timeout && first_term != cluster.status().term {
+            has_restarted_timeout = true;
+            deadline = Instant::now() + TOKEN_REPORT_WAIT_MAX;
         }
-        if reports.missing.is_empty() || wanted.is_subset(reported) || Instant::now() >= until {
+        if reports.missing.is_empty() || wanted.is_subset(reported) || Instant::now() >= deadline {
             let missing = reports
                 .missing
                 .into_iter()
@@ -191,27 +208,27 @@ async fn await_reports(
                     node: node.to_string(),
                     has_earlier_report,
                 });
-            return Ok(Some(missing.collect()));
+            return Ok(Unreported::Agents(missing.collect()));
         }
         sleep(POLL_INTERVAL).await;
     }
 }
 
 /// The primary datacenter from which a secondary copies its global tokens.
-struct TokenSource {
+struct Primary {
     datacenter: String,
     /// The accessors of the global tokens that the secondary keeps although the primary lacks them.
-    lacking: BTreeSet<String>,
+    only_in_secondary: BTreeSet<String>,
 }
 
-impl TokenSource {
-    /// Returns the accessor ids of those global tokens in `present` that also exist in the primary
+impl Primary {
+    /// Returns the accessor ids of those global tokens in `current` that also exist in the primary
     /// datacenter.
-    fn tokens(&self, present: &AclTables) -> BTreeSet<String> {
-        let global = present.list(AclKind::Token).filter(|row| row.is_global());
+    fn shared_tokens(&self, current: &AclTables) -> BTreeSet<String> {
+        let global = current.list(AclKind::Token).filter(|row| row.is_global());
         global
             .map(|row| row.id.clone())
-            .filter(|id| !self.lacking.contains(id))
+            .filter(|id| !self.only_in_secondary.contains(id))
             .collect()
     }
 }
@@ -219,24 +236,32 @@ impl TokenSource {
 /// Finds out which global tokens this datacenter would get back from the primary datacenter, by
 /// replication, after a restore. Returns `None` if it does not replicate tokens, or if the answer
 /// cannot be determined.
-async fn token_source(cluster: &dyn Cluster, caller: &Caller) -> Option<TokenSource> {
+async fn find_primary(cluster: &dyn Cluster, caller: &Caller) -> Option<Primary> {
     let status = match cluster.call(ServerCall::Replication, caller.clone()).await {
-        Ok(CallOutcome::Replication(status)) if status.last_success_ms > 0 => status,
+        Ok(CallOutcome::Replication(status)) => status,
         _ => return None,
     };
+    let has_ever_replicated = status.last_success_ms > 0;
+    if !has_ever_replicated {
+        return None;
+    }
     let call = ServerCall::Copies(Box::new(CopyCall::Differences));
     let differences = match cluster.call(call, caller.clone()).await {
-        Ok(CallOutcome::Copies(CopyOutcome::Differences(list)))
-            if list.count == list.rows.len() =>
-        {
-            list
-        }
+        Ok(CallOutcome::Copies(CopyOutcome::Differences(differences))) => differences,
         _ => return None,
     };
-    let lacking = differences.rows.into_iter();
-    let lacking = lacking.filter(|row| row.kind == "token" && row.source_content.is_none());
-    Some(TokenSource {
+    let is_complete = differences.count == differences.rows.len();
+    if !is_complete {
+        return None;
+    }
+    let only_in_secondary = differences
+        .rows
+        .into_iter()
+        .filter(|row| row.kind == "token" && row.source_content.is_none())
+        .map(|row| row.name)
+        .collect();
+    Some(Primary {
         datacenter: status.primary,
-        lacking: lacking.map(|row| row.name).collect(),
+        only_in_secondary,
     })
 }

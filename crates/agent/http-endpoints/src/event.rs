@@ -1,5 +1,8 @@
 //! `/v1/event/`: user events, which reach all agents through the gossip pool. Each agent remembers
 //! the most recent events whose filters match it.
+//!
+//! Agents also gossip internal events, for example to announce a restore. A user may fire an event
+//! with the same name, so the payload tells them apart: a user event of Tribune is a JSON object.
 
 use std::sync::Arc;
 
@@ -36,46 +39,35 @@ const VERSION: u64 = 1;
 /// The index that `/v1/event/list` reports for an empty list.
 const INDEX_NONE: u64 = 1;
 
+/// `PUT /v1/event/fire/<name>`: sends a user event to all agents, and responds with the event.
 pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::refuse_tenancy(&call)?;
     let name = call.rest_or(messages::MISSING_EVENT_NAME)?;
     let layout = api.layout(&call.params);
-    let filter = |name: &str| call.params.get(name).to_owned();
+    let parameter = |name: &str| call.params.get(name).to_owned();
     let mut event = UserEvent {
         name,
-        node_filter: filter("node"),
-        service_filter: filter("service"),
-        tag_filter: filter("tag"),
+        node_filter: parameter("node"),
+        service_filter: parameter("service"),
+        tag_filter: parameter("tag"),
         version: VERSION,
         ..UserEvent::default()
     };
+    // A wrong datacenter is reported only after any error in the body or the filters.
     let datacenter_check = options::own_datacenter(&call.params, &api.config);
     event.payload = Base64(
         call.body
             .read(PAYLOAD_BYTES_MAX, messages::event_too_large)
             .await?,
     );
-    let filters = filters(&event)?;
+    let filters = compile_filters(&event)?;
     datacenter_check?;
     authorize_with_server(&api, &call.caller, &event.name).await?;
 
     event.id = uuid::Uuid::new_v4().to_string();
-    // The gossip message carries the event's name, so the JSON leaves it out.
-    let encoded = to_json(
-        &UserEvent {
-            name: String::new(),
-            ..event.clone()
-        },
-        Layout::Compact,
-    );
-    let bytes = event.name.len() + encoded.len();
-    if bytes > EVENT_BYTES_MAX {
-        return Err(HttpError::new(
-            StatusCode::PAYLOAD_TOO_LARGE,
-            too_long(bytes),
-        ));
-    }
+    let encoded = encode_for_gossip(&event)?;
 
+    // The agents of another datacenter are not in this gossip pool, so a server there sends it.
     if api.membership.is_remote {
         let send = ServerCall::SendEvent {
             name: event.name.clone(),
@@ -85,7 +77,7 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         return Ok(Reply::json(&event, layout));
     }
 
-    let is_wanted = is_wanted(&api, &filters).await?;
+    let should_remember = is_for_this_agent(&api, &filters).await?;
     if let Some(pool) = api.membership.lan.handle() {
         pool.copy_event_for_consul(&event.name, &encoded).await;
     }
@@ -94,14 +86,32 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .lan
         .send_event(event.name.clone(), encoded)
         .await;
-    let ltime = sent.map_err(|_| ClusterError::Stopping)?;
-    if is_wanted {
+    let lamport_time = sent.map_err(|_| ClusterError::Stopping)?;
+    if should_remember {
         api.events.push(UserEvent {
-            ltime,
+            ltime: lamport_time,
             ..event.clone()
         });
     }
     Ok(Reply::json(&event, layout))
+}
+
+/// Encodes an event as the payload of a gossip message. Fails if the message would be too large.
+fn encode_for_gossip(event: &UserEvent) -> Result<Vec<u8>, HttpError> {
+    // The gossip message carries the event's name, so the JSON leaves it out.
+    let without_name = UserEvent {
+        name: String::new(),
+        ..event.clone()
+    };
+    let encoded = to_json(&without_name, Layout::Compact);
+    let bytes = event.name.len() + encoded.len();
+    if bytes > EVENT_BYTES_MAX {
+        return Err(HttpError::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            too_long(bytes),
+        ));
+    }
+    Ok(encoded)
 }
 
 /// Asks a server whether the caller may fire an event, if any server has ACLs enabled.
@@ -111,13 +121,20 @@ pub async fn fire(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 async fn authorize_with_server(api: &Api, caller: &Caller, name: &str) -> Result<(), HttpError> {
     // Check the ACL setting of Consul's servers as well as Tribune's. Consul agents act on a
     // gossiped event without checking whether its sender was authorized.
-    let serves = |member: &&tribune_gossip::Member| {
+    let is_any_server = |member: &&tribune_gossip::Member| {
         is_server(member) || member.tags.get(ROLE) == Some(ROLE_SERVER)
     };
-    if !api.membership.agents().iter().filter(serves).any(has_acl) {
+    if !api
+        .membership
+        .agents()
+        .iter()
+        .filter(is_any_server)
+        .any(has_acl)
+    {
         return Ok(());
     }
     let rules = match api.cluster.read(query::own_rules(), Read::of(caller)).await {
+        // The server is too old to know this query.
         Err(ClusterError::UnknownRequest) => None,
         rules => rules?.clone(),
     };
@@ -141,42 +158,49 @@ pub async fn receive(api: Api, shutdown: CancellationToken) {
         return;
     };
     while let Some(received) = shutdown.run_until_cancelled(events.recv()).await {
-        match received {
-            Ok(event) if event.name == resync::EVENT && event.payload.is_empty() => {
-                resync::begin(&api.membership.lan, api.local.clone())
-            }
-            Ok(event) if event.name == NEW_LEADER_EVENT && !event.payload.starts_with(b"{") => {
-                resync::begin(&api.membership.lan, api.local.clone())
-            }
-            Ok(event) if event.name == REPORT_EVENT && event.payload.is_empty() => {
-                api.security.access.report_request.notify_one()
-            }
-            Ok(event) if event.name == relay::EVENT && !event.payload.starts_with(b"{") => {
-                if event
-                    .payload
-                    .eq_ignore_ascii_case(api.config.node.name.as_bytes())
-                {
-                    api.relays.has_request.notify_one();
-                }
-            }
-            Ok(event) => remember(&api, event).await,
+        let event = match received {
+            Ok(event) => event,
             Err(RecvError::Lagged(lost)) => {
                 tracing::warn!(
                     lost,
                     "this agent missed user events: too many arrived at once"
                 );
+                continue;
             }
             Err(RecvError::Closed) => return,
+        };
+        let is_empty = event.payload.is_empty();
+        let is_json = event.payload.starts_with(b"{");
+        let is_restore = event.name == resync::EVENT && is_empty;
+        let is_new_leader = event.name == NEW_LEADER_EVENT && !is_json;
+        if is_restore || is_new_leader {
+            // The catalog may lack some of this agent's registrations.
+            resync::begin(&api.membership.lan, api.local.clone());
+        } else if event.name == REPORT_EVENT && is_empty {
+            // A restore needs to know which ACL tokens this agent uses.
+            api.security.access.report_request.notify_one();
+        } else if event.name == relay::EVENT && !is_json {
+            // The leader holds a request for the node that the payload names.
+            let own_name = api.config.node.name.as_bytes();
+            if event.payload.eq_ignore_ascii_case(own_name) {
+                api.relays.has_request.notify_one();
+            }
+        } else {
+            remember(&api, event).await;
         }
     }
 }
 
+/// Adds a user event to this agent's list of recent events, if its filters match this agent.
 async fn remember(api: &Api, received: tribune_gossip::UserEvent) {
     let Some(event) = decode(received) else {
         return;
     };
-    let is_wanted = async { is_wanted(api, &filters(&event)?).await };
-    match is_wanted.await {
+    let is_match = match compile_filters(&event) {
+        Ok(filters) => is_for_this_agent(api, &filters).await,
+        Err(error) => Err(error),
+    };
+    match is_match {
         Ok(true) => api.events.push(event),
         Ok(false) => {}
         Err(error) => {
@@ -229,9 +253,10 @@ fn decode(received: tribune_gossip::UserEvent) -> Option<UserEvent> {
 }
 
 /// True if an event with these filters is for this agent.
-async fn is_wanted(api: &Api, filters: &Filters) -> Result<bool, HttpError> {
+async fn is_for_this_agent(api: &Api, filters: &Filters) -> Result<bool, HttpError> {
     let own_name = &api.config.node.name;
     let services = match (&filters.service, &api.local) {
+        // Without a service filter, the services do not matter.
         (None, _) => Vec::new(),
         // A client agent knows all of its own services, so it does not have to ask a server.
         (_, Some(local)) if !api.config.role.server => local.services().values().cloned().collect(),
@@ -245,7 +270,7 @@ async fn is_wanted(api: &Api, filters: &Filters) -> Result<bool, HttpError> {
             node.map(|(_, services)| services).unwrap_or_default()
         }
     };
-    matches(filters, own_name, &services)
+    selects_within_budget(filters, own_name, &services)
 }
 
 /// The regular expressions that select which agents an event is for. A missing expression matches
@@ -256,14 +281,14 @@ struct Filters {
     tag: Option<Pattern>,
 }
 
-fn filters(event: &UserEvent) -> Result<Filters, HttpError> {
+fn compile_filters(event: &UserEvent) -> Result<Filters, HttpError> {
     if !event.tag_filter.is_empty() && event.service_filter.is_empty() {
         return Err(HttpError::internal(messages::TAG_WITHOUT_SERVICE));
     }
     Ok(Filters {
-        node: expression("node", &event.node_filter)?,
-        service: expression("service", &event.service_filter)?,
-        tag: expression("tag", &event.tag_filter)?,
+        node: compile_filter("node", &event.node_filter)?,
+        service: compile_filter("service", &event.service_filter)?,
+        tag: compile_filter("tag", &event.tag_filter)?,
     })
 }
 
@@ -271,7 +296,11 @@ fn filters(event: &UserEvent) -> Result<Filters, HttpError> {
 ///
 /// # Errors
 /// 400 if matching the filters' regular expressions exceeds the limit on computation.
-fn matches(filters: &Filters, node: &str, services: &[Arc<ServiceRow>]) -> Result<bool, HttpError> {
+fn selects_within_budget(
+    filters: &Filters,
+    node: &str,
+    services: &[Arc<ServiceRow>],
+) -> Result<bool, HttpError> {
     let budget = Budget::default();
     let is_selected = selects(filters, node, services, &budget);
     if budget.is_exceeded() {
@@ -282,10 +311,8 @@ fn matches(filters: &Filters, node: &str, services: &[Arc<ServiceRow>]) -> Resul
 }
 
 fn selects(filters: &Filters, node: &str, services: &[Arc<ServiceRow>], budget: &Budget) -> bool {
-    if filters
-        .node
-        .as_ref()
-        .is_some_and(|pattern| !pattern.is_match(node, budget))
+    if let Some(node_pattern) = &filters.node
+        && !node_pattern.is_match(node, budget)
     {
         return false;
     }
@@ -307,7 +334,7 @@ fn selects(filters: &Filters, node: &str, services: &[Arc<ServiceRow>], budget: 
 /// Compiles one filter of an event. An empty string means that there is no filter.
 ///
 /// Source: transcripts/event/more.txt, for the error message.
-fn expression(kind: &str, text: &str) -> Result<Option<Pattern>, HttpError> {
+fn compile_filter(kind: &str, text: &str) -> Result<Option<Pattern>, HttpError> {
     if text.is_empty() {
         return Ok(None);
     }
@@ -324,7 +351,8 @@ fn expression(kind: &str, text: &str) -> Result<Option<Pattern>, HttpError> {
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let name = call.params.get("name");
-    let deadline = options
+    // For a blocking query: the index that the client has already seen, and when to stop waiting.
+    let blocking = options
         .read
         .wait
         .map(|wait| (wait.index.0, Instant::now() + wait.max));
@@ -332,27 +360,28 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (events, is_filtered) = loop {
         changes.mark_unchanged();
         let permissions = access::permissions(&api, &call.caller).await?;
-        let need = Resource::Event.read(name);
-        permissions.count(if name.is_empty() {
-            need.and_below()
+        // Record the permission in the token's usage statistics. An empty name lists all events.
+        let used_permission = if name.is_empty() {
+            Resource::Event.read(name).and_below()
         } else {
-            need
-        });
+            Resource::Event.read(name)
+        };
+        permissions.count(used_permission);
         let mut events = api.events.list(name);
         let visible = RowFilter::new(&permissions);
         events.retain(|event| visible.shows(Resource::Event, &event.name));
         let is_filtered = visible.is_filtered();
-        let Some((index, deadline)) = deadline else {
+        let Some((seen_index, deadline)) = blocking else {
             break (events, is_filtered);
         };
-        if pseudo_index(&events) != index {
+        if pseudo_index(&events) != seen_index {
             break (events, is_filtered);
         }
-        let new_permissions =
+        let permissions_change =
             access::permissions_change(api.clone(), call.caller.clone(), permissions.clone());
         let has_changed = api
             .lifecycle
-            .changed(deadline, &mut changes, new_permissions)
+            .changed(deadline, &mut changes, permissions_change)
             .await;
         if !has_changed {
             break (events, is_filtered);

@@ -6,6 +6,8 @@ use crate::output::table;
 
 /// Help is wrapped at this column, as usual for terminals.
 const WIDTH: usize = 80;
+/// The indentation of the description below a flag.
+const FLAG_HELP_INDENT: &str = "     ";
 
 /// A set of related commands, which the program's help lists under one heading.
 pub struct Group {
@@ -17,13 +19,13 @@ pub struct Group {
 /// The help of the program, with its commands grouped by task.
 pub fn program_by_task(program: &str, groups: &[Group], commands: &[Command]) -> String {
     let names = groups.iter().flat_map(|group| group.names);
-    let width = names.map(|name| name.len()).max().unwrap_or(0);
+    let name_width = names.map(|name| name.len()).max().unwrap_or(0);
     let mut text = usage(program);
     for group in groups {
         text.push_str(&format!("\n{}:\n", group.title));
         for name in group.names {
             if let Some(command) = commands.iter().find(|command| command.name == *name) {
-                text.push_str(&format!("    {name:<width$}  {}\n", command.synopsis));
+                text.push_str(&format!("    {name:<name_width$}  {}\n", command.synopsis));
             }
         }
     }
@@ -32,10 +34,13 @@ pub fn program_by_task(program: &str, groups: &[Group], commands: &[Command]) ->
 
 /// The help of the program in Consul's form: one list, in the order of `commands`.
 pub fn program_as_list(program: &str, commands: &[Command]) -> String {
-    let top = commands
+    // The name of a subcommand contains a space, as in `kv get`.
+    let top_level = commands
         .iter()
         .filter(|command| !command.name.contains(' '));
-    let rows: Vec<_> = top.map(|command| row(command.name, command)).collect();
+    let rows: Vec<_> = top_level
+        .map(|command| row(command.name, command))
+        .collect();
     format!(
         "{}\nAvailable commands are:\n{}",
         usage(program),
@@ -62,20 +67,25 @@ pub fn command(program: &str, command: &Command, commands: &[Command]) -> String
         text.push('\n');
     }
     if matches!(command.run, Run::Parent) {
-        let below = format!("{} ", command.name);
-        let children = commands.iter().filter_map(|child| {
-            let name = child.name.strip_prefix(&below)?;
-            Some(row(name, child))
-        });
-        text.push_str(&format!(
-            "\nSubcommands:\n{}",
-            table(&children.collect::<Vec<_>>())
-        ));
+        let subcommands = subcommand_table(command, commands);
+        text.push_str(&format!("\nSubcommands:\n{subcommands}"));
     }
     let own_flags = command.own_flags();
     push_flag_section(&mut text, "Command Options", own_flags.iter().collect());
     push_flag_section(&mut text, "HTTP API Options", command.api_flags());
     format!("{}\n", text.trim_end())
+}
+
+/// Lists the commands below `parent`, without the parent's name in front of theirs.
+fn subcommand_table(parent: &Command, commands: &[Command]) -> String {
+    let prefix = format!("{} ", parent.name);
+    let mut rows = Vec::new();
+    for command in commands {
+        if let Some(name) = command.name.strip_prefix(&prefix) {
+            rows.push(row(name, command));
+        }
+    }
+    table(&rows)
 }
 
 /// Appends a heading and the help of each flag to `text`, unless there are no flags.
@@ -89,6 +99,7 @@ fn push_flag_section(text: &mut String, title: &str, flags: Vec<&Flag>) {
     }
 }
 
+/// Returns the two cells of a command in a list: its indented name and its synopsis.
 fn row(name: &str, command: &Command) -> Vec<String> {
     vec![format!("    {name}"), command.synopsis.to_string()]
 }
@@ -109,8 +120,9 @@ fn flag_help(flag: &Flag) -> String {
     let mut text = format!("  {}\n", spelling(flag));
     let mut line = String::new();
     for word in flag.help.split_whitespace() {
-        if !line.is_empty() && line.len() + word.len() + 1 > WIDTH - 5 {
-            text.push_str(&format!("     {line}\n"));
+        let width_with_word = FLAG_HELP_INDENT.len() + line.len() + " ".len() + word.len();
+        if !line.is_empty() && width_with_word > WIDTH {
+            text.push_str(&format!("{FLAG_HELP_INDENT}{line}\n"));
             line.clear();
         }
         if !line.is_empty() {
@@ -118,6 +130,6 @@ fn flag_help(flag: &Flag) -> String {
         }
         line.push_str(word);
     }
-    text.push_str(&format!("     {line}\n\n"));
+    text.push_str(&format!("{FLAG_HELP_INDENT}{line}\n\n"));
     text
 }

@@ -38,7 +38,9 @@ use crate::error::{Cause, Error, ErrorKind, io_text};
 /// ```
 #[derive(Clone, Default)]
 pub struct Proxies {
+    /// The URL of the proxy for plain HTTP, or an empty string if there is none.
     http: String,
+    /// The URL of the proxy for HTTPS, or an empty string if there is none.
     https: String,
     /// The value of `NO_PROXY`: a comma-separated list of hosts that are reached directly.
     excluded: String,
@@ -54,19 +56,19 @@ impl Proxies {
     /// ```
     pub fn from_lookup(lookup: impl Fn(&str) -> Option<String>) -> Proxies {
         let read = |name: &str| lookup(name).filter(|text| !text.is_empty());
-        let either = |name: &str| read(name).or_else(|| read(&name.to_lowercase()));
+        let read_either_case = |name: &str| read(name).or_else(|| read(&name.to_lowercase()));
         // A CGI program must ignore `HTTP_PROXY`, because a remote client can set that variable by
         // sending a `Proxy` header.
         let is_cgi = read("REQUEST_METHOD").is_some();
         let http = if is_cgi {
             read("http_proxy")
         } else {
-            either("HTTP_PROXY")
+            read_either_case("HTTP_PROXY")
         };
         Proxies {
             http: http.unwrap_or_default(),
-            https: either("HTTPS_PROXY").unwrap_or_default(),
-            excluded: either("NO_PROXY").unwrap_or_default(),
+            https: read_either_case("HTTPS_PROXY").unwrap_or_default(),
+            excluded: read_either_case("NO_PROXY").unwrap_or_default(),
         }
     }
 
@@ -124,7 +126,8 @@ fn matches_no_proxy_entry(entry: &str, host: &str, ip: Option<IpAddr>, port: u16
         .unwrap_or(entry);
     let (name, entry_port) = split_authority(entry);
     let entry_port = entry_port.and_then(|port| port.parse::<u16>().ok());
-    if entry_port.is_some_and(|entry_port| entry_port != port) || name.is_empty() {
+    let is_for_other_port = entry_port.is_some_and(|entry_port| entry_port != port);
+    if is_for_other_port || name.is_empty() {
         return false;
     }
 
@@ -136,7 +139,7 @@ fn matches_no_proxy_entry(entry: &str, host: &str, ip: Option<IpAddr>, port: u16
         return host.ends_with(name);
     }
     host.strip_suffix(name)
-        .is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+        .is_some_and(|subdomain| subdomain.is_empty() || subdomain.ends_with('.'))
 }
 
 /// The parsed address of a proxy.
@@ -175,9 +178,10 @@ impl Proxy {
 
         let address: hyper::http::uri::Authority = address.parse().ok()?;
         let host = address.host().trim_start_matches('[').trim_end_matches(']');
+        let ends_with_host = address.as_str().ends_with(address.host());
         let port = match address.port() {
             Some(port) => port.as_u16(),
-            None if address.as_str().ends_with(address.host()) => port_default,
+            None if ends_with_host => port_default,
             // The host is followed by something that is not a valid port.
             None => return None,
         };
@@ -204,8 +208,8 @@ impl Proxy {
     /// Connects to `target`, which has the form `host:port`, through this SOCKS proxy.
     pub(crate) async fn open_by_socks(&self, target: &str) -> Result<TcpStream, Cause> {
         let proxy_url = format!("http://{}", host_and_port(&self.host, self.port));
-        let uri = |text: &str| text.parse::<Uri>().map_err(|error| error.to_string());
-        let mut socks = SocksV5::new(uri(&proxy_url)?, HttpConnector::new());
+        let parse_uri = |text: &str| text.parse::<Uri>().map_err(|error| error.to_string());
+        let mut socks = SocksV5::new(parse_uri(&proxy_url)?, HttpConnector::new());
         let auth = self
             .auth
             .as_ref()
@@ -213,9 +217,10 @@ impl Proxy {
         if let Some((user, password)) = auth {
             socks = socks.with_auth(user.to_owned(), password.to_owned());
         }
-        let opening = TowerToHyperService::new(socks).call(uri(&format!("http://{target}"))?);
+        let target_uri = parse_uri(&format!("http://{target}"))?;
+        let opening = TowerToHyperService::new(socks).call(target_uri);
         opening.await.map(TokioIo::into_inner).map_err(|error| {
-            let text = format!("socks connect: {}", innermost(&error));
+            let text = format!("socks connect: {}", root_cause(&error));
             Cause::new(ErrorKind::NoConnection, text, error)
         })
     }
@@ -249,6 +254,7 @@ impl Proxy {
             }
             Ok(TokioIo::new(upgrade::on(response).await?))
         });
+        // The request makes progress only while `driver`, which does the IO, is polled too.
         let mut driver = pin!(driver.with_upgrades());
         tokio::select! {
             opened = &mut opening => return opened,
@@ -269,11 +275,13 @@ fn decode_credentials(user_info: &str) -> Token {
 }
 
 /// Returns the message of an error's root cause, such as a refused connection.
-fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
-    match (error.source(), error.downcast_ref()) {
-        (Some(source), _) => innermost(source),
-        (None, Some(error)) => io_text(error),
-        (None, None) => error.to_string(),
+fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    if let Some(source) = error.source() {
+        return root_cause(source);
+    }
+    match error.downcast_ref() {
+        Some(io_error) => io_text(io_error),
+        None => error.to_string(),
     }
 }
 

@@ -6,6 +6,7 @@ use tribune_api::visible;
 /// Why a request failed. The HTTP API answers with the status 400, 404, 500, 503 or 403.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
+    /// The request or the definition in it has a mistake.
     #[error("{0}")]
     Invalid(String),
     /// The service or check is not registered here.
@@ -16,6 +17,7 @@ pub enum RequestError {
     Refused(String),
     #[error("agent is stopping")]
     Stopping,
+    /// The caller's ACL token lacks a permission.
     #[error(transparent)]
     Denied(tribune_state::acl::Denial),
     /// The change is in effect, but a restart would lose it.
@@ -30,7 +32,9 @@ impl RequestError {
         use RequestError::{Invalid, NotFound, Refused};
         if let Invalid(text) | NotFound(text) | Refused(text) = &mut self {
             // A list of validation errors, formatted as in Go, has one line for each item.
-            let message = format!("{definition}: {}", text.trim_end().replace("\n\t* ", " * "));
+            let joined = text.trim_end().replace("\n\t* ", " * ");
+            let message = format!("{definition}: {joined}");
+            // Escape any remaining line breaks.
             *text = visible::line(&message).into_owned();
         }
         self
@@ -41,16 +45,21 @@ impl RequestError {
     pub(crate) fn collect_invalid_first<T>(
         results: impl Iterator<Item = Result<T, RequestError>>,
     ) -> Result<Vec<T>, RequestError> {
-        let mut all = Vec::new();
-        let mut refused = None;
+        let mut values = Vec::new();
+        let mut first_refusal = None;
         for result in results {
             match result {
-                Ok(value) => all.push(value),
-                Err(error @ RequestError::Refused(_)) => refused = refused.or(Some(error)),
+                Ok(value) => values.push(value),
+                Err(error @ RequestError::Refused(_)) => {
+                    first_refusal = first_refusal.or(Some(error))
+                }
                 Err(error) => return Err(error),
             }
         }
-        refused.map_or(Ok(all), Err)
+        match first_refusal {
+            Some(refusal) => Err(refusal),
+            None => Ok(values),
+        }
     }
 }
 

@@ -1,4 +1,7 @@
-//! The inputs of the agent's core. They are plain data, so that a run can be replayed.
+//! The inputs of the agent's core, the state machine that manages a node's services and checks.
+//!
+//! The core does no IO. It asks for IO with an `Effect`, and gets the result back as an `Input`.
+//! Inputs are plain data, so that a run can be replayed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,9 +28,9 @@ pub enum Input {
     Suspended(Duration),
     /// A caller requests a change and waits for the reply.
     Request(RequestId, Box<Request>),
-    /// A probe has ended.
+    /// A probe, which is one run of a health check, has ended.
     Probed(Box<ProbeResult>),
-    /// The read of a node for an alias check has ended.
+    /// The catalog was read for an alias check, which mirrors the health of a node or service.
     Followed(Box<FollowResult>),
     /// A write to the catalog has ended.
     Proposed(WriteResult),
@@ -35,7 +38,7 @@ pub enum Input {
     Catalog(Box<CatalogSnapshot>),
     /// The catalog could not be read.
     CatalogUnavailable,
-    /// Registrations were saved, or could not be.
+    /// Registrations were saved to disk, or the string says why they could not be.
     Persisted(Result<(), String>),
     /// The address of another live agent that holds this node's name in the gossip pool, or `None`
     /// if this agent holds the name itself.
@@ -57,7 +60,8 @@ pub enum WriteResult {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProbeResult {
     pub check: CheckId,
-    /// The generation from the probe's request. A result for an earlier registration is dropped.
+    /// The number of the check's registration for which the probe was requested. If the check has
+    /// been replaced since then, it has another number, and the result is dropped.
     pub generation: u64,
     /// The status that this probe found, before thresholds are applied.
     pub status: CheckStatus,
@@ -97,6 +101,7 @@ pub struct FollowedNode {
 pub struct SeenIndexes {
     /// The index of the query for the node and its services.
     pub node: Index,
+    /// The index of the query for the node's checks.
     pub checks: Index,
 }
 

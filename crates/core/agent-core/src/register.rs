@@ -1,6 +1,8 @@
 //! Registers and deregisters services, their checks and their sidecars. One definition can contain
 //! all three, and a mistake in its last check must not leave the rest registered. So there are two
-//! steps: the `ready_` functions validate and may fail, the `put_` functions change and cannot.
+//! steps. The `ready_` functions validate a definition, and may fail. The `put_` functions then
+//! change the state, and cannot fail. They also record the change in the journal, which is the file
+//! from which the agent restores its registrations after a restart.
 //!
 //! Invariant: a definition is validated completely before anything changes.
 //! Source: Consul 2.1 documentation, "Agent HTTP API", "Services configuration reference",
@@ -47,7 +49,9 @@ pub(crate) enum Origin {
 /// A valid check, ready to register.
 pub(crate) struct ReadyCheck {
     pub id: CheckId,
+    /// The definition, in the form in which it is saved to disk.
     pub persisted: PersistedCheck,
+    /// What the check runs, and how often.
     pub plan: CheckPlan,
 }
 
@@ -104,9 +108,9 @@ pub(crate) fn put_ready(
 ) {
     let service_id = ready.service.row.id.clone();
     put_service(state, ready.service, origin);
-    let mut ids = SortedSet::new();
+    let mut defined_ids = SortedSet::new();
     for check in ready.checks {
-        let is_duplicate = !ids.insert(check.id.clone());
+        let is_duplicate = !defined_ids.insert(check.id.clone());
         if is_duplicate {
             note_replaced(&mut state.effects, &check.id, &service_id, &service_id);
         }
@@ -114,7 +118,7 @@ pub(crate) fn put_ready(
     }
     if replace_existing_checks {
         for id in state.checks.of_service(&service_id) {
-            if !ids.contains(&id) {
+            if !defined_ids.contains(&id) {
                 drop_check(state, &id);
             }
         }
@@ -129,14 +133,15 @@ fn ready_checks(
     origin: Origin,
 ) -> Result<Vec<ReadyCheck>, RequestError> {
     let target = service.target(&state.settings);
-    let id = service.row.id.as_str();
-    let count = checks.len();
+    let service_id = service.row.id.as_str();
+    let is_only_check = checks.len() == 1;
     let ready = checks.into_iter().enumerate().map(|(position, mut check)| {
+        // A definition may give the check's id in either `check_id` or `id`.
         if check.check_id.is_empty() {
-            check.check_id = match (check.id.as_str(), count) {
-                ("", 1) => format!("service:{id}"),
-                ("", _) => format!("service:{id}:{}", position + 1),
-                (given, _) => given.to_owned(),
+            check.check_id = match check.id.as_str() {
+                "" if is_only_check => format!("service:{service_id}"),
+                "" => format!("service:{service_id}:{}", position + 1),
+                given => given.to_owned(),
             };
         }
         check.id.clear();
@@ -147,7 +152,7 @@ fn ready_checks(
             target: target.as_deref(),
             within_service: true,
         };
-        ready_check_in_service(state, check, id, scope, origin)
+        ready_check_in_service(state, check, service_id, scope, origin)
     });
     RequestError::collect_invalid_first(ready)
 }
@@ -160,24 +165,24 @@ fn ready_check_in_service(
     scope: CheckScope<'_>,
     origin: Origin,
 ) -> Result<ReadyCheck, RequestError> {
-    let named = |error: RequestError| match origin {
+    let with_check_id = |error: RequestError| match origin {
         Origin::File => error.about(&format!("check {:?}", check.check_id)),
         Origin::Request | Origin::Disk => error,
     };
 
     // The order of errors is: an invalid definition, an invalid status, and last a kind of check
     // that this agent does not allow.
-    let plan = match plan_in(state, &check, scope, origin) {
-        Err(error @ RequestError::Invalid(_)) => return Err(named(error)),
-        plan => plan,
+    let plan_or_refusal = match plan_in(state, &check, scope, origin) {
+        Err(error @ RequestError::Invalid(_)) => return Err(with_check_id(error)),
+        other => other,
     };
     if refuse_status(&check, origin).is_err() {
         return Err(RequestError::Invalid(
             messages::BAD_STATUS_IN_SERVICE.to_owned(),
         ));
     }
-    let plan = plan.map_err(named)?;
-    size_limits::refuse_check(&check.check_id, &check.name, &check.notes).map_err(named)?;
+    let plan = plan_or_refusal.map_err(with_check_id)?;
+    size_limits::refuse_check(&check.check_id, &check.name, &check.notes).map_err(with_check_id)?;
 
     let id = check.check_id.as_str().into();
     let persisted = PersistedCheck {
@@ -193,6 +198,7 @@ fn ready_check_in_service(
     })
 }
 
+/// Works out what a check runs and how often, within the limits of this agent's settings.
 pub(crate) fn plan_in(
     state: &State,
     check: &CheckDefinition,
@@ -208,12 +214,12 @@ pub(crate) fn plan_in(
         (Scripts::Disabled, true) => Some(messages::SCRIPTS_OF_FILES_DISABLED),
         (Scripts::Disabled | Scripts::FilesOnly, false) => Some(messages::SCRIPTS_DISABLED),
     };
-    let allowed = CheckLimits {
+    let limits = CheckLimits {
         scripts_refused,
         output_bytes_max: settings.check_output_bytes_max,
         remove_after_min: settings.check_delays.removal,
     };
-    plan::plan(check, scope, allowed).map_err(|error| match error {
+    plan::plan(check, scope, limits).map_err(|error| match error {
         // Add the prefix `Invalid check: `, unless the check comes from a configuration file. Those
         // errors begin with the check's name instead.
         RequestError::Invalid(reason) if !is_file => {
@@ -234,6 +240,7 @@ fn refuse_status(check: &CheckDefinition, origin: Origin) -> Result<(), RequestE
     }
 }
 
+/// Adds or replaces a valid service, without registering its checks.
 pub(crate) fn put_service(state: &mut State, mut service: Service, origin: Origin) {
     let id = service.row.id.clone();
     let old = state.services.get(&id);
@@ -247,9 +254,11 @@ pub(crate) fn put_service(state: &mut State, mut service: Service, origin: Origi
     };
     if !is_already_saved {
         let line = RegistrationLine::Service(&service.persisted);
-        state.journal.put_registration(&line, old.is_none());
+        let is_new = old.is_none();
+        state.journal.put_registration(&line, is_new);
     }
     if service.prefers_catalog_tags() {
+        // Read the catalog before the next write, so that the tags there are not overwritten.
         state.sync.reads_first = true;
     }
 
@@ -264,16 +273,21 @@ pub(crate) fn put_service(state: &mut State, mut service: Service, origin: Origi
 
     let Some(address) = target else { return };
     let spec = Arc::new(ProbeSpec::Tcp(TcpProbe { address, tls: None }));
-    for id in checks {
-        // A check without a target uses the address of its service.
-        if let Some(check) = state.checks.get_mut(&id)
-            && let Run::Probe(probe) = &mut check.plan.run
-            && probe.eager
-            && probe.spec != spec
-        {
-            probe.spec = spec.clone();
-            restart_check(state, &id);
-        }
+    for check_id in checks {
+        retarget_check(state, &check_id, &spec);
+    }
+}
+
+/// Points a check at `spec`, the address of its service, if its definition names nothing to probe.
+/// Such a check is called eager.
+fn retarget_check(state: &mut State, id: &CheckId, spec: &Arc<ProbeSpec>) {
+    if let Some(check) = state.checks.get_mut(id)
+        && let Run::Probe(probe) = &mut check.plan.run
+        && probe.eager
+        && probe.spec != *spec
+    {
+        probe.spec = spec.clone();
+        restart_check(state, id);
     }
 }
 
@@ -288,35 +302,40 @@ pub(crate) fn restart_check(state: &mut State, id: &CheckId) {
     run::begin(state, id);
 }
 
+/// Adds a valid check, or replaces the check with the same id.
 pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
     let id = ready.id.clone();
-    let service = ready.persisted.service.clone();
+    let service_id = ready.persisted.service.clone();
+    // The status and output that were saved for this check before the agent restarted.
     let restored = state.journal.restored.remove(&id);
     let old = state.checks.get(&id);
+    let is_new = old.is_none();
+    // A check is "declared" if it comes from a configuration file.
     let was_declared = old.is_some_and(|old| old.is_declared);
     let is_declared_again = was_declared && origin == Origin::File;
     if let Some(old) = old
-        && old.persisted.service != service
+        && old.persisted.service != service_id
         && !is_declared_again
     {
-        note_replaced(&mut state.effects, &id, &old.persisted.service, &service);
+        note_replaced(&mut state.effects, &id, &old.persisted.service, &service_id);
     }
 
     match origin {
         Origin::Request => {
             let line = RegistrationLine::Check(&id, &ready.persisted);
-            state.journal.put_registration(&line, old.is_none());
+            state.journal.put_registration(&line, is_new);
         }
-        Origin::File if old.is_some() && !was_declared => {
+        // A configuration file takes over a check that a request registered. Drop the saved copy.
+        Origin::File if !is_new && !was_declared => {
             state.journal.put(&Line::CheckGone(id.clone()));
         }
         Origin::File | Origin::Disk => {}
     }
 
-    let is_same = old.is_some_and(|old| {
-        old.plan == ready.plan && old.persisted.service == service && !old.is_eager()
+    let is_unchanged = old.is_some_and(|old| {
+        old.plan == ready.plan && old.persisted.service == service_id && !old.is_eager()
     });
-    if is_same {
+    if is_unchanged {
         // An unchanged check keeps running, so that a client that registers it every few seconds
         // does not postpone its next run forever.
         if let Some(check) = state.checks.get_mut(&id) {
@@ -325,7 +344,7 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
         run::renew(state, &id);
     } else {
         if let Some(old) = old
-            && old.persisted.service == service
+            && old.persisted.service == service_id
         {
             note_redefined(
                 &mut state.effects,
@@ -341,14 +360,14 @@ pub(crate) fn put_check(state: &mut State, ready: ReadyCheck, origin: Origin) {
         return;
     };
     check.is_declared = origin == Origin::File;
-    if is_same && is_declared_again {
+    if is_unchanged && is_declared_again {
         // A configuration reload has declared this check again unchanged, so its status stays as it
         // is. Avoid `check_changed` here, because it would announce a change and cancel the timer
         // that delays writing the check's output to the catalog.
         state.sync.touch(Item::Check(id));
         return;
     }
-    if let Some(service) = state.services.get(&service) {
+    if let Some(service) = state.services.get(&service_id) {
         check.name_service(service);
     }
     resume_ttl(state, &id, restored);
@@ -376,9 +395,11 @@ fn replace_check(state: &mut State, ready: ReadyCheck, restored: Option<&Persist
     if replaced.is_some() {
         state.remove_check(&id);
     }
-    let previous = replaced.or(restored.map(|saved| (saved.status.clone(), saved.output.clone())));
-    let (status, output) =
-        previous.unwrap_or_else(|| (initial_status(&persisted.definition), String::new()));
+    let (status, output) = match (replaced, restored) {
+        (Some(status_and_output), _) => status_and_output,
+        (None, Some(saved)) => (saved.status.clone(), saved.output.clone()),
+        (None, None) => (initial_status(&persisted.definition), String::new()),
+    };
 
     let generation = state.checks.next_generation();
     let row = CheckRow {
@@ -450,19 +471,20 @@ fn note_replaced(effects: &mut Effects, id: &CheckId, from: &ServiceId, by: &Ser
 
 /// A restored TTL check expires when it would have expired without the restart.
 fn resume_ttl(state: &mut State, id: &CheckId, restored: Option<PersistedState>) {
-    let Some(until) = restored.and_then(|saved| saved.until_wall_ms) else {
+    let Some(expiry_wall_ms) = restored.and_then(|saved| saved.until_wall_ms) else {
         return;
     };
     let timer = Timer::Ttl(id.clone());
-    if let Some(latest) = state.schedule.timers.get(&timer) {
-        let at = Duration::from_millis(until.saturating_sub(state.settings.wall_ms_at_zero));
-        state
-            .schedule
-            .timers
-            .set(timer, at.max(state.now).min(latest));
+    if let Some(full_ttl_expiry) = state.schedule.timers.get(&timer) {
+        // Convert the wall-clock time to the agent's clock, which starts at zero.
+        let saved_expiry_ms = expiry_wall_ms.saturating_sub(state.settings.wall_ms_at_zero);
+        let saved_expiry = Duration::from_millis(saved_expiry_ms);
+        let expiry = saved_expiry.max(state.now).min(full_ttl_expiry);
+        state.schedule.timers.set(timer, expiry);
     }
 }
 
+/// Removes a check if it exists. Its ACL token is kept, to remove the check from the catalog too.
 pub(crate) fn drop_check(state: &mut State, id: &CheckId) {
     catalog_tokens::keep_token(state, Item::Check(id.clone()));
     if state.remove_check(id) {
@@ -506,11 +528,12 @@ pub(crate) fn ready_check(
         target: target.as_deref(),
         within_service: false,
     };
+    let is_service_unknown = !service.is_empty() && registered.is_none();
     let plan = match plan_in(state, &definition, scope, origin) {
         // If the check's service is unknown, report that, even if the check would also be refused
         // because scripts are disabled. Consul tests in the same order. Source: recording
         // random/agent6.
-        Ok(_) | Err(RequestError::Refused(_)) if !service.is_empty() && registered.is_none() => {
+        Ok(_) | Err(RequestError::Refused(_)) if is_service_unknown => {
             let text = messages::check_service_unknown(service.as_str());
             return Err(RequestError::NotFound(text));
         }
@@ -549,10 +572,10 @@ pub(crate) fn remove_service(state: &mut State, id: &ServiceId) -> Result<(), Re
     for check in state.checks.of_service(id) {
         drop_check(state, &check);
     }
-    let sidecar = sidecar::id_of(id);
+    let sidecar_id = sidecar::id_of(id);
     let is_its_sidecar = |sidecar: &Service| sidecar.persisted.sidecar_of.as_ref() == Some(id);
-    if state.services.get(&sidecar).is_some_and(is_its_sidecar) {
-        remove_service(state, &sidecar)?;
+    if state.services.get(&sidecar_id).is_some_and(is_its_sidecar) {
+        remove_service(state, &sidecar_id)?;
     }
     Ok(())
 }

@@ -1,6 +1,9 @@
-//! The order in which a proxy tries the targets of a failover. A proxy takes the first target that
-//! has a healthy instance, but it cannot see that a list is old, or what is behind a gateway. So
-//! its agent moves such targets back in the plan, which every kind and version of proxy obeys.
+//! Orders the targets of a failover, which are the alternative destinations of a call.
+//!
+//! A proxy takes the first target that has a healthy instance. But it cannot see that a list of
+//! instances is outdated, or that the service behind a gateway is failing. So its agent ranks the
+//! targets, and moves the doubtful ones towards the end in the plan, the proxy's configuration.
+//! Every kind and version of proxy obeys that order.
 //!
 //! Invariant: no target is removed. A target that has moved back still gets the calls that no other
 //! target can take.
@@ -17,6 +20,7 @@ const UNCONFIRMED_S_MAX: u64 = 3;
 
 #[derive(Debug, Default)]
 pub(crate) struct FailoverOrder {
+    /// What is known about each source, which is where a target's list of instances is read from.
     sources: SortedMap<Source, SourceState>,
 }
 
@@ -33,9 +37,9 @@ struct SourceState {
 enum Confirmation {
     #[default]
     Current,
-    Missing {
-        due_s: u64,
-    },
+    /// The list may be outdated, but keeps its rank until the time `due_s`.
+    Missing { due_s: u64 },
+    /// The list has been unconfirmed for too long, so its target loses priority.
     Overdue,
 }
 
@@ -84,6 +88,7 @@ impl FailoverOrder {
         self.sources.values().filter_map(SourceState::due_s).min()
     }
 
+    /// Lowers the priority of the lists of instances that have been unconfirmed for too long.
     pub fn advance_clock(&mut self, now_s: u64) {
         for state in self.sources.values_mut() {
             if state.due_s().is_some_and(|due_s| due_s <= now_s) {
@@ -98,6 +103,7 @@ impl FailoverOrder {
         let planned: SortedSet<&Source> =
             plan.targets.iter().map(|target| &target.source).collect();
         self.sources.retain(|source, _| planned.contains(source));
+        // A failover list refers to each target by its position in `plan.targets`.
         let rank_at = |position: &usize| {
             let target = plan.targets.get(*position);
             let state = target.and_then(|target| self.sources.get(&target.source));
@@ -134,6 +140,7 @@ impl SourceState {
         }
     }
 
+    /// Starts the delay after which the list of instances loses priority, unless it has started.
     fn miss_confirmation(&mut self, now_s: u64) {
         if self.confirmation == Confirmation::Current {
             self.confirmation = Confirmation::Missing {

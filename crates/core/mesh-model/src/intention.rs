@@ -1,4 +1,7 @@
-//! A single intention in the format of `/v1/connect/intentions`, and the verdicts of intentions.
+//! A single intention in the format of `/v1/connect/intentions`, and the verdicts of intentions. An
+//! intention allows or denies calls from a source service to a destination service.
+//!
+//! The macro `objects!` defines a struct with its JSON codec. Each field is followed by its key.
 //!
 //! Source: recording intention/basic.
 
@@ -52,7 +55,8 @@ impl ApiIntention {
         decoder
             .unknown_keys
             .retain(|key| key.path.starts_with("Permissions"));
-        DecodeError::check(decoder).map(|()| intention)
+        DecodeError::check(decoder)?;
+        Ok(intention)
     }
 
     /// Parses an intention from a JSON string.
@@ -96,6 +100,7 @@ impl ApiIntention {
     }
 }
 
+/// What an intention decides about a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Verdict {

@@ -1,8 +1,11 @@
-//! Consul's agents in the gossip pool, and what their presence means for a server: whether its
-//! cluster accepts writes, and whether it *offers itself* to them by setting the tag `role=consul`.
+//! Decides how a Tribune server behaves in a gossip pool that it shares with Consul's agents, as
+//! during a migration. `PoolCensus` summarises the members of the pool. From that, `ServingPolicy`
+//! decides whether the cluster accepts writes, and `Candidate` whether a server *offers itself* to
+//! Consul's agents by setting the tag `role=consul`.
 //!
 //! Consul's agents send requests to every member with that role, and Consul's leader adds such a
 //! member to Raft. So in a pool that they can join, a server has the role only while it is needed.
+//!
 //! Invariant: a cluster accepts no write while its leader sees Consul servers that could elect
 //! a leader.
 
@@ -66,6 +69,7 @@ pub struct ConsulServer {
 /// Whether the live Consul servers in the pool could elect a leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ConsulQuorum {
+    /// No Consul server is alive.
     #[default]
     None,
     /// One Consul server is alive, and it needs others for a quorum.
@@ -78,15 +82,17 @@ impl ConsulQuorum {
     /// Determines whether the Consul servers among `programs` could elect a leader. `programs` has
     /// one item for each live member of the gossip pool.
     pub(crate) fn among(programs: impl Iterator<Item = Program>) -> ConsulQuorum {
-        programs.fold(ConsulQuorum::None, ConsulQuorum::with)
+        programs.fold(ConsulQuorum::None, ConsulQuorum::with_member)
     }
 
-    fn with(self, program: Program) -> ConsulQuorum {
+    /// Returns the quorum after counting one more live member, which runs `program`.
+    fn with_member(self, program: Program) -> ConsulQuorum {
         match (self, program) {
             (_, Program::Tribune | Program::ConsulClient) => self,
             (ConsulQuorum::None, Program::ConsulServer { leads_alone: false }) => {
                 ConsulQuorum::WithoutQuorum
             }
+            // This is a second server, or one that can elect itself.
             (_, Program::ConsulServer { .. }) => ConsulQuorum::Electable,
         }
     }
@@ -114,23 +120,26 @@ impl PoolCensus {
             let program = Program::of(member);
             let status = status(member);
             let is_alive = status == PoolStatus::Alive;
-            if program.is_consul_server() && status != PoolStatus::Left {
+            let has_left = status == PoolStatus::Left;
+            if program.is_consul_server() && !has_left {
                 census.consul_servers.push(ConsulServer {
                     name: member.name.to_string(),
                     address: port_address(member),
                     is_alive,
                 });
             }
-            if program == Program::Tribune && status != PoolStatus::Left {
+            if program == Program::Tribune && !has_left {
                 census.tribune_agents.push(member.name.to_string());
             }
             if !is_alive {
                 continue;
             }
-            census.consul_quorum = census.consul_quorum.with(program);
+            census.consul_quorum = census.consul_quorum.with_member(program);
+            let is_older_tribune =
+                program == Program::Tribune && member.tags.get(TRIBUNE_ROLE).is_none();
             if program == Program::ConsulClient {
                 census.consul_clients.push(member.address);
-            } else if program == Program::Tribune && member.tags.get(TRIBUNE_ROLE).is_none() {
+            } else if is_older_tribune {
                 census.earlier_agents.push(member.address);
             }
         }
@@ -220,10 +229,12 @@ pub fn needs_current_data(query: &Query, read: &Read) -> bool {
 /// Consul's agents send it their requests.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate {
+    /// Whether a migration has told the cluster to serve, stand by or withdraw. `None` if not.
     pub mode: Option<Mode>,
     /// True once this server has caught up with a leader. Until then, the cluster may have entered
     /// or left standby without `mode` showing it.
     pub is_current: bool,
+    /// True if this server is set up to handle the requests of Consul's agents.
     pub serves_consul_agents: bool,
 }
 
@@ -239,16 +250,17 @@ impl Candidate {
         if !policy.answers_consul_agents() {
             return false;
         }
-        let has_earlier_agents = !census.earlier_agents.is_empty();
-        if self.mode.is_some() {
-            let is_needed = self.serves_consul_agents || has_earlier_agents;
+        let has_older_tribune_agents = !census.earlier_agents.is_empty();
+        let has_begun_migration = self.mode.is_some();
+        if has_begun_migration {
+            let is_needed = self.serves_consul_agents || has_older_tribune_agents;
             return self.is_current && is_needed;
         }
 
         // This list includes failed Consul servers, because they may come back until an operator
         // removes them.
         let has_no_consul_servers = census.consul_servers.is_empty();
-        if has_earlier_agents {
+        if has_older_tribune_agents {
             // Servers of older Tribune versions recognise this server only by `role=consul`, and
             // may need its vote to elect a leader.
             return has_no_consul_servers || self.is_current;

@@ -1,4 +1,4 @@
-//! Who changed a key, when and why.
+//! Who changed a key, when and why. These facts come from the `Stamp` that each log entry carries.
 
 use std::fmt;
 use std::net::IpAddr;

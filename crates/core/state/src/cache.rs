@@ -11,9 +11,16 @@ use std::collections::BTreeMap;
 /// A map of recently used values whose sizes add up to at most `SIZE_MAX`.
 #[derive(Debug)]
 pub struct Cache<K, V, const SIZE_MAX: usize> {
-    young: BTreeMap<K, (V, usize)>,
-    old: BTreeMap<K, (V, usize)>,
+    young: BTreeMap<K, Entry<V>>,
+    old: BTreeMap<K, Entry<V>>,
+    /// The total size of the values in `young`.
     young_size: usize,
+}
+
+#[derive(Debug)]
+struct Entry<V> {
+    value: V,
+    size: usize,
 }
 
 impl<K, V, const SIZE_MAX: usize> Default for Cache<K, V, SIZE_MAX> {
@@ -30,10 +37,11 @@ impl<K: Ord, V, const SIZE_MAX: usize> Cache<K, V, SIZE_MAX> {
     /// Looks up a key and returns what `read` extracts from its value. `read` should return `None`
     /// for an outdated value, which then does not count as used.
     pub fn find<T>(&mut self, key: &K, read: impl FnOnce(&mut V) -> Option<T>) -> Option<T> {
-        if let Some((value, _)) = self.young.get_mut(key) {
-            return read(value);
+        if let Some(entry) = self.young.get_mut(key) {
+            return read(&mut entry.value);
         }
-        let (key, (mut value, size)) = self.old.remove_entry(key)?;
+        // An old value moves to the young generation, or is dropped if it is outdated.
+        let (key, Entry { mut value, size }) = self.old.remove_entry(key)?;
         let found = read(&mut value)?;
         self.insert(key, value, size);
         Some(found)
@@ -41,7 +49,7 @@ impl<K: Ord, V, const SIZE_MAX: usize> Cache<K, V, SIZE_MAX> {
 
     pub fn remove(&mut self, key: &K) {
         self.old.remove(key);
-        if let Some((_, size)) = self.young.remove(key) {
+        if let Some(Entry { size, .. }) = self.young.remove(key) {
             self.young_size -= size;
         }
     }
@@ -57,7 +65,7 @@ impl<K: Ord, V, const SIZE_MAX: usize> Cache<K, V, SIZE_MAX> {
             self.age();
         }
         self.young_size += size;
-        self.young.insert(key, (value, size));
+        self.young.insert(key, Entry { value, size });
     }
 
     /// Drops the old generation, makes the young generation the old one, and starts an empty one.
@@ -68,7 +76,7 @@ impl<K: Ord, V, const SIZE_MAX: usize> Cache<K, V, SIZE_MAX> {
 
     /// Returns the total size of all cached values.
     pub fn size(&self) -> usize {
-        self.young_size + self.old.values().map(|(_, size)| size).sum::<usize>()
+        self.young_size + self.old.values().map(|entry| entry.size).sum::<usize>()
     }
 
     /// Iterates over all cached values, whether or not they were used recently.
@@ -76,7 +84,7 @@ impl<K: Ord, V, const SIZE_MAX: usize> Cache<K, V, SIZE_MAX> {
         self.young
             .values()
             .chain(self.old.values())
-            .map(|(value, _)| value)
+            .map(|entry| &entry.value)
     }
 }
 

@@ -17,7 +17,7 @@ use crate::Row;
 /// The ids of the rows that were read so far. Consul writes a row before those that refer to it.
 #[derive(Default)]
 pub(super) struct Spellings {
-    /// The ids on each node, keyed by the lowercased node name.
+    /// The ids on each node, keyed by the `folded` (lowercased) node name.
     by_node: HashMap<NodeName, NodeIds>,
 }
 
@@ -53,12 +53,12 @@ impl Spellings {
                 let node_checks = session.node_checks.as_deref_mut().unwrap_or_default();
                 let service_checks = session.service_checks.as_deref_mut().unwrap_or_default();
                 let service_checks = service_checks.iter_mut().map(|(id, _)| id);
-                for id in session
+                let check_ids = session
                     .checks
                     .iter_mut()
                     .chain(node_checks)
-                    .chain(service_checks)
-                {
+                    .chain(service_checks);
+                for id in check_ids {
                     respell(id, &ids.checks, CheckId::folded);
                 }
             }
@@ -67,20 +67,22 @@ impl Spellings {
     }
 }
 
-/// Replaces an id with a known one that differs only in case.
+/// Replaces an id with a known one that differs only in case. `known` holds pairs of a lowercased
+/// id and its original spelling.
 fn respell<Id: Clone + Default + Ord>(
     id: &mut Id,
     known: &SortedSet<(Id, Id)>,
-    fold: fn(&Id) -> Id,
+    to_lowercase: fn(&Id) -> Id,
 ) {
-    let folded = fold(id);
+    let lowercase = to_lowercase(id);
     // An exact match wins: an archive exported by Tribune may contain ids that differ only in case.
-    if known.contains(&(folded.clone(), id.clone())) {
+    if known.contains(&(lowercase.clone(), id.clone())) {
         return;
     }
-    let lowest = (folded.clone(), Id::default());
-    if let Some((next_folded, spelling)) = known.iter_from(Bound::Included(&lowest)).next()
-        && *next_folded == folded
+    // The empty id sorts first, so the next pair is the first spelling of this id, if there is one.
+    let search_start = (lowercase.clone(), Id::default());
+    if let Some((next_lowercase, spelling)) = known.iter_from(Bound::Included(&search_start)).next()
+        && *next_lowercase == lowercase
     {
         id.clone_from(spelling);
     }

@@ -17,7 +17,9 @@ use crate::settings::read_file;
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct TokenSource {
+    /// The path of a file that contains the token. It takes precedence over `url`.
     file: Option<String>,
+    /// A URL that responds with the token, if the request has the given `headers`.
     url: Option<String>,
     headers: BTreeMap<String, String>,
     format: TokenFormat,
@@ -33,7 +35,23 @@ struct TokenFormat {
     subject_token_field_name: String,
 }
 
+impl TokenFormat {
+    /// Returns the token in `text`, which is the content of the file or the response.
+    fn extract_token(&self, text: &str) -> Result<String, CloudError> {
+        let field_name = &self.subject_token_field_name;
+        if field_name.is_empty() {
+            return Ok(text.trim().to_owned());
+        }
+        let mut fields: HashMap<String, Value> = decode_json(text).unwrap_or_default();
+        match fields.remove(field_name) {
+            Some(Value::String(token)) => Ok(token),
+            _ => Err(SettingsError::NoTokenField(field_name.clone()).into()),
+        }
+    }
+}
+
 impl TokenSource {
+    /// Reads the external token from its file or URL.
     pub async fn read(&self) -> Result<String, CloudError> {
         let unsupported = |field| Err(SettingsError::UnsupportedTokenSource(field).into());
         if self.environment_id.is_some() {
@@ -45,21 +63,14 @@ impl TokenSource {
 
         let text = match (&self.file, &self.url) {
             (Some(path), _) => read_file(path)?,
-            (None, Some(url)) => self.call(url).text().await?,
+            (None, Some(url)) => self.token_request(url).text().await?,
             (None, None) => return unsupported("credential_source"),
         };
-        let name = &self.format.subject_token_field_name;
-        if name.is_empty() {
-            return Ok(text.trim().to_owned());
-        }
-        let mut fields: HashMap<String, Value> = decode_json(&text).unwrap_or_default();
-        match fields.remove(name) {
-            Some(Value::String(token)) => Ok(token),
-            _ => Err(SettingsError::NoTokenField(name.clone()).into()),
-        }
+        self.format.extract_token(&text)
     }
 
-    fn call(&self, url: &str) -> Call {
+    /// Builds the HTTP request that fetches the token from `url`.
+    fn token_request(&self, url: &str) -> Call {
         let mut call = Call::metadata("get the token of the external account", url.to_owned());
         // Only a service on this machine hands out tokens without TLS, so an `http://` URL is
         // treated as a metadata service and bypasses the proxy.

@@ -21,10 +21,15 @@ const NO_SCRIPT_PAGES_MAX: usize = 4;
 
 #[derive(Clone)]
 pub struct Budgets {
+    /// The memory for long paths and query strings.
     pub targets: Arc<MemoryBudget>,
+    /// The memory for request bodies.
     pub bodies: Arc<MemoryBudget>,
+    /// The memory for responses.
     pub answers: Arc<MemoryBudget>,
+    /// One permit for each archive that may be unpacked at a time.
     pub restores: Arc<Semaphore>,
+    /// One permit for each HTML page that may be rendered at a time.
     pub no_script_pages: Arc<Semaphore>,
 }
 

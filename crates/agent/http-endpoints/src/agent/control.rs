@@ -39,13 +39,13 @@ pub async fn leave(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
 /// old one in place.
 pub async fn reload(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
     let stopping = || HttpError::internal("agent is stopping");
-    let (answer, answered) = oneshot::channel();
+    let (result_sender, result_receiver) = oneshot::channel();
     api.lifecycle
         .reload
-        .send(answer)
+        .send(result_sender)
         .await
         .map_err(|_| stopping())?;
-    let reloaded = answered.await.map_err(|_| stopping())?;
+    let reloaded = result_receiver.await.map_err(|_| stopping())?;
     reloaded.map_err(|error| HttpError::internal(error.to_string()))?;
     Ok(Reply::done())
 }
@@ -56,11 +56,8 @@ pub async fn reload(api: Arc<Api>, _call: Call) -> Result<Reply, HttpError> {
 /// Source: transcripts/agent/node.txt.
 pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = call.rest_text();
-    let port = if call.params.has("wan") {
-        SERF_WAN_PORT
-    } else {
-        SERF_PORT
-    };
+    let is_wan = call.params.has("wan");
+    let port = if is_wan { SERF_WAN_PORT } else { SERF_PORT };
     // Resolving the name blocks a thread. Do it on the separate runtime for slow work, so that it
     // does not occupy the threads that save registrations.
     let reached = api
@@ -69,7 +66,7 @@ pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .await?;
     let failed = |message: String| HttpError::internal(messages::one_error(&message));
     let address = reached.map_err(|error| failed(error.to_string()))?;
-    let joined = if call.params.has("wan") {
+    let joined = if is_wan {
         api.membership.wan.join(address).await
     } else {
         api.membership.lan.join(address).await
@@ -89,45 +86,49 @@ pub async fn join(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 ///
 /// Source: transcripts/agent/node.txt; Consul 2.1 documentation, "Agent HTTP API".
 pub async fn force_leave(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let wan = call
+    let is_wan_only = call
         .params
         .find("wan")
         .is_some_and(|text| parse_bool(text) != Some(false));
     let name = call.rest_text();
-    let is_pruned = call.params.has("prune");
-    let pool = &api.membership.lan;
+    let prune = call.params.has("prune");
+    let lan_pool = &api.membership.lan;
     let wan_pool = &api.membership.wan;
     let datacenter = &api.config.node.datacenter;
-    let has_left_wan = wan_pool.force_leave(&name, datacenter, is_pruned).await;
-    let member = pool
-        .members()
-        .into_iter()
-        .find(|member| *member.name == *name);
-    if !wan && let Some(member) = member {
-        if is_server(&member) {
-            remove_server(&api, &call, &name).await?;
+
+    // The WAN pool is searched even without the parameter `wan`.
+    let has_left_wan = wan_pool.force_leave(&name, datacenter, prune).await;
+    if !is_wan_only {
+        let lan_member = lan_pool
+            .members()
+            .into_iter()
+            .find(|member| *member.name == *name);
+        if let Some(member) = lan_member {
+            if is_server(&member) {
+                remove_server(&api, &call, &name).await?;
+            }
+            let result = lan_pool.force_leave(&name, prune).await;
+            result.map_err(|error| HttpError::internal(error.to_string()))?;
+            return Ok(Reply::done());
         }
-        let left = pool.force_leave(&name, is_pruned).await;
-        left.map_err(|error| HttpError::internal(error.to_string()))?;
-        return Ok(Reply::done());
-    }
-    // The node may be missing from this agent's gossip pool because it failed before this agent
-    // started. So also look for it among the Raft servers and in the catalog.
-    if !wan && is_other_server(&api, &name).await {
-        // The leader also removes the server's node from the catalog.
-        remove_server(&api, &call, &name).await?;
-        return Ok(Reply::done());
-    }
-    if !wan && is_lost(&api, &call, &name).await {
-        remove_node(&api, &call, &name).await?;
-        return Ok(Reply::done());
+        // The node may be missing from this agent's gossip pool because it failed before this agent
+        // started. So also look for it among the Raft servers and in the catalog.
+        if is_other_server(&api, &name).await {
+            // The leader also removes the server's node from the catalog.
+            remove_server(&api, &call, &name).await?;
+            return Ok(Reply::done());
+        }
+        if is_failed_in_catalog(&api, &call, &name).await {
+            remove_node(&api, &call, &name).await?;
+            return Ok(Reply::done());
+        }
     }
     if has_left_wan {
         return Ok(Reply::done());
     }
     // When Consul searches the WAN pool, its error message shows an empty name.
-    let shown = if wan { "" } else { name.as_str() };
-    Err(HttpError::internal(messages::no_such_member(shown)))
+    let name_in_error = if is_wan_only { "" } else { name.as_str() };
+    Err(HttpError::internal(messages::no_such_member(name_in_error)))
 }
 
 /// Returns whether `name` is a server of the cluster other than this agent.
@@ -139,16 +140,15 @@ async fn is_other_server(api: &Api, name: &str) -> bool {
 
 /// Returns whether a node's `serfHealth` check is critical. Returns false if the catalog cannot be
 /// read, or if the caller may not see the node.
-async fn is_lost(api: &Api, call: &Call, name: &str) -> bool {
+async fn is_failed_in_catalog(api: &Api, call: &Call, name: &str) -> bool {
     let checks = api
         .cluster
         .read(query::node_checks(name.into()), Read::of(&call.caller))
         .await;
     checks.is_ok_and(|checks| {
-        let mut critical = checks
+        checks
             .iter()
-            .filter(|check| check.status == CheckStatus::Critical);
-        critical.any(|check| check.id.as_str() == SERF_HEALTH)
+            .any(|check| check.status == CheckStatus::Critical && check.id.as_str() == SERF_HEALTH)
     })
 }
 
@@ -166,14 +166,15 @@ async fn remove_server(api: &Api, call: &Call, name: &str) -> Result<(), HttpErr
     let deadline = Instant::now() + STOP_NOTICED_TIME_MAX;
     loop {
         let outcome = operator::let_leave(api, call, raft_id, reason).await?;
-        let is_kept = matches!(outcome, Outcome::Flag(false));
-        if !is_kept || Instant::now() >= deadline || !is_other_server(api, name).await {
+        let is_refused = matches!(outcome, Outcome::Flag(false));
+        if !is_refused || Instant::now() >= deadline || !is_other_server(api, name).await {
             return Ok(());
         }
         sleep(STOP_POLL_INTERVAL).await;
     }
 }
 
+/// Deregisters a node from the catalog, with all of its services and checks.
 async fn remove_node(api: &Api, call: &Call, name: &str) -> Result<(), HttpError> {
     let node = Deregister {
         node: name.into(),
@@ -194,9 +195,10 @@ async fn remove_node(api: &Api, call: &Call, name: &str) -> Result<(), HttpError
 /// Finds the Raft id of a current or former server by its name. Returns `None` if `system` does not
 /// list the server. That can happen to the only server of a cluster, before it has been recorded.
 fn raft_id(system: &SystemInfo, name: &str) -> Option<u64> {
-    let left = system.left_servers.iter().map(|left| &left.server);
-    let mut servers = system.servers.iter().map(|row| &**row).chain(left);
-    servers
+    let current = system.servers.iter().map(|row| &**row);
+    let former = system.left_servers.iter().map(|left| &left.server);
+    current
+        .chain(former)
         .find(|row| row.name.as_str() == name)
         .map(|row| row.raft_id)
 }

@@ -1,5 +1,9 @@
 //! `/v1/kv/`: reads, writes and deletes keys. The rules for locks and tombstones are in the `state`
 //! crate.
+//!
+//! Requests that get the same query result share its JSON encoding, so a change that wakes many
+//! blocking queries is encoded only once.
+//!
 //! Invariant: a key is a byte string. Invalid UTF-8 is replaced only when a key is encoded as JSON.
 
 mod applied;
@@ -34,29 +38,38 @@ use tribune_state::{Command, Index, Key, Outcome, Refusal, query};
 
 use crate::kv::audited_keys::ChangedKeys;
 
+/// A response with more bytes than this reserves its memory before it is built.
+const UNRESERVED_BYTES_MAX: usize = 4 << 20;
+/// The number under which a query result caches its JSON. Each result here has only one such form.
+const ONLY_JSON_VIEW: usize = 0;
+/// The response header that warns of an invalid key. Source: transcripts/kv/names.txt.
+const WARNING: HeaderName = HeaderName::from_static("x-consul-kv-warning");
+
 /// `GET`: one key, its raw value, all keys with a prefix, or only their names.
 pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
-    if OWN_READS.iter().any(|name| call.params.has(name)) {
+    let is_extended_read = OWN_READS.iter().any(|name| call.params.has(name));
+    if is_extended_read {
         return Box::pin(extended_read(&api, &call, &options)).await;
     }
     let key = Key::from(clean(&call.rest).as_ref());
-    let keys = call.params.has("keys");
+    let names_only = call.params.has("keys");
     let recurse = call.params.has("recurse");
+    let is_blocking = options.read.wait.is_some();
     // While a blocking query waits, record that its client is watching the key, so that operators
     // can see it with `?applied`.
-    let _listening = if options.read.wait.is_some() {
+    let _listening = if is_blocking {
         api.reports.listen(ListenerKey {
             key: key.clone(),
             address: call.transfer.client,
-            recurse: keys || recurse,
+            recurse: names_only || recurse,
             feed: false,
         })
     } else {
         None
     };
-    if keys {
-        return names(&api, &call, &options, key).await;
+    if names_only {
+        return list_names(&api, &call, &options, key).await;
     }
     if key.is_empty() && !recurse {
         return Err(HttpError::bad(messages::MISSING_KEY));
@@ -74,17 +87,14 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if call.params.has("raw") && !recurse {
         return Ok(meta.put(raw(first)));
     }
-    let bytes: usize = rows
-        .iter()
-        .map(|row| row.key().len() + row.value().len() / 3 * 4)
-        .sum();
-    let reservation = if bytes > LIST_BYTES_SHARED {
+    let bytes: usize = rows.iter().map(|row| estimated_json_bytes(row)).sum();
+    let reservation = if bytes > UNRESERVED_BYTES_MAX {
         api.budgets.reserve_answer(&call.transfer, bytes).await?
     } else {
         None
     };
     let layout = api.layout(&call.params);
-    let reply = encode_with(rows.shared(), 0, layout, || {
+    let reply = encode_with(rows.shared(), ONLY_JSON_VIEW, layout, || {
         let json = rows_json(&rows).map_err(|error| HttpError::internal(error.to_string()))?;
         Ok::<_, HttpError>((layout.apply(json), reservation))
     })?;
@@ -102,8 +112,10 @@ async fn extended_read(api: &Api, call: &Call, options: &Options) -> Result<Repl
     }
 }
 
-/// Lists up to this length are encoded once for all concurrent requests.
-const LIST_BYTES_SHARED: usize = 4 << 20;
+/// Estimates the size of a row in JSON, where base64 turns three bytes of the value into four.
+fn estimated_json_bytes(row: &KvRow) -> usize {
+    row.key().len() + row.value().len() / 3 * 4
+}
 
 /// The raw value, with headers that prevent a browser from executing it.
 ///
@@ -118,7 +130,13 @@ fn raw(row: &KvRow) -> Reply {
     .with(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"))
 }
 
-async fn names(api: &Api, call: &Call, options: &Options, prefix: Key) -> Result<Reply, HttpError> {
+/// Handles `?keys`: lists the names of the keys under `prefix`, without their values.
+async fn list_names(
+    api: &Api,
+    call: &Call,
+    options: &Options,
+    prefix: Key,
+) -> Result<Reply, HttpError> {
     // Old clients misspell the parameter as `seperator`, and Consul accepts that.
     let separator = call
         .params
@@ -132,7 +150,12 @@ async fn names(api: &Api, call: &Call, options: &Options, prefix: Key) -> Result
         return Ok(meta.put(Reply::status(StatusCode::NOT_FOUND)));
     }
     let render = || found.iter().map(Key::to_string).collect::<Vec<_>>();
-    Ok(meta.put(encode(found.shared(), 0, api.layout(&call.params), render)))
+    Ok(meta.put(encode(
+        found.shared(),
+        ONLY_JSON_VIEW,
+        api.layout(&call.params),
+        render,
+    )))
 }
 
 /// `PUT`: writes a key, optionally with a condition or a lock.
@@ -155,7 +178,7 @@ pub fn put(api: Arc<Api>, call: Call) -> impl Future<Output = Result<Reply, Http
         let value = body.read(bytes_max, messages::kv_value_too_large).await?;
         let command = Command::Kv(condition.command(KvSet { key, value, flags }));
         let proposed = api.cluster.propose(command, write);
-        let reply = flag(proposed.await?, layout)?;
+        let reply = write_reply(proposed.await?, layout)?;
         let Some(complaint) = complaint else {
             return Ok(reply);
         };
@@ -167,21 +190,27 @@ pub fn put(api: Arc<Api>, call: Call) -> impl Future<Output = Result<Reply, Http
     }
 }
 
+/// A parsed `PUT` request whose body has not been read yet.
 struct Put {
     key: Key,
     flags: u64,
     condition: Condition,
     /// Why the key is invalid. Set only when key validation is disabled, and becomes a warning.
     complaint: Option<&'static str>,
+    /// The options of the write, such as the caller's token.
     write: Write,
     layout: Layout,
     body: RequestBody,
 }
 
+/// What must hold for a `PUT` to write its key.
 enum Condition {
     None,
+    /// `?cas`: the key must have this modify index.
     Index(u64),
+    /// `?acquire`: this session must be able to take the key's lock.
     Acquire(String),
+    /// `?release`: this session must hold the key's lock, and gives it up.
     Release(String),
 }
 
@@ -199,8 +228,8 @@ impl Put {
             return Err(HttpError::bad(messages::MISSING_KEY));
         }
         refuse_conflicts(&call, &["cas", "acquire", "release"])?;
-        let flags = number(&call, "flags")?.unwrap_or_default();
-        let condition = if let Some(index) = number(&call, "cas")? {
+        let flags = u64_parameter(&call, "flags")?.unwrap_or_default();
+        let condition = if let Some(index) = u64_parameter(&call, "cas")? {
             Condition::Index(index)
         } else if let Some(session) = call.params.find("acquire") {
             Condition::Acquire(session.to_owned())
@@ -236,17 +265,18 @@ impl Condition {
 /// `DELETE`: removes a key, optionally with a condition, or all keys with a prefix.
 pub async fn delete(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let (command, write) = parse_delete(&api, &call)?;
-    let keys = match &command {
+    // Remember the keys under a deleted prefix, so that the audit log can name them afterwards.
+    let audited_keys = match &command {
         KvCommand::DeleteTree(prefix) => {
             Some(ChangedKeys::before(&api, &call.notes, &call.caller, prefix).await)
         }
         _ => None,
     };
     let outcome = api.cluster.propose(Command::Kv(command), write).await?;
-    if let Some(keys) = keys {
-        keys.name(&api).await;
+    if let Some(audited_keys) = audited_keys {
+        audited_keys.name(&api).await;
     }
-    flag(outcome, api.layout(&call.params))
+    write_reply(outcome, api.layout(&call.params))
 }
 
 fn parse_delete(api: &Api, call: &Call) -> Result<(KvCommand, Write), HttpError> {
@@ -257,7 +287,7 @@ fn parse_delete(api: &Api, call: &Call) -> Result<(KvCommand, Write), HttpError>
     if key.is_empty() && !recurse {
         return Err(HttpError::bad(messages::MISSING_KEY));
     }
-    let command = match number(call, "cas")? {
+    let command = match u64_parameter(call, "cas")? {
         _ if recurse => KvCommand::DeleteTree(key),
         Some(index) => KvCommand::DeleteCas(key, Index(index)),
         None => KvCommand::Delete(key),
@@ -266,7 +296,7 @@ fn parse_delete(api: &Api, call: &Call) -> Result<(KvCommand, Write), HttpError>
 }
 
 /// Converts the outcome of a KV write to Consul's response: `true`, `false` or an error.
-fn flag(outcome: Outcome, layout: Layout) -> Result<Reply, HttpError> {
+fn write_reply(outcome: Outcome, layout: Layout) -> Result<Reply, HttpError> {
     match outcome {
         Outcome::Flag(done) => Ok(Reply::flag(done, layout)),
         Outcome::Refused(refusal @ Refusal::Conflict(_)) => Err(common::refused(refusal)),
@@ -277,7 +307,8 @@ fn flag(outcome: Outcome, layout: Layout) -> Result<Reply, HttpError> {
     }
 }
 
-fn number(call: &Call, name: &str) -> Result<Option<u64>, HttpError> {
+/// Parses the query parameter `name`. Returns `None` if the request does not have it.
+fn u64_parameter(call: &Call, name: &str) -> Result<Option<u64>, HttpError> {
     let Some(text) = call.params.find(name) else {
         return Ok(None);
     };
@@ -299,6 +330,3 @@ fn refuse_conflicts(call: &Call, names: &[&str]) -> Result<(), HttpError> {
         call.params.encode()
     )))
 }
-
-/// Source: transcripts/kv/names.txt.
-const WARNING: HeaderName = HeaderName::from_static("x-consul-kv-warning");

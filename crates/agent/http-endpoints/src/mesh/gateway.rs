@@ -1,5 +1,8 @@
-//! The services of an ingress or terminating gateway. Source: recordings config_entry/kinds,
-//! internal/ui.
+//! The endpoints that list the services of an ingress or terminating gateway, their summaries and
+//! their intentions. A link is one service that the gateway's configuration entry names, either
+//! directly or with the wildcard `*`.
+//!
+//! Source: recordings config_entry/kinds, internal/ui.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -22,9 +25,10 @@ use crate::internal_ui::summaries;
 
 /// Lists the services that a gateway is linked to. As in Consul, the `filter` parameter is ignored.
 pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (mut found, links) = links(&api, &call).await?;
-    found.meta.effective = Some(Options::parse(&call, &api.config)?.read.consistency);
-    found.reply(&links)
+    let (mut entries, links) = read_links(&api, &call).await?;
+    let consistency = Options::parse(&call, &api.config)?.read.consistency;
+    entries.meta.effective = Some(consistency);
+    entries.reply(&links)
 }
 
 /// The summary of a service that is linked to a gateway. In Consul, its fields differ from those of
@@ -74,8 +78,10 @@ impl LinkedSummary {
     }
 }
 
+/// `/v1/internal/ui/gateway-services-nodes/<gateway>`: a summary of each of the gateway's services,
+/// with the addresses at which an ingress gateway offers it.
 pub async fn summary(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (found, links) = links_for_ui(&api, &call).await?;
+    let (entries, links) = read_links_for_ui(&api, &call).await?;
     let datacenter = &api.config.node.datacenter;
     let domain = api.config.dns.domain.trim_matches('.');
     let catalog = lookup::ask(&api, &call.caller, query::all_instances()).await?;
@@ -86,29 +92,31 @@ pub async fn summary(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .or_default()
             .push(link);
     }
-    let mut shown = Vec::new();
+    let mut linked_summaries = Vec::new();
     for summary in summaries(&catalog, datacenter) {
         let Some(service_links) = links_by_service.get(summary.name.as_str()) else {
             continue;
         };
-        let address = |link: &&GatewayService| {
-            format!(
-                "{}.ingress.{datacenter}.{domain}:{}",
-                summary.name, link.port
-            )
-        };
-        let addresses: Vec<_> = service_links
-            .iter()
-            .filter(|link| link.port != 0)
-            .map(address)
-            .collect();
-        shown.push(LinkedSummary::new(summary, addresses));
+        let mut addresses = Vec::new();
+        for link in service_links {
+            let has_port = link.port != 0;
+            if has_port {
+                let name = &summary.name;
+                addresses.push(format!(
+                    "{name}.ingress.{datacenter}.{domain}:{}",
+                    link.port
+                ));
+            }
+        }
+        linked_summaries.push(LinkedSummary::new(summary, addresses));
     }
-    found.reply(&shown)
+    entries.reply(&linked_summaries)
 }
 
+/// `/v1/internal/ui/gateway-intentions/<gateway>`: the intentions that apply to calls to the
+/// gateway's services.
 pub async fn intentions(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let (found, links) = links_for_ui(&api, &call).await?;
+    let (entries, links) = read_links_for_ui(&api, &call).await?;
     let mut destinations: BTreeSet<String> = links
         .iter()
         .map(|link| link.service.name.to_ascii_lowercase())
@@ -118,7 +126,7 @@ pub async fn intentions(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     }
     let is_linked =
         |intention: &Intention| destinations.contains(&intention.entry.name.to_ascii_lowercase());
-    found.reply_with(|rows, memory| {
+    entries.reply_with(|rows, memory| {
         let linked = rows.iter().flat_map(Intention::of_row).filter(is_linked);
         memory.list(linked.map(|intention| (intention.rank(), intention.shown())))
     })
@@ -129,26 +137,32 @@ pub async fn intentions(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// An empty list is reported with index 1, as Consul does in transcripts/internal/ui.txt. A
 /// blocking query gets the real index instead. Otherwise, the client would keep sending index 1,
 /// and each of its queries would return at once.
-async fn links_for_ui(api: &Api, call: &Call) -> Result<(Entries, Vec<GatewayService>), HttpError> {
-    let (mut found, links) = links(api, call).await?;
-    if links.is_empty() && call.params.find("index").is_none() {
-        found.meta.index = 1;
+async fn read_links_for_ui(
+    api: &Api,
+    call: &Call,
+) -> Result<(Entries, Vec<GatewayService>), HttpError> {
+    let (mut entries, links) = read_links(api, call).await?;
+    let is_blocking = call.params.find("index").is_some();
+    if links.is_empty() && !is_blocking {
+        entries.meta.index = 1;
     }
-    Ok((found, links))
+    Ok((entries, links))
 }
 
 /// Returns all configuration entries, and the links between the gateway in the path and its
 /// services.
-async fn links(api: &Api, call: &Call) -> Result<(Entries, Vec<GatewayService>), HttpError> {
+async fn read_links(api: &Api, call: &Call) -> Result<(Entries, Vec<GatewayService>), HttpError> {
     let name = call.rest_or(messages::MISSING_GATEWAY_NAME)?;
-    let mut found = Entries::read(api, call, EntryQuery::List(String::new())).await?;
+    let all_kinds = EntryQuery::List(String::new());
+    let mut entries = Entries::read(api, call, all_kinds).await?;
     let permissions = access::permissions(api, &call.caller).await?;
+    // The catalog is needed only to find the services that a wildcard stands for.
     let mut catalog = None;
-    if has_wildcard(&found.rows, &name) {
+    if has_wildcard(&entries.rows, &name) {
         catalog = Some(lookup::ask(api, &call.caller, query::all_instances()).await?);
     }
-    let catalog = catalog.as_deref().map_or(&[][..], Vec::as_slice);
-    let mut reserve = |bytes| found.memory.add(bytes);
-    let links = linked_services(&permissions, &found.rows, catalog, &name, &mut reserve)?;
-    Ok((found, links))
+    let instances = catalog.as_deref().map_or(&[][..], Vec::as_slice);
+    let mut reserve = |bytes| entries.memory.add(bytes);
+    let links = linked_services(&permissions, &entries.rows, instances, &name, &mut reserve)?;
+    Ok((entries, links))
 }

@@ -1,5 +1,6 @@
 //! `/v1/internal/ui/service-topology/<name>`: the services in this datacenter that a service is
-//! configured to call, and those that are configured to call it.
+//! configured to call, and those that are configured to call it. These are called its
+//! neighbours.
 //!
 //! Source: transcripts/internal/ui.txt, which records only a service without neighbours. Each
 //! neighbour uses the format that was recorded for `ui/services`.
@@ -27,6 +28,8 @@ use crate::internal_ui::summaries;
 /// The kinds of services that have a topology.
 const KINDS: [&str; 3] = ["", "typical", "ingress-gateway"];
 
+/// Reads the configuration entries and the catalog to find a service's neighbours, and responds
+/// with a summary of each.
 pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = call.rest_or(messages::MISSING_SERVICE_NAME)?;
     let kind = call.params.find("kind");
@@ -38,19 +41,16 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     let all_entries = query::entries(EntryQuery::List(String::new()));
     // No node has an empty name, so the node query returns no rows. Its purpose is to get, and to
     // block on, the index of the whole catalog.
+    let no_node = query::node_info(NodeName::default());
     let BothAnswers {
-        first: whole,
-        second: rows,
+        first: catalog_index_answer,
+        second: entry_rows,
         mut meta,
-    } = read_both(
-        &api,
-        query::node_info(NodeName::default()),
-        all_entries,
-        &options,
-    )
-    .await?;
-    let entries = &EntryTables::of(&rows);
+    } = read_both(&api, no_node, all_entries, &options).await?;
+    let entries = &EntryTables::of(&entry_rows);
     let datacenter = &api.config.node.datacenter;
+
+    // Find the pairs of a calling and a called service that involve this service.
     let callers = CatalogPart::read(&api, needed_for(entries, &name), &options).await?;
     let mut memory = AnswerMemory::new(&api, &call);
     let declarations = Declarations {
@@ -60,6 +60,7 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
     };
     let pairs = declarations.pairs(Some(&name), &mut memory)?.pairs;
 
+    // Read the instances of this service and of its neighbours.
     let mut names = vec![&*name];
     for pair in pairs.iter() {
         names.push(&pair.source);
@@ -69,18 +70,20 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
 
     // While no server is reachable, a client agent answers each read from its cache, so the results
     // may differ in age. Report the age and index of the oldest result.
+    let catalog_index = catalog_index_answer.shared().answer().index.0;
     for part in [&callers, &neighbours] {
         let part_meta = api.meta(part.instances.shared(), &options);
         meta.last_contact_ms = meta.last_contact_ms.max(part_meta.last_contact_ms);
-        if part_meta.index < whole.shared().answer().index.0 {
+        if part_meta.index < catalog_index {
             meta.index = meta.index.min(part_meta.index);
         }
     }
     meta.is_filtered = callers.is_filtered() || neighbours.is_filtered();
 
-    let outgoing = pairs
-        .iter()
-        .filter(|pair| pair.is_from(&name) && pair.datacenter.is_empty());
+    let outgoing = pairs.iter().filter(|pair| {
+        let is_local = pair.datacenter.is_empty();
+        pair.is_from(&name) && is_local
+    });
     let incoming = pairs.iter().filter(|pair| pair.leads_to(&name));
     let summarize = |names: Vec<&str>| summaries_of(&names, &neighbours.instances, datacenter);
     let own_protocol = entries.find_or_empty::<ServiceDefaults>(&name).protocol;
@@ -100,14 +103,19 @@ pub async fn service_topology(api: Arc<Api>, call: Call) -> Result<Reply, HttpEr
 /// The summaries of these services, which include the checks of their sidecars.
 fn summaries_of(names: &[&str], catalog: &[Instance], datacenter: &str) -> Vec<ServiceSummary> {
     let names: BTreeSet<_> = names.iter().map(|name| name.to_lowercase()).collect();
-    let is_concerned = |instance: &&Instance| {
+    let is_service_or_sidecar = |instance: &&Instance| {
         let row = &instance.service;
         [&row.service, &row.proxy_destination]
             .iter()
             .any(|name| names.contains(name.folded().as_str()))
     };
-    let concerned: Vec<_> = catalog.iter().filter(is_concerned).cloned().collect();
-    let mut found = summaries(&concerned, datacenter);
+    let instances: Vec<_> = catalog
+        .iter()
+        .filter(is_service_or_sidecar)
+        .cloned()
+        .collect();
+    let mut found = summaries(&instances, datacenter);
+    // Drop the summaries of the sidecars themselves.
     found.retain(|summary| names.contains(&summary.name.to_lowercase()));
     found
 }

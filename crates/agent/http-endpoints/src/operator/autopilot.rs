@@ -50,16 +50,7 @@ pub async fn configuration(api: Arc<Api>, call: Call) -> Result<Reply, HttpError
 pub async fn configure(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let write = options::write(&call, &api.config)?;
     let layout = api.layout(&call.params);
-    let cas = match call.params.find("cas") {
-        None => None,
-        Some(text) => {
-            let Some(index) = parse_u64(text) else {
-                let error = messages::not_a_u64(text);
-                return Err(HttpError::bad(format!("Error parsing cas value: {error}")));
-            };
-            Some(Index(index))
-        }
-    };
+    let cas = parse_cas(&call)?;
     let body = call.body.read(BODY_BYTES_MAX, too_large).await?;
     let settings: wire::AutopilotConfiguration = decode(&body, Unknown::Refuse)
         .map_err(|error| HttpError::bad(format!("Error parsing autopilot config: {error}")))?;
@@ -75,6 +66,19 @@ pub async fn configure(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     }
 }
 
+/// Parses the parameter `cas`, which is the modify index that the stored settings must have.
+fn parse_cas(call: &Call) -> Result<Option<Index>, HttpError> {
+    let Some(text) = call.params.find("cas") else {
+        return Ok(None);
+    };
+    let Some(index) = parse_u64(text) else {
+        let error = messages::not_a_u64(text);
+        return Err(HttpError::bad(format!("Error parsing cas value: {error}")));
+    };
+    Ok(Some(Index(index)))
+}
+
+/// Converts the stored settings to their form in the HTTP API.
 fn to_wire(row: AutopilotRow) -> wire::AutopilotConfiguration {
     let AutopilotRow {
         settings,
@@ -114,12 +118,13 @@ pub fn first_settings(config: &AutopilotConfig) -> AutopilotSettings {
 /// Source: transcripts/status/basic.txt; Consul 2.1 documentation, "Operator HTTP API".
 pub async fn health(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    let members = members(&api, &call, false).await?;
+    let is_stale = false;
+    let members = members(&api, &call, is_stale).await?;
     let failure_tolerance = failure_tolerance(&members);
-    let reasons = Reasons::new(&api, &members);
+    let diagnosis = Diagnosis::new(&api, &members);
     let term = api.cluster.status().term;
     let now = Timestamp::now();
-    let server = |member: MemberStatus| wire::ServerHealth {
+    let server_health = |member: MemberStatus| wire::ServerHealth {
         id: member.server.node_id.to_string(),
         name: member.server.name.to_string(),
         serf_status: node_status(&member),
@@ -128,13 +133,13 @@ pub async fn health(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         last_contact: last_contact(&member),
         last_term: term,
         last_index: member.last,
-        healthy: member.stable_ms.is_some(),
+        healthy: is_healthy(&member),
         voter: member.is_voter,
         stable_since: stable_since(&member, now),
-        reason: reasons.of(&member),
+        reason: diagnosis.reason(&member),
         address: member.server.address,
     };
-    let servers: Vec<wire::ServerHealth> = members.into_iter().map(server).collect();
+    let servers: Vec<wire::ServerHealth> = members.into_iter().map(server_health).collect();
     let healthy = servers.iter().all(|server| server.healthy);
     let answer = wire::ClusterHealth {
         healthy,
@@ -154,7 +159,8 @@ pub async fn health(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// Source: transcripts/status/paths.txt.
 pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    let mut members = members(&api, &call, false).await?;
+    let is_stale = false;
+    let mut members = members(&api, &call, is_stale).await?;
     // Sort the leader first, so that it also comes first in the list of voters.
     members.order_by_key(|member| !member.is_leader);
     let id = |member: &MemberStatus| member.server.node_id.to_string();
@@ -169,26 +175,20 @@ pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .map(id)
         .unwrap_or_default();
     let failure_tolerance = failure_tolerance(&members);
-    let reasons = Reasons::new(&api, &members);
-    let mut nodes = HashMap::new();
+    let diagnosis = Diagnosis::new(&api, &members);
+    let mut catalog_nodes = HashMap::new();
     for member in &members {
         let node = lookup::node(&api, &call.caller, member.server.name.clone()).await?;
-        nodes.insert(id(member), node);
+        catalog_nodes.insert(id(member), node);
     }
     let term = api.cluster.status().term;
     let now = Timestamp::now();
-    let server = |member: &MemberStatus| {
-        let node = nodes.get(&id(member)).and_then(Option::as_ref);
+    let server_state = |member: &MemberStatus| {
+        let node = catalog_nodes.get(&id(member)).and_then(Option::as_ref);
         let meta = node
-            .and_then(|(node, _)| node.meta.as_ref())
+            .and_then(|(node, _services)| node.meta.as_ref())
             .map(Into::into);
-        let status = if member.is_leader {
-            "leader"
-        } else if member.is_voter {
-            "voter"
-        } else {
-            "non-voter"
-        };
+        let disk_tag = diagnosis.disk(member).and_then(DiskHealth::tag);
         wire::ServerState {
             id: id(member),
             name: member.server.name.to_string(),
@@ -198,23 +198,19 @@ pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             last_contact: last_contact(member),
             last_term: term,
             last_index: member.last,
-            healthy: member.stable_ms.is_some(),
+            healthy: is_healthy(member),
             stable_since: stable_since(member, now),
             read_replica: false,
-            status: status.to_owned(),
+            status: raft_role(member).to_owned(),
             meta: meta.unwrap_or_default(),
             node_type: "voter".to_owned(),
-            reason: reasons.of(member),
-            disk: reasons
-                .disk(member)
-                .and_then(DiskHealth::tag)
-                .unwrap_or_default()
-                .to_owned(),
+            reason: diagnosis.reason(member),
+            disk: disk_tag.unwrap_or_default().to_owned(),
         }
     };
     let servers = members
         .iter()
-        .map(|member| (id(member), server(member)))
+        .map(|member| (id(member), server_state(member)))
         .collect_map();
     let answer = wire::AutopilotState {
         healthy: servers.values().all(|server| server.healthy),
@@ -234,6 +230,7 @@ fn version(api: &Api, member: &MemberStatus) -> String {
     let found = members
         .iter()
         .find(|agent| *agent.name == *member.server.name.as_str());
+    // The tag `build` starts with the version, followed by a colon.
     let build = found.and_then(|agent| agent.tags.get("build"));
     build
         .and_then(|build| build.split(':').next())
@@ -244,31 +241,29 @@ fn version(api: &Api, member: &MemberStatus) -> String {
 /// Returns how many more voters can fail without the cluster losing its quorum.
 pub fn failure_tolerance(members: &[MemberStatus]) -> u64 {
     let voters = members.iter().filter(|member| member.is_voter);
-    let healthy = voters
-        .clone()
-        .filter(|member| member.stable_ms.is_some())
-        .count();
-    healthy.saturating_sub(voters.count() / 2 + 1) as u64
+    let healthy = voters.clone().filter(|member| is_healthy(member)).count();
+    let quorum = voters.count() / 2 + 1;
+    healthy.saturating_sub(quorum) as u64
 }
 
 /// The facts that are needed to explain why a server is unhealthy.
-struct Reasons {
+struct Diagnosis {
     /// The health of each agent's disk, by node id.
     disks: HashMap<String, DiskHealth>,
     /// The highest log index that any server has, which is the leader's last entry.
-    last: u64,
+    last_index: u64,
 }
 
-impl Reasons {
-    fn new(api: &Api, members: &[MemberStatus]) -> Reasons {
+impl Diagnosis {
+    fn new(api: &Api, members: &[MemberStatus]) -> Diagnosis {
         let id = |member: &Member| member.tags.get("id").unwrap_or_default().to_owned();
         let pool = api.membership.agents();
         let disks = pool
             .iter()
             .map(|member| (id(member), DiskHealth::of(member)))
             .collect();
-        let last = members.iter().map(|member| member.last).max().unwrap_or(0);
-        Reasons { disks, last }
+        let last_index = members.iter().map(|member| member.last).max().unwrap_or(0);
+        Diagnosis { disks, last_index }
     }
 
     fn disk(&self, member: &MemberStatus) -> Option<DiskHealth> {
@@ -276,14 +271,14 @@ impl Reasons {
     }
 
     /// Explains why a server is unhealthy. Returns an empty string for a healthy server.
-    fn of(&self, member: &MemberStatus) -> String {
-        if member.stable_ms.is_some() {
+    fn reason(&self, member: &MemberStatus) -> String {
+        if is_healthy(member) {
             return String::new();
         }
         if !member.is_alive {
             return "it does not answer: check its machine and network".to_owned();
         }
-        let missing = self.last.saturating_sub(member.last);
+        let missing = self.last_index.saturating_sub(member.last);
         match self.disk(member) {
             Some(DiskHealth::Full) => "its disk is full: free some space".to_owned(),
             Some(DiskHealth::Unwritable) => {
@@ -293,6 +288,21 @@ impl Reasons {
             _ if missing > 0 => format!("it lacks the last {missing} entries of the log"),
             _ => "it answered late, or has just started".to_owned(),
         }
+    }
+}
+
+/// A server has a time for which it has been stable only while it is healthy.
+fn is_healthy(member: &MemberStatus) -> bool {
+    member.stable_ms.is_some()
+}
+
+fn raft_role(member: &MemberStatus) -> &'static str {
+    if member.is_leader {
+        "leader"
+    } else if member.is_voter {
+        "voter"
+    } else {
+        "non-voter"
     }
 }
 

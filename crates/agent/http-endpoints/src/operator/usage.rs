@@ -27,6 +27,8 @@ const KINDS: [&str; 7] = [
     "terminating-gateway",
 ];
 
+/// Responds with the counts for this datacenter.
+///
 /// Source: transcripts/status/paths.txt.
 pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
@@ -37,9 +39,8 @@ pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         nodes: nodes.len(),
         ..count(services.map(|row| &**row))
     };
-    let effective = Some(options.read.consistency);
     let meta = Meta {
-        effective,
+        effective: Some(options.read.consistency),
         ..api.meta(nodes.shared(), &options)
     };
     let answer = wire::Usage {
@@ -61,19 +62,24 @@ pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 pub fn count<'a>(services: impl IntoIterator<Item = &'a ServiceRow>) -> wire::CatalogUsage {
     let mut usage = wire::CatalogUsage::default();
     let mut names = BTreeSet::new();
-    let mut by_kind = KINDS.map(|kind| (kind, 0));
+    let mut instances_by_kind = KINDS.map(|kind| (kind, 0_usize));
     for row in services {
         usage.service_instances += 1;
         names.insert(row.service.folded());
-        for (kind, number) in &mut by_kind {
+        for (kind, number) in &mut instances_by_kind {
             let is_native = *kind == CONNECT_NATIVE && row.connect_native;
-            *number += usize::from(*kind == row.kind || is_native);
+            if *kind == row.kind || is_native {
+                *number += 1;
+            }
         }
+        // Proxies, gateways and the servers' own service are not billable.
         let is_billable = row.kind.is_empty() && row.service.as_str() != SERVER_SERVICE;
-        usage.billable_service_instances += usize::from(is_billable);
+        if is_billable {
+            usage.billable_service_instances += 1;
+        }
     }
     usage.services = names.len();
-    usage.connect_service_instances = by_kind
+    usage.connect_service_instances = instances_by_kind
         .into_iter()
         .map(|(kind, number)| (kind.to_owned(), number))
         .collect_map();

@@ -1,5 +1,7 @@
 //! `setup`: writes the configuration directories for a cluster with access control, TLS and
-//! encrypted gossip.
+//! encrypted gossip. The `-out` directory gets one directory for each server, one for all client
+//! agents, and `ca`. That holds the certificate authority and the "plan": the cluster's settings,
+//! which a later run reads in order to add or remove servers and to renew certificates.
 //!
 //! Invariants:
 //! - The CA's key is never written to an agent's directory.
@@ -82,10 +84,13 @@ directory of the first one:
     ..Command::LOCAL
 };
 
+// Paths within the `-out` directory.
 const PLAN: &str = "ca/setup.json";
 pub(super) const CA_CERTIFICATE: &str = "ca/ca.pem";
 pub(super) const CA_KEY: &str = "ca/ca-key.pem";
 const CLIENTS: &str = "clients";
+
+const SERVER_VALID_DAYS_DEFAULT: u64 = 365;
 const CA_VALID: Duration = Duration::from_hours(24 * 3650);
 /// A certificate is renewed if it expires within this time. That is twice as early as an agent's
 /// first warning about it.
@@ -148,28 +153,30 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             ));
         }
     };
-    let named = servers(flags, "servers")?;
-    let valid_for = valid_for(flags, 365)?;
+    let named_servers = parse_servers(flags, "servers")?;
+    let valid_for = valid_for(flags, SERVER_VALID_DAYS_DEFAULT)?;
 
+    // Load or create the plan, and apply the flags to it.
     let earlier = earlier_plan(&out, flags)?;
     let is_first_run = earlier.is_none();
     let mut plan = match earlier {
         Some(plan) => plan,
-        None => new_plan(&out, flags, &named)?,
+        None => new_plan(&out, flags, &named_servers)?,
     };
-    let management_token = (is_first_run && plan.primary.is_none()).then(Uuid::new_v4);
+    let is_new_primary = is_first_run && plan.primary.is_none();
+    let management_token = is_new_primary.then(Uuid::new_v4);
     let primary_change = setup_primary::update(&out, flags, &mut plan, is_first_run)?;
     let earlier_servers = plan.servers.clone();
-    let removed = change_servers(&mut plan, named, flags)?;
+    let removed = change_servers(&mut plan, named_servers, flags)?;
     let is_key_changed = change_gossip_key(&out, &mut plan, flags)?;
     let has_new_key = is_key_changed && !is_first_run;
 
+    // Write the directories, and then the plan.
     let ca = authority(&out, is_first_run)?;
     let signer = Authority::load(ca.certificate.as_bytes(), ca.key.as_bytes()).map_err(failed)?;
-    let mut lowered_to = None;
-    if !removed.is_empty() {
-        let is_lowered = lower_bootstrap_expect(&out, &plan)?;
-        lowered_to = is_lowered.then_some(plan.servers.len());
+    let mut lowered_bootstrap_expect = None;
+    if !removed.is_empty() && lower_bootstrap_expect(&out, &plan)? {
+        lowered_bootstrap_expect = Some(plan.servers.len());
     }
     let mut writer = FolderWriter {
         out: &out,
@@ -190,6 +197,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let changes = writer.changes;
     out.write(PLAN, &serde_json::to_string_pretty(&plan).map_err(failed)?)?;
 
+    // Tell the operator what has changed, and what to do next.
     if has_new_key {
         console.line("All directories have the new gossip key.");
     }
@@ -209,7 +217,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         &plan,
         primary_change,
     ));
-    console.print(&removal_advice(&removed, lowered_to));
+    console.print(&removal_advice(&removed, lowered_bootstrap_expect));
     Ok(())
 }
 
@@ -269,23 +277,24 @@ impl FolderWriter<'_> {
         let Some(config) = folder.read(CONFIG)? else {
             return Ok(());
         };
-        let Some((source, old)) = find_setting::<Vec<String>>(&config, "retry_join") else {
+        let Some((old_text, old_addresses)) = find_setting::<Vec<String>>(&config, "retry_join")
+        else {
             return Ok(());
         };
-        let kept = old.iter().filter(|address| !self.removed.contains(address));
+        let kept = old_addresses
+            .iter()
+            .filter(|address| !self.removed.contains(address));
         let added = self
             .plan
             .servers
             .iter()
-            .filter(|server| !old.contains(server));
-        let new: Vec<_> = kept.chain(added).cloned().collect();
-        if new == old {
+            .filter(|server| !old_addresses.contains(server));
+        let new_addresses: Vec<_> = kept.chain(added).cloned().collect();
+        if new_addresses == old_addresses {
             return Ok(());
         }
-        folder.write(
-            CONFIG,
-            &config.replacen(source, &format!("\nretry_join = {new:?}"), 1),
-        )?;
+        let new_text = format!("\nretry_join = {new_addresses:?}");
+        folder.write(CONFIG, &config.replacen(old_text, &new_text, 1))?;
         self.record(folder, Change::Updated, destination);
         Ok(())
     }
@@ -347,18 +356,18 @@ fn change_servers(
     named: Vec<String>,
     flags: &Parsed,
 ) -> Result<Vec<String>, Failure> {
-    let known = plan.servers.clone();
-    let removed = servers(flags, "remove")?;
-    if let Some(other) = removed
+    let existing = plan.servers.clone();
+    let removed = parse_servers(flags, "remove")?;
+    if let Some(invalid) = removed
         .iter()
-        .find(|server| !known.contains(server) || named.contains(server))
+        .find(|server| !existing.contains(server) || named.contains(server))
     {
         return Err(Failure::text(format!(
-            "-remove: {other} is not a server, or is in -servers too"
+            "-remove: {invalid} is not a server, or is in -servers too"
         )));
     }
     let shares_folder = |new: &&String| {
-        known
+        existing
             .iter()
             .any(|old| old != *new && server_folder(old) == server_folder(new))
     };
@@ -367,10 +376,13 @@ fn change_servers(
             "-servers: {new} would get the same node name as another server"
         )));
     }
-    plan.servers
-        .extend(named.into_iter().filter(|server| !known.contains(server)));
+    plan.servers.extend(
+        named
+            .into_iter()
+            .filter(|server| !existing.contains(server)),
+    );
     plan.servers.retain(|server| !removed.contains(server));
-    if !removed.is_empty() && known.iter().all(|server| removed.contains(server)) {
+    if !removed.is_empty() && existing.iter().all(|server| removed.contains(server)) {
         return Err(Failure::text(
             "-remove would leave no server that has the data: add one with -servers, start it, \
              and remove the others in a second run",
@@ -415,17 +427,18 @@ fn change_gossip_key(
     Ok(true)
 }
 
+/// Lists the changed directories, and tells the operator what to do with them.
 fn summary(
     program: &str,
     out: &Folder,
     changes: &[ChangedFolder],
-    management: Option<Uuid>,
+    management_token: Option<Uuid>,
 ) -> String {
     if changes.is_empty() {
         return "Nothing to do: no server is new, and no certificate expires within 60 days.\n"
             .to_owned();
     }
-    let has = |change: Change| changes.iter().any(|folder| folder.change == change);
+    let has_change = |change: Change| changes.iter().any(|folder| folder.change == change);
     let mut rows = Vec::new();
     for folder in changes {
         rows.push(vec![
@@ -435,18 +448,18 @@ fn summary(
         ]);
     }
     let mut text = format!("Wrote these directories:\n{}\n", table(&rows));
-    if has(Change::New) {
+    if has_change(Change::New) {
         text += &format!(
             "Start an agent with each new directory:\n  {program} agent -config-dir=DIR\n\n"
         );
     }
-    if has(Change::Renewed) {
+    if has_change(Change::Renewed) {
         text += &format!(
             "From each renewed directory, copy the .pem files in secrets, and run there:\n  \
              {program} reload\n\n"
         );
     }
-    if has(Change::Updated) {
+    if has_change(Change::Updated) {
         text += "Copy agent.hcl from each updated directory: it names the servers to join.\n\
                  If the cluster has never run, use a new -out instead.\n\n";
     }
@@ -455,7 +468,7 @@ fn summary(
         "Keep {} here and do not copy it: it contains the CA's key.\n",
         ca.display()
     );
-    if let Some(token) = management {
+    if let Some(token) = management_token {
         text += &format!(
             "\nThe management token has all permissions. It is shown only once:\n  \
              export CONSUL_HTTP_TOKEN={token}\n"
@@ -465,7 +478,7 @@ fn summary(
 }
 
 /// Parses the list of servers in `flag`. Fails if it names a server twice.
-fn servers(flags: &Parsed, flag: &str) -> Result<Vec<String>, Failure> {
+fn parse_servers(flags: &Parsed, flag: &str) -> Result<Vec<String>, Failure> {
     let mut servers = Vec::new();
     let words = flags
         .list(flag)
@@ -517,6 +530,8 @@ fn earlier_plan(out: &Folder, flags: &Parsed) -> Result<Option<ClusterPlan>, Fai
     Ok(Some(plan))
 }
 
+/// Creates the settings of a new cluster from the flags. With `-primary`, the cluster becomes a
+/// secondary datacenter.
 fn new_plan(out: &Folder, flags: &Parsed, servers: &[String]) -> Result<ClusterPlan, Failure> {
     let datacenter = plain_name(flags, "datacenter", "dc1")?.to_lowercase();
     if servers.is_empty() || datacenter.contains('.') {
@@ -542,15 +557,11 @@ fn new_plan(out: &Folder, flags: &Parsed, servers: &[String]) -> Result<ClusterP
 /// Loads the CA from `out`, or creates it if `is_new` is true and there is no key yet. If a CA that
 /// Tribune created expires soon, it gets a new certificate with the same name and key.
 pub(super) fn authority(out: &Folder, is_new: bool) -> Result<PemPair, Failure> {
-    let (common_name, key) = match (out.read(CA_CERTIFICATE)?, out.read(CA_KEY)?) {
-        (Some(certificate), Some(key)) => {
-            match CertificateInfo::parse_pem(certificate.as_bytes()).pop() {
-                Some(old) if expires_soon(&certificate) && old.subject.starts_with(CA_NAME) => {
-                    (old.subject, Some(key))
-                }
-                _ => return Ok(PemPair { certificate, key }),
-            }
-        }
+    let (common_name, existing_key) = match (out.read(CA_CERTIFICATE)?, out.read(CA_KEY)?) {
+        (Some(certificate), Some(key)) => match name_if_renewable(&certificate) {
+            Some(name) => (name, Some(key)),
+            None => return Ok(PemPair { certificate, key }),
+        },
         (_, None) if is_new => (new_ca_name(), None),
         _ => {
             return Err(Failure::text(format!(
@@ -564,10 +575,20 @@ pub(super) fn authority(out: &Folder, is_new: bool) -> Result<PemPair, Failure> 
         valid_for: CA_VALID,
         ..RootSpec::default()
     };
-    let ca = spec.create(key.as_deref()).map_err(failed)?;
+    let ca = spec.create(existing_key.as_deref()).map_err(failed)?;
     out.write(CA_CERTIFICATE, &ca.certificate)?;
     out.write(CA_KEY, &ca.key)?;
     Ok(ca)
+}
+
+/// Returns the name of a CA if Tribune has created it and its certificate expires soon.
+fn name_if_renewable(certificate: &str) -> Option<String> {
+    let info = CertificateInfo::parse_pem(certificate.as_bytes()).pop()?;
+    if expires_soon(certificate) && info.subject.starts_with(CA_NAME) {
+        Some(info.subject)
+    } else {
+        None
+    }
 }
 
 /// Finds the setting `key` in an HCL configuration. Its value must be a string or a list. Returns
@@ -613,6 +634,7 @@ fn expires_soon(pem: &str) -> bool {
 pub(super) struct Folder(pub PathBuf);
 
 impl Folder {
+    /// Reads the file `name` in this directory. Returns `None` if it does not exist.
     pub fn read(&self, name: &str) -> Result<Option<String>, Failure> {
         let file = self.0.join(name);
         let bytes = private_file::read(&file)
@@ -620,18 +642,21 @@ impl Folder {
         Ok(bytes.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
     }
 
+    /// Reads the cluster's settings that `setup` has saved in this directory, if there are any.
     pub fn plan(&self) -> Result<Option<ClusterPlan>, Failure> {
-        // The parser's error is not shown, because it could quote a secret.
-        let damaged = |_| {
-            Failure::text(format!(
-                "{} is damaged: restore it from a copy",
-                self.0.join(PLAN).display()
-            ))
+        let Some(text) = self.read(PLAN)? else {
+            return Ok(None);
         };
         // Some editors put a byte order mark at the start of a file.
-        let parse =
-            |text: String| serde_json::from_slice(text.trim_start_matches('\u{feff}').as_bytes());
-        self.read(PLAN)?.map(parse).transpose().map_err(damaged)
+        let json = text.trim_start_matches('\u{feff}');
+        match serde_json::from_slice(json.as_bytes()) {
+            Ok(plan) => Ok(Some(plan)),
+            // The parser's error is not shown, because it could quote a secret.
+            Err(_) => Err(Failure::text(format!(
+                "{} is damaged: restore it from a copy",
+                self.0.join(PLAN).display()
+            ))),
+        }
     }
 
     pub fn write(&self, name: &str, text: &str) -> Result<(), Failure> {

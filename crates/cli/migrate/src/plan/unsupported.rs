@@ -1,9 +1,10 @@
-//! Finds the features of a datacenter's mesh that Tribune does not support. It is pure.
+//! Finds the features of a Consul datacenter's mesh that Tribune does not support, and that
+//! therefore block a migration. It does no IO.
 //!
 //! Invariant: it reuses the validation of entries and the warnings about proxies, so a new warning
-//! there also blocks a move. The only list of its own is in `withheld_field`.
+//! there also blocks a migration. The only list of its own is in `withheld_field`.
 //!
-//! A fleet keeps its Envoy proxies in a move, so only the warnings that apply to Envoy count.
+//! A datacenter keeps its Envoy proxies when it migrates, so only the warnings for Envoy count.
 
 use tribune_api::catalog::NodeService;
 use tribune_api::proxy::ConnectProxy;
@@ -26,22 +27,27 @@ pub(super) struct MeshUsage {
     /// The proxies, each with the name of its service. They are checked only in `finish`, because
     /// that needs the `proxy-defaults` entry, which may come later in the snapshot.
     proxies: Vec<(String, Registration)>,
+    /// The `Config` of the `proxy-defaults` entry.
     global_config: RawConfig,
 }
 
 impl MeshUsage {
+    /// Checks a configuration entry, and records what is unsupported in it.
     pub fn add_entry(&mut self, row: &EntryRow) {
         let name = format!("{} {:?}", row.kind, row.name);
         let entry = match Entry::parse(row.json.expose()) {
             Ok(entry) => entry,
-            Err(error) => return self.note(&name, [format!("Tribune cannot read this: {error}")]),
+            Err(error) => {
+                self.record(&name, [format!("Tribune cannot read this: {error}")]);
+                return;
+            }
         };
         match validate(&entry, row) {
-            Ok(()) => self.note(&name, warnings::of_entry_for_envoy(&entry)),
-            Err(error) => self.note(&name, [format!("Tribune refuses such an entry: {error}")]),
+            Ok(()) => self.record(&name, warnings::of_entry_for_envoy(&entry)),
+            Err(error) => self.record(&name, [format!("Tribune refuses such an entry: {error}")]),
         }
         if let Some(field) = withheld_field(&entry) {
-            self.note(&name, [format!("Consul's agents would not get {field}")]);
+            self.record(&name, [format!("Consul's agents would not get {field}")]);
         }
         if let Entry::ProxyDefaults(global) = entry {
             self.global_config = global.raw_config();
@@ -54,10 +60,11 @@ impl MeshUsage {
         let no_such_kind = format!("Tribune has no proxy of the kind {:?}", service.kind);
         match Registration::try_from(service) {
             Ok(registration) => self.proxies.push((name, registration)),
-            Err(_) => self.note(&name, [no_such_kind]),
+            Err(_) => self.record(&name, [no_such_kind]),
         }
     }
 
+    /// Checks the proxies, and returns everything unsupported that was found.
     pub fn finish(mut self) -> Unsupported {
         for (name, mut registration) in std::mem::take(&mut self.proxies) {
             // Ignore the settings that come from `proxy-defaults`. Consul's agents copy them into
@@ -65,12 +72,13 @@ impl MeshUsage {
             if let Some(config) = &mut registration.proxy.config {
                 config.retain(|key, value| self.global_config.get(key) != Some(value));
             }
-            self.note(&name, warnings_of_settings(&registration));
+            self.record(&name, warnings_of_settings(&registration));
         }
         self.unsupported
     }
 
-    fn note(&mut self, name: &str, reasons: impl IntoIterator<Item = String>) {
+    /// Records the reasons why the entry or service `name` is unsupported.
+    fn record(&mut self, name: &str, reasons: impl IntoIterator<Item = String>) {
         for reason in reasons {
             self.unsupported
                 .entry(reason)
@@ -94,20 +102,21 @@ fn withheld_field(entry: &Entry) -> Option<&'static str> {
 /// Returns the warnings about unsupported features that are caused by the proxy settings in
 /// `registration`. A warning that a proxy with default settings would also get is left out.
 fn warnings_of_settings(registration: &Registration) -> Vec<String> {
-    let proxy = ConnectProxy {
+    let default_proxy = ConnectProxy {
         destination_service_name: registration.proxy.destination_service_name.clone(),
         local_service_port: registration.proxy.local_service_port,
         ..ConnectProxy::default()
     };
-    let without_settings = warnings_of(&Registration {
-        proxy,
+    let default_warnings = warnings_of(&Registration {
+        proxy: default_proxy,
         ..registration.clone()
     });
     let mut warnings = warnings_of(registration);
-    warnings.retain(|warning| !without_settings.contains(warning));
+    warnings.retain(|warning| !default_warnings.contains(warning));
     warnings
 }
 
+/// Computes the configuration of a proxy in an otherwise empty mesh, and returns its warnings.
 fn warnings_of(registration: &Registration) -> Vec<String> {
     let inputs = PlanInputs {
         entries: &EntryTables::default(),

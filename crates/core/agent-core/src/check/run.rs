@@ -1,7 +1,9 @@
-//! Schedules checks, evaluates their results, and removes services that stay critical. Thousands of
-//! checks must not run at once, so first runs are spread at random. A check may be replaced while
-//! the driver runs its probe, so each probe carries the generation of its registration.
+//! Schedules checks, evaluates their results, and removes services that stay critical.
 //!
+//! A probe is one run of a check. It passes through `on_due`, `start` and `on_result`, and runs
+//! outside this core in between. Thresholds turn its result into the check's `judged` status, which
+//! clients see unless the check is flapping. A check may be replaced while its probe runs, so each
+//! probe carries the `generation`, the number of the registration for which it was started.
 //! Invariants: a check has at most one probe under way; a result for an earlier registration is
 //! dropped; a service is removed only after a run that failed at or after its deadline.
 //! Source: Consul 2.1 documentation, "Health checks". Different from Consul: frequent first runs,
@@ -51,6 +53,7 @@ pub(crate) fn begin(state: &mut State, id: &CheckId) {
     };
     check.is_last_chance = false;
     match &check.plan.run {
+        // An eager check connects to its service's own address, and runs at once.
         Run::Probe(probe) if probe.eager => {
             check.stage = Stage::Starting {
                 until: state.now + probe.every,
@@ -73,6 +76,7 @@ pub(crate) fn begin(state: &mut State, id: &CheckId) {
                 .timers
                 .set(Timer::Run(id.clone()), state.now + wait);
         }
+        // An alias check that has to read the catalog.
         Run::Follow(..) => state
             .schedule
             .timers
@@ -95,6 +99,11 @@ pub(crate) fn hurry(state: &mut State, service: &ServiceId) {
     }
 }
 
+/// True if the agent runs the check itself, unlike a TTL or an alias check.
+fn has_probe(check: &Check) -> bool {
+    matches!(check.plan.run, Run::Probe(_))
+}
+
 fn is_failing_tcp_check(check: &Check) -> bool {
     check.judged == CheckStatus::Critical && !check.persisted.definition.tcp.is_empty()
 }
@@ -103,17 +112,13 @@ fn is_failing_tcp_check(check: &Check) -> bool {
 /// what is wrong with the proxy's configuration. It is appended to the output of the proxy's
 /// probes, so running them gets it into the catalog quickly.
 pub(crate) fn renew_notes(state: &mut State, notes: &BTreeMap<ServiceId, String>) {
-    let known = &state.proxies.notes;
-    let changed = known
+    let old_notes = &state.proxies.notes;
+    let changed_proxies = old_notes
         .keys()
         .chain(notes.keys())
-        .filter(|id| known.get(*id) != notes.get(*id));
-    for id in changed.flat_map(|proxy| state.checks.of_service(proxy)) {
-        if state
-            .checks
-            .get(&id)
-            .is_some_and(|check| matches!(check.plan.run, Run::Probe(_)))
-        {
+        .filter(|id| old_notes.get(*id) != notes.get(*id));
+    for id in changed_proxies.flat_map(|proxy| state.checks.of_service(proxy)) {
+        if state.checks.get(&id).is_some_and(has_probe) {
             state.schedule.timers.set(Timer::Run(id), state.now);
         }
     }
@@ -147,7 +152,7 @@ pub(crate) fn on_due(state: &mut State, id: &CheckId, due: Duration) {
     let Some(check) = state.checks.get_mut(id) else {
         return;
     };
-    if check.history.run_state != RunState::Idle || !matches!(check.plan.run, Run::Probe(_)) {
+    if check.history.run_state != RunState::Idle || !has_probe(check) {
         return;
     }
     check.history.run_state = RunState::Queued { due };
@@ -157,11 +162,11 @@ pub(crate) fn on_due(state: &mut State, id: &CheckId, due: Duration) {
 /// Starts waiting checks, as many as the limits allow.
 pub(crate) fn start_waiting(state: &mut State) {
     while let Some((id, generation)) = state.schedule.limiter.next() {
-        if state
+        let is_same_registration = state
             .checks
             .get(&id)
-            .is_some_and(|check| check.generation == generation)
-        {
+            .is_some_and(|check| check.generation == generation);
+        if is_same_registration {
             start(state, &id);
         }
     }
@@ -226,7 +231,11 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
     let Some(check) = state.checks.get_mut(&id) else {
         return;
     };
-    let RunState::Running { due, began } = check.history.run_state else {
+    let RunState::Running {
+        due,
+        began: requested_at,
+    } = check.history.run_state
+    else {
         return;
     };
     if check.generation != result.generation {
@@ -234,21 +243,21 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
     }
 
     check.history.run_state = RunState::Idle;
-    let late = began.saturating_sub(due) + result.waited;
-    let began = began + result.waited;
-    let found = result.status.clone();
+    let late = requested_at.saturating_sub(due) + result.waited;
+    let began = requested_at + result.waited;
     check.history.last = Some(LastRun {
         began,
         late,
         took: result.took,
-        found,
+        found: result.status.clone(),
     });
 
     let Run::Probe(ProbePlan { every, .. }) = check.plan.run else {
         return;
     };
     let has_failed = is_failure(&result.status);
-    let (stage, next) = match check.stage {
+    let (stage, next_run) = match check.stage {
+        // The service may not be listening yet, so retry soon.
         Stage::Starting { until } if has_failed && began < until => {
             (check.stage, (now + START_STEP).min(until).max(now))
         }
@@ -264,23 +273,25 @@ pub(crate) fn on_result(state: &mut State, result: ProbeResult) {
 
     let thresholds = check.plan.thresholds;
     let is_last_chance = check.is_last_chance;
-    let judged = thresholds.judge(&mut check.streak, &result.status);
-    let status = judged.unwrap_or_else(|| check.judged.clone());
+    // Until enough equal results in a row reach a threshold, the status stays as it is.
+    let new_status = thresholds.judge(&mut check.streak, &result.status);
+    let status = new_status.unwrap_or_else(|| check.judged.clone());
 
     let limit = check.plan.output_bytes_max + PROBE_TEXT_BYTES;
     let mut output = cut(result.output, limit);
-    let note = state.proxies.notes.get(&check.row.service_id);
-    let has_note_changed = match note {
+    // If the check belongs to a mesh proxy with a faulty configuration, append what is wrong.
+    let proxy_note = state.proxies.notes.get(&check.row.service_id);
+    let has_note_changed = match proxy_note {
         Some(note) => !check.row.output.ends_with(note),
         None => check.history.had_note,
     };
-    check.history.had_note = note.is_some();
-    if let Some(note) = note {
+    check.history.had_note = proxy_note.is_some();
+    if let Some(note) = proxy_note {
         output = format!("{output}\n{note}");
     }
 
     let is_critical = status == CheckStatus::Critical;
-    state.schedule.timers.set(Timer::Run(id.clone()), next);
+    state.schedule.timers.set(Timer::Run(id.clone()), next_run);
     on_judged(state, &id, &result.status, status, output);
     // `note` says what is wrong with a mesh proxy's configuration. If it has changed, write the
     // check to the catalog immediately. Other changes of the output are written with a delay.
@@ -301,8 +312,9 @@ fn next_due(due: Duration, now: Duration, every: Duration) -> Duration {
     if due + every > now {
         return due + every;
     }
-    let earliest = (now + every / 2).saturating_sub(due).as_nanos();
-    let intervals = earliest.div_ceil(every.as_nanos().max(1));
+    let earliest = now + every / 2;
+    let due_to_earliest_ns = earliest.saturating_sub(due).as_nanos();
+    let intervals = due_to_earliest_ns.div_ceil(every.as_nanos().max(1));
     // If the machine was suspended for very long, `intervals` may overflow a `u32`. In that case,
     // restart the schedule from `now`.
     u32::try_from(intervals).map_or(now + every, |intervals| due + every * intervals)
@@ -320,7 +332,9 @@ pub(crate) fn on_report(state: &mut State, id: &CheckId, status: CheckStatus, ou
         });
     }
     let is_critical = status == CheckStatus::Critical;
-    on_judged(state, id, &status.clone(), status, output);
+    // Thresholds do not apply to a report, so the result and the status are the same.
+    let found = status.clone();
+    on_judged(state, id, &found, status, output);
     if is_critical {
         arm_removal(state, id);
     }
@@ -335,7 +349,7 @@ pub(crate) fn on_removal_due(state: &mut State, id: &CheckId) {
     if check.judged != CheckStatus::Critical {
         return;
     }
-    if matches!(check.plan.run, Run::Probe(_)) {
+    if has_probe(check) {
         check.is_last_chance = true;
         let now = state.now;
         on_due(state, id, now);
@@ -370,19 +384,16 @@ pub(crate) fn on_suspended(state: &mut State, span: Duration) {
 /// The estimate errs on the high side. It postpones the deregistration of critical services, and
 /// deregistering late is better than deregistering early.
 pub(crate) fn suspended(state: &State, now: Duration) -> Duration {
-    let Some(due) = state
-        .schedule
-        .timers
-        .earliest()
-        .map(|due| due.max(state.now))
-    else {
+    let Some(next_timer) = state.schedule.timers.earliest() else {
         return Duration::ZERO;
     };
+    let previous_input_at = state.now;
+    let due = next_timer.max(previous_input_at);
     let is_late = now
         .checked_sub(due)
         .is_some_and(|late| late > SUSPENDED_AFTER);
     if is_late {
-        now.saturating_sub(state.now)
+        now.saturating_sub(previous_input_at)
     } else {
         Duration::ZERO
     }
@@ -394,9 +405,8 @@ pub(crate) fn suspended(state: &State, now: Duration) -> Duration {
 /// The agent detects that the machine was suspended by a timer that fires late. Without a frequent
 /// timer, it could miss a suspension and count that time against those deadlines.
 pub(crate) fn watch_for_suspend(state: &mut State) {
-    if pausing(&state.schedule.timers).next().is_some()
-        && state.schedule.timers.get(&Timer::SuspendCheck).is_none()
-    {
+    let has_countdown = pausing(&state.schedule.timers).next().is_some();
+    if has_countdown && state.schedule.timers.get(&Timer::SuspendCheck).is_none() {
         state
             .schedule
             .timers
@@ -451,33 +461,43 @@ fn on_judged(
     status: CheckStatus,
     output: String,
 ) {
+    let Some(check) = state.checks.get_mut(id) else {
+        return;
+    };
+    let is_first_result = check.history.count(found);
+    let previous_status = std::mem::replace(&mut check.judged, status);
+    if previous_status != check.judged && !is_first_result {
+        check.history.transitions = check.history.transitions.saturating_add(1);
+        penalize_flapping(state, id);
+    }
+    publish_status(state, id, output);
+}
+
+/// Adds penalty points for a change of status, if flap damping is enabled. With too many points,
+/// the check is "held" at its worst status, until `Timer::Reuse` finds that they have decayed.
+fn penalize_flapping(state: &mut State, id: &CheckId) {
     let now = state.now;
     let Some(check) = state.checks.get_mut(id) else {
         return;
     };
-    let is_first = check.history.count(found);
-    let before = std::mem::replace(&mut check.judged, status);
-    if before != check.judged && !is_first {
-        check.history.transitions = check.history.transitions.saturating_add(1);
-        if let Some(settings) = &state.settings.flap {
-            let is_newly_held = check.flap.changed(now, settings);
-            let points = check.flap.points(now, settings);
-            if check.flap.is_held {
-                let reuse_at = now + check.flap.reuse_in(now, settings);
-                state
-                    .schedule
-                    .timers
-                    .set(Timer::Reuse(id.clone()), reuse_at);
-            }
-            if is_newly_held {
-                state.effects.push(Effect::Note(Note::Held {
-                    check: id.clone(),
-                    points,
-                }));
-            }
-        }
+    let Some(settings) = &state.settings.flap else {
+        return;
+    };
+    let is_newly_held = check.flap.changed(now, settings);
+    let points = check.flap.points(now, settings);
+    if check.flap.is_held {
+        let reuse_at = now + check.flap.reuse_in(now, settings);
+        state
+            .schedule
+            .timers
+            .set(Timer::Reuse(id.clone()), reuse_at);
     }
-    publish_status(state, id, output);
+    if is_newly_held {
+        state.effects.push(Effect::Note(Note::Held {
+            check: id.clone(),
+            points,
+        }));
+    }
 }
 
 /// Makes the status from the check's results visible to clients. While the check is flapping, the
@@ -572,6 +592,7 @@ fn set_status(state: &mut State, id: &CheckId, status: CheckStatus, output: Stri
     }
 }
 
+/// Deregisters the service of the check `id`, which has been critical for too long.
 fn remove_service(state: &mut State, id: &CheckId) {
     let Some(check) = state.checks.get(id) else {
         return;

@@ -1,7 +1,8 @@
-//! Adds the registrations of a Consul agent to the file of registrations, before the core starts.
+//! Imports the services and checks of a Consul agent into the file in which Tribune saves its own.
+//! This happens before Tribune's agent loads that file.
 //!
 //! The two programs may take turns on a node. What Consul's agent has changed since the last import
-//! wins. All else stays as Tribune left it, so a service deregistered here does not return.
+//! wins. All else stays as Tribune left it, so a service deregistered in Tribune does not return.
 
 use tribune_api::agent::{CheckDefinition, ServiceDefinition};
 use tribune_sorted::SortedSet;
@@ -92,65 +93,13 @@ impl Import {
             !self.removed_checks.contains(id) && !self.removed_services.contains(&check.service)
         });
 
-        let mut added = SortedSet::new();
-        let mut deregistered_services = Vec::new();
-        for ImportedService {
-            definition,
-            sidecar_of,
-            is_new,
-        } in self.services
-        {
-            let id = ServiceId::from(definition.id.as_str());
-            let service = PersistedService {
-                definition,
-                sidecar_of,
-                ..Default::default()
-            };
-            if is_new {
-                let replaced = saved.services.insert(id.clone(), service);
-                if replaced.is_none() {
-                    added.insert(id);
-                }
-            } else if !saved.services.contains_key(&id) {
-                deregistered_services.push(id);
-            }
-        }
-
-        let mut deregistered_checks = Vec::new();
-        for check in self.checks {
-            let id = CheckId::from(check.definition.check_id.as_str());
-            // If this import adds a service that Tribune does not have, import all of its checks,
-            // even those that an earlier import has already seen.
-            if check.is_new || added.contains(&check.service) {
-                saved.states.remove(&id);
-                let check = persisted_check(check, &saved);
-                saved.checks.insert(id, check);
-            } else if !saved.checks.contains_key(&id) {
-                deregistered_checks.push(id);
-            }
-        }
-
-        for TtlReport {
-            check,
-            status,
-            output,
-            expires_wall_ms,
-        } in self.reports
-        {
-            let until_wall_ms = Some(expires_wall_ms);
-            let is_newest = saved
-                .states
-                .get(&check)
-                .is_none_or(|state| state.until_wall_ms <= until_wall_ms);
-            if is_newest {
-                let state = PersistedState {
-                    check: check.clone(),
-                    status,
-                    output,
-                    until_wall_ms,
-                };
-                saved.states.insert(check, state);
-            }
+        let MergedServices {
+            added,
+            deregistered: deregistered_services,
+        } = merge_services(self.services, &mut saved);
+        let deregistered_checks = merge_checks(self.checks, &added, &mut saved);
+        for report in self.reports {
+            merge_report(report, &mut saved);
         }
         Ok(Merged {
             file: encode(saved),
@@ -160,6 +109,84 @@ impl Import {
     }
 }
 
+struct MergedServices {
+    /// The imported services that Tribune did not have before.
+    added: SortedSet<ServiceId>,
+    /// The services that were not imported again, because Tribune has deregistered them.
+    deregistered: Vec<ServiceId>,
+}
+
+/// Adds the services to `saved` that were registered with Consul's agent since the last import.
+fn merge_services(
+    services: Vec<ImportedService>,
+    saved: &mut SavedRegistrations,
+) -> MergedServices {
+    let mut added = SortedSet::new();
+    let mut deregistered = Vec::new();
+    for imported in services {
+        let id = ServiceId::from(imported.definition.id.as_str());
+        if imported.is_new {
+            let service = PersistedService {
+                definition: imported.definition,
+                sidecar_of: imported.sidecar_of,
+                ..PersistedService::default()
+            };
+            let replaced = saved.services.insert(id.clone(), service);
+            if replaced.is_none() {
+                added.insert(id);
+            }
+        } else if !saved.services.contains_key(&id) {
+            deregistered.push(id);
+        }
+    }
+    MergedServices {
+        added,
+        deregistered,
+    }
+}
+
+/// Adds the checks to `saved` that were registered with Consul's agent since the last import.
+/// Returns the checks that were not imported again, because Tribune has deregistered them.
+fn merge_checks(
+    checks: Vec<ImportedCheck>,
+    added_services: &SortedSet<ServiceId>,
+    saved: &mut SavedRegistrations,
+) -> Vec<CheckId> {
+    let mut deregistered = Vec::new();
+    for check in checks {
+        let id = CheckId::from(check.definition.check_id.as_str());
+        // If this import adds a service that Tribune does not have, import all of its checks, even
+        // those that an earlier import has already seen.
+        if check.is_new || added_services.contains(&check.service) {
+            saved.states.remove(&id);
+            let persisted = persisted_check(check, saved);
+            saved.checks.insert(id, persisted);
+        } else if !saved.checks.contains_key(&id) {
+            deregistered.push(id);
+        }
+    }
+    deregistered
+}
+
+/// Stores the status of a TTL check in `saved`, unless the status there expires later.
+fn merge_report(report: TtlReport, saved: &mut SavedRegistrations) {
+    let until_wall_ms = Some(report.expires_wall_ms);
+    let is_newest = saved
+        .states
+        .get(&report.check)
+        .is_none_or(|state| state.until_wall_ms <= until_wall_ms);
+    if is_newest {
+        let state = PersistedState {
+            check: report.check.clone(),
+            status: report.status,
+            output: report.output,
+            until_wall_ms,
+        };
+        saved.states.insert(report.check, state);
+    }
+}
+
+/// Converts an imported check to the form in which Tribune saves it.
 fn persisted_check(check: ImportedCheck, saved: &SavedRegistrations) -> PersistedCheck {
     let ImportedCheck {
         definition,
@@ -193,6 +220,7 @@ fn persisted_check(check: ImportedCheck, saved: &SavedRegistrations) -> Persiste
     }
 }
 
+/// Encodes the whole file of registrations, with one JSON value on each line.
 fn encode(saved: SavedRegistrations) -> Vec<u8> {
     let services = saved
         .services
@@ -205,10 +233,12 @@ fn encode(saved: SavedRegistrations) -> Vec<u8> {
     let states = saved.states.into_values().map(Line::State);
     let mut bytes = Vec::new();
     write_line(&Line::Registrations(FORMAT), &mut bytes);
+    // Tell the agent to copy the last statuses of the imported checks from the catalog.
     write_line(&Line::InheritsStatuses(true), &mut bytes);
     for line in services.chain(checks).chain(states) {
         write_line(&line, &mut bytes);
     }
+    // Mark everything before this line as completely written.
     write_line(&Line::Saved(bytes.len()), &mut bytes);
     bytes
 }

@@ -1,4 +1,8 @@
-//! One view: the rows of a topic at a position of the feed, and how old they are.
+//! One view in a client agent's cache: a local copy of a topic, which is the data behind a query,
+//! such as the instances of one service.
+//!
+//! A server first sends a snapshot of the topic's rows, and then batches of changes. These come
+//! from the feed, the ordered stream of all changes, and the view remembers its position in it.
 //!
 //! Invariant: the rows match the state at the position, and the position goes back only if the
 //! servers have lost writes.
@@ -16,7 +20,9 @@ use tribune_state::{Answer, Index, LogIndex, Permissions, Query};
 #[derive(Clone, Debug, Default, Serialize, DeserializePositional)]
 pub struct Content {
     pub rows: TopicRows,
+    /// The index that a query for these rows reports, and whether ACLs have hidden any rows.
     pub index: TopicIndex,
+    /// How far into the stream of changes `rows` have been updated.
     pub position: Position,
     /// The index of the Raft log entry as of which `rows` are current.
     pub at: LogIndex,
@@ -43,8 +49,9 @@ impl Content {
 /// them to other agents while no server is reachable.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct SealedRows {
+    /// The server's statement about `rows`: their hash, their index and the time.
     pub seal: Seal,
-    /// A server's signature of `seal`, which contains a hash of `rows`.
+    /// The server's signature of `seal`.
     pub signature: Bytes,
     pub rows: TopicRows,
 }
@@ -65,12 +72,12 @@ impl SealedRows {
             index: self.seal.index,
             is_filtered: filter.is_filtered(),
         };
-        Content {
+        let content = Content {
             rows: rows.into(),
             index,
             ..Content::default()
-        }
-        .answer(query)
+        };
+        content.answer(query)
     }
 }
 
@@ -83,6 +90,7 @@ pub struct Confirmation {
 }
 
 impl Confirmation {
+    /// How stale the data may be at `now`.
     pub fn age(self, now: Duration) -> Duration {
         self.age.saturating_add(now.saturating_sub(self.at))
     }
@@ -125,10 +133,12 @@ impl Stream {
     }
 }
 
+/// The cached data behind one query, and the stream that keeps it up to date.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TopicView {
     /// The cached data, or `None` until a server has sent the first full snapshot of it.
     pub content: Option<Content>,
+    /// The last copy of the data that a server has signed, if any.
     pub sealed: Option<SealedRows>,
     pub stream: Stream,
     /// A number that changes whenever the cached data does. No two `TopicView`s with data have the
@@ -136,6 +146,7 @@ pub(super) struct TopicView {
     pub version: u64,
     /// When the cached data last changed, or `None` if it has not changed since the agent started.
     pub changed_at: Option<Duration>,
+    /// When the view was last used. Views that stay unused are evicted.
     pub used_at: Duration,
 }
 
@@ -144,6 +155,7 @@ pub(super) struct TopicView {
 const VIEW_FIXED_BYTES: usize = 4 << 10;
 
 impl TopicView {
+    /// Estimates the memory that this view uses.
     pub fn bytes(&self) -> usize {
         let rows_bytes = self
             .content
@@ -166,13 +178,14 @@ impl TopicView {
             // Only the stream may reset the cached data to an older index. A response to a single
             // request may simply be late. Applying it would undo newer changes, and the stream
             // would not send those again.
-            if sender == BatchSender::Stream && batch.rewinds(position) {
+            let is_rewind = sender == BatchSender::Stream && batch.rewinds(position);
+            if is_rewind {
                 self.sealed = None;
             } else if batch.end.index <= position.index {
                 return false;
             }
         }
-        if let Some((_, rows)) = &batch.snapshot {
+        if let Some((_cause, rows)) = &batch.snapshot {
             let rows = rows.clone().into();
             self.content = Some(Content {
                 rows,
@@ -185,13 +198,12 @@ impl TopicView {
         };
 
         let mut has_changed = batch.snapshot.is_some();
-        for change in batch
-            .changes
-            .iter()
-            .filter(|change| !content.position.includes(change))
-        {
-            content.rows.apply(change);
-            has_changed = true;
+        for change in &batch.changes {
+            let is_already_applied = content.position.includes(change);
+            if !is_already_applied {
+                content.rows.apply(change);
+                has_changed = true;
+            }
         }
         if let Some(index) = batch.topic_index {
             has_changed |= content.index != index;
@@ -211,12 +223,12 @@ impl TopicView {
         // The signature is for all instances of the service. A lagging server may send it without
         // knowing that ACLs hide some instances from our token, so check here that none were
         // hidden.
-        let complete = TopicIndex {
+        let unfiltered_index = TopicIndex {
             index: seal.index,
             is_filtered: false,
         };
         if let Some(content) = &self.content
-            && content.index == complete
+            && content.index == unfiltered_index
         {
             self.sealed = Some(SealedRows {
                 seal,

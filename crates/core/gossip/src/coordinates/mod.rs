@@ -1,6 +1,10 @@
 //! Network coordinates. Each probe measures a round-trip time, and moves this node within a space
 //! in which the distance between any two nodes predicts the round-trip time between them.
 //!
+//! A measurement acts like a spring: it pushes this node away from the peer if the round trip took
+//! longer than predicted, and pulls it closer otherwise. The measured time minus the expected time
+//! is called the residual.
+//!
 //! Source: Dabek and others, "Vivaldi: A Decentralized Network Coordinate System" (2004); Ledlie
 //! and others, "Network Coordinates in the Wild" (2007), for the filter and for gravity.
 //! Invariant: all numbers are finite, whatever other nodes send.
@@ -46,48 +50,66 @@ impl Coordinates {
             return;
         }
         let newest = round_trip.as_secs_f64().max(DISTANCE_MIN);
-        let peer = self.peers.entry(node);
-        let peer = peer.or_insert(Peer {
-            coordinate: other,
-            round_trips: [newest; 3],
-        });
-        let [second, third, _] = peer.round_trips;
-        *peer = Peer {
-            coordinate: other,
-            round_trips: [newest, second, third],
-        };
-        // The median ignores a single late answer.
-        let mut sorted = peer.round_trips;
-        sorted.order_by(f64::total_cmp);
-        let [_, measured, _] = sorted;
+        let measured = self.record_round_trip(node, other, newest);
 
-        let own = &mut self.own;
-        let residual = measured - predicted(own, &other);
-        let weight = own.error / (own.error + other.error).max(DISTANCE_MIN);
-        let error = own.error + CORRECTION_RATE * weight * (residual.abs() / measured - own.error);
-        own.error = error.min(ERROR_MAX);
-        apply_force(
-            own,
-            &other,
-            CORRECTION_RATE * weight * residual,
-            newest.to_bits(),
-        );
+        let seed = newest.to_bits();
+        correct_position(&mut self.own, &other, measured, seed);
+        self.update_adjustment(&other, measured);
+        apply_gravity(&mut self.own);
 
-        self.residuals.rotate_right(1);
-        self.residuals[0] = measured - distance(own, &other);
-        // The adjustment is half of the average residual, because a prediction adds the adjustments
-        // of both nodes.
-        own.adjustment = self.residuals.iter().sum::<f64>() / (2 * RESIDUALS) as f64;
-
-        // Without gravity, the whole pool would drift away from the origin.
-        let origin = Coordinate::default();
-        let gravity = -(predicted(own, &origin) / GRAVITY_SCALE).powi(2);
-        apply_force(own, &origin, gravity, 0);
-        if !is_plausible(own) {
+        if !is_plausible(&self.own) {
             self.own = Coordinate::default();
             self.residuals = [0.0; RESIDUALS];
         }
     }
+
+    /// Stores a peer's coordinate and its newest round-trip time. Returns the median of its last
+    /// three round-trip times, which ignores a single late answer.
+    fn record_round_trip(&mut self, node: NodeName, coordinate: Coordinate, newest: f64) -> f64 {
+        let peer = self.peers.entry(node).or_insert(Peer {
+            coordinate,
+            round_trips: [newest; 3],
+        });
+        let [second, third, _oldest] = peer.round_trips;
+        *peer = Peer {
+            coordinate,
+            round_trips: [newest, second, third],
+        };
+        let mut sorted = peer.round_trips;
+        sorted.order_by(f64::total_cmp);
+        let [_, median, _] = sorted;
+        median
+    }
+
+    /// Updates the offset that this node adds to its predictions, from the part of the `measured`
+    /// round-trip time that the distance to `other` does not explain.
+    fn update_adjustment(&mut self, other: &Coordinate, measured: f64) {
+        self.residuals.rotate_right(1);
+        self.residuals[0] = measured - distance(&self.own, other);
+        // The adjustment is half of the average residual, because a prediction adds the adjustments
+        // of both nodes.
+        self.own.adjustment = self.residuals.iter().sum::<f64>() / (2 * RESIDUALS) as f64;
+    }
+}
+
+/// Moves `own` so that it predicts the `measured` round-trip time to `other` better, and updates
+/// its error estimate. `seed` chooses the direction if the two coordinates coincide.
+fn correct_position(own: &mut Coordinate, other: &Coordinate, measured: f64, seed: u64) {
+    let residual = measured - predicted(own, other);
+    let relative_error = residual.abs() / measured;
+    // The less accurate this node is compared with the peer, the more it changes.
+    let weight = own.error / (own.error + other.error).max(DISTANCE_MIN);
+    let rate = CORRECTION_RATE * weight;
+    own.error = (own.error + rate * (relative_error - own.error)).min(ERROR_MAX);
+    apply_force(own, other, rate * residual, seed);
+}
+
+/// Pulls `own` towards the origin. Without this, the whole pool would drift away from it.
+fn apply_gravity(own: &mut Coordinate) {
+    let origin = Coordinate::default();
+    let gravity = -(predicted(own, &origin) / GRAVITY_SCALE).powi(2);
+    let seed = 0;
+    apply_force(own, &origin, gravity, seed);
 }
 
 /// Moves `own` away from `other`, or towards it if `force` is negative. If the two coordinates
@@ -115,10 +137,13 @@ fn predicted(one: &Coordinate, other: &Coordinate) -> f64 {
     if adjusted > 0.0 { adjusted } else { unadjusted }
 }
 
+/// Returns the Euclidean distance plus both heights. A node's height is the part of the round-trip
+/// time that is the same for all destinations.
 fn distance(one: &Coordinate, other: &Coordinate) -> f64 {
     length(&difference(one, other)) + one.height + other.height
 }
 
+/// Returns the vector from `other` to `one`.
 fn difference(one: &Coordinate, other: &Coordinate) -> [f64; DIMENSIONS] {
     let mut parts = one.vec;
     for (part, other_part) in parts.iter_mut().zip(other.vec) {

@@ -1,4 +1,8 @@
-//! Serf's queries and their responses. Only the payloads of queries about gossip keys are decoded.
+//! Encodes and decodes Serf's queries and their responses. A query is a question that spreads to
+//! all members by gossip, and that each member answers to the asker.
+//!
+//! Only the payloads of queries that list, install, use or remove gossip keys are decoded. Such a
+//! payload has the same layout as the message around it: a type byte, then a MessagePack map.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -13,6 +17,7 @@ use crate::keyring::KeyAction;
 /// How long the sender of a key request waits for answers.
 pub const KEY_QUERY_TIME_MAX: Duration = Duration::from_secs(5);
 
+/// A query whose payload has not been decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueryMessage<'a> {
     pub asker: QueryOrigin,
@@ -34,13 +39,17 @@ pub struct QueryOrigin {
     pub(crate) relay_factor: u8,
 }
 
+/// One member's response to a query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueryResponse<'a> {
+    /// The id of the query that is answered.
     pub id: u32,
+    /// The name of the member that answers.
     pub from: &'a str,
     pub payload: &'a [u8],
 }
 
+/// The payload of a query that asks all members to list or change their gossip keys.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KeyRequest {
     pub action: KeyAction,
@@ -58,6 +67,7 @@ impl fmt::Debug for KeyRequest {
 /// One member's answer to a `KeyRequest`. Keys are encoded in base64.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct KeyAnswer {
+    /// The error message, or `None` if the request succeeded.
     pub failure: Option<String>,
     pub keys: Vec<String>,
     pub primary_key: String,
@@ -81,9 +91,9 @@ impl<'a> QueryMessage<'a> {
         let mut ip = None;
         let mut port = 0;
         let mut flags = 0u32;
-        let mut filters = 0;
+        let mut filter_count = 0;
         let mut name = "";
-        let mut payload = &[][..];
+        let mut payload: &[u8] = &[];
         reader.record(|key, value| {
             match key {
                 "LTime" => asker.time = value.unsigned()?,
@@ -95,8 +105,8 @@ impl<'a> QueryMessage<'a> {
                 "Name" => name = value.text()?,
                 "Payload" => payload = value.bytes()?,
                 "Filters" => {
-                    filters = value.array()?;
-                    for _ in 0..filters {
+                    filter_count = value.array()?;
+                    for _ in 0..filter_count {
                         value.skip()?;
                     }
                 }
@@ -106,7 +116,7 @@ impl<'a> QueryMessage<'a> {
         })?;
         asker.address = ip.map(|ip| SocketAddr::new(ip, port));
         let allows_rebroadcast = flags & NO_BROADCAST == 0;
-        let has_filters = filters > 0;
+        let has_filters = filter_count > 0;
         Ok(QueryMessage {
             asker,
             allows_rebroadcast,
@@ -144,14 +154,14 @@ impl KeyRequest {
             .find(|(_, name)| *name == query.name)?;
         let record = query.payload.strip_prefix(&[KEY_REQUEST])?;
         let mut key = Vec::new();
-        let read = Reader::new(record).record(|name, value| {
-            match name {
+        let result = Reader::new(record).record(|field, value| {
+            match field {
                 "Key" => key = value.bytes()?.to_vec(),
                 _ => value.skip()?,
             }
             Ok(())
         });
-        read.ok()?;
+        result.ok()?;
         Some(KeyRequest { action, key })
     }
 
@@ -162,37 +172,28 @@ impl KeyRequest {
             .map(1)
             .text("Key")
             .bytes(&self.key);
-        let name = QUERY_NAMES
+        let query_name = QUERY_NAMES
             .into_iter()
-            .find(|(action, _)| *action == self.action);
+            .find(|(action, _)| *action == self.action)
+            .map_or("", |(_, name)| name);
         let (ip, port) = asker
             .address
-            .map(|to| (octets(to.ip()), to.port()))
+            .map(|address| (octets(address.ip()), address.port()))
             .unwrap_or_default();
+        let timeout_ns = KEY_QUERY_TIME_MAX.as_secs() * 1_000_000_000;
 
         let mut out = vec![QUERY];
         let writer = &mut Writer::new(&mut out);
-        writer
-            .map(9)
-            .text("Addr")
-            .bytes(&ip)
-            .text("ID")
-            .unsigned(asker.id);
+        writer.map(9);
+        writer.text("Addr").bytes(&ip);
+        writer.text("ID").unsigned(asker.id);
         writer.text("LTime").unsigned(asker.time);
-        writer
-            .text("Name")
-            .text(name.map_or("", |(_, name)| name))
-            .text("Payload")
-            .bytes(&payload);
-        writer
-            .text("Port")
-            .unsigned(port)
-            .text("RelayFactor")
-            .unsigned(asker.relay_factor);
+        writer.text("Name").text(query_name);
+        writer.text("Payload").bytes(&payload);
+        writer.text("Port").unsigned(port);
+        writer.text("RelayFactor").unsigned(asker.relay_factor);
         writer.text("SourceNode").text(source);
-        writer
-            .text("Timeout")
-            .unsigned(KEY_QUERY_TIME_MAX.as_secs() * 1_000_000_000);
+        writer.text("Timeout").unsigned(timeout_ns);
         out
     }
 }
@@ -230,7 +231,8 @@ impl KeyAnswer {
     pub(crate) fn encode(&self, asker: &QueryOrigin, from: &str) -> Vec<u8> {
         let mut payload = vec![KEY_RESPONSE];
         let writer = &mut Writer::new(&mut payload);
-        writer.map(4).text("Keys").array(self.keys.len());
+        writer.map(4);
+        writer.text("Keys").array(self.keys.len());
         for key in &self.keys {
             writer.text(key);
         }
@@ -242,17 +244,11 @@ impl KeyAnswer {
 
         let mut out = vec![QUERY_RESPONSE];
         let writer = &mut Writer::new(&mut out);
-        writer
-            .map(4)
-            .text("From")
-            .text(from)
-            .text("ID")
-            .unsigned(asker.id);
-        writer
-            .text("LTime")
-            .unsigned(asker.time)
-            .text("Payload")
-            .bytes(&payload);
+        writer.map(4);
+        writer.text("From").text(from);
+        writer.text("ID").unsigned(asker.id);
+        writer.text("LTime").unsigned(asker.time);
+        writer.text("Payload").bytes(&payload);
         out
     }
 }
@@ -261,12 +257,9 @@ impl KeyAnswer {
 pub(crate) fn relayed(to: SocketAddr, response: &[u8]) -> Vec<u8> {
     let mut out = vec![RELAY];
     let writer = &mut Writer::new(&mut out);
-    writer
-        .map(1)
-        .text("DestAddr")
-        .map(2)
-        .text("IP")
-        .bytes(&octets(to.ip()));
+    writer.map(1);
+    writer.text("DestAddr").map(2);
+    writer.text("IP").bytes(&octets(to.ip()));
     writer.text("Port").unsigned(to.port());
     out.extend_from_slice(response);
     out
@@ -279,13 +272,16 @@ fn octets(ip: IpAddr) -> Vec<u8> {
     }
 }
 
+/// The name of the query for each action on gossip keys.
 const QUERY_NAMES: [(KeyAction, &str); 4] = [
     (KeyAction::List, "_serf_list-keys"),
     (KeyAction::Install, "_serf_install-key"),
     (KeyAction::Use, "_serf_use-key"),
     (KeyAction::Remove, "_serf_remove-key"),
 ];
+/// The type byte at the start of an encoded `KeyRequest`.
 const KEY_REQUEST: u8 = 7;
+/// The type byte at the start of an encoded `KeyAnswer`.
 const KEY_RESPONSE: u8 = 8;
 /// The query flag which tells receivers not to rebroadcast the query.
 const NO_BROADCAST: u32 = 2;

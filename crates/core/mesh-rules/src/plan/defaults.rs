@@ -1,5 +1,6 @@
 //! Merges `proxy-defaults` and `service-defaults` into the registration of a proxy. The more
-//! specific setting wins.
+//! specific setting wins: the registration overrides `service-defaults`, which overrides
+//! `proxy-defaults`.
 
 use tribune_api::proxy::{ConnectProxy, Upstream};
 use tribune_api::schema::is_same_field;
@@ -21,6 +22,7 @@ pub fn related_services(proxy: &ConnectProxy) -> Vec<String> {
     names.filter(|name| !name.is_empty()).cloned().collect()
 }
 
+/// True if the upstream names a prepared query instead of a service.
 pub(super) fn is_query(upstream: &Upstream) -> bool {
     upstream.destination_type == "prepared_query"
 }
@@ -30,6 +32,12 @@ pub fn with_defaults(proxy: &ConnectProxy, entries: &EntryTables) -> ConnectProx
     let global = entries.proxy_defaults();
     let service = entries.find_or_empty::<ServiceDefaults>(&proxy.destination_service_name);
     let mut merged = proxy.clone();
+    // An empty list counts as not set, so that the defaults apply.
+    merged.expose.paths.take_if(|paths| paths.is_empty());
+    merged
+        .envoy_extensions
+        .take_if(|extensions| extensions.is_empty());
+
     inherit(
         &mut merged.mode,
         &[&service.mode, &global.mode],
@@ -40,7 +48,6 @@ pub fn with_defaults(proxy: &ConnectProxy, entries: &EntryTables) -> ConnectProx
         &[&service.mesh_gateway, &global.mesh_gateway],
         Into::into,
     );
-    merged.expose.paths.take_if(|paths| paths.is_empty());
     inherit(
         &mut merged.expose,
         &[&service.expose, &global.expose],
@@ -49,45 +56,28 @@ pub fn with_defaults(proxy: &ConnectProxy, entries: &EntryTables) -> ConnectProx
     let transparent = [&service.transparent_proxy, &global.transparent_proxy];
     inherit(&mut merged.transparent_proxy, &transparent, Into::into);
     inherit(&mut merged.access_logs, &[&global.access_logs], Into::into);
-    merged
-        .envoy_extensions
-        .take_if(|extensions| extensions.is_empty());
     let extensions = [&service.envoy_extensions, &global.envoy_extensions];
-    inherit(&mut merged.envoy_extensions, &extensions, |all| {
-        Some(all.iter().map(Into::into).collect())
+    inherit(&mut merged.envoy_extensions, &extensions, |list| {
+        Some(list.iter().map(Into::into).collect())
     });
 
-    let of_service = config_of(&[
-        ("protocol", &service.protocol),
-        ("max_inbound_connections", &service.max_inbound_connections),
-        (
-            "local_connect_timeout_ms",
-            &service.local_connect_timeout_ms,
-        ),
-        (
-            "local_request_timeout_ms",
-            &service.local_request_timeout_ms,
-        ),
-    ]);
-    merged.config = layered([
+    merged.config = merge_layers([
         global.raw_config(),
-        of_service,
+        config_of_service(&service),
         merged.config.unwrap_or_default(),
     ]);
 
     let upstreams = merged.upstreams.iter_mut().flatten();
     for upstream in upstreams.filter(|upstream| !is_query(upstream)) {
-        let of_upstream = entries.find_or_empty::<ServiceDefaults>(&upstream.destination_name);
-        upstream.config = upstream_config(
-            upstream,
-            &service,
-            &of_upstream.protocol.or(global.protocol()),
-        );
+        let destination = entries.find_or_empty::<ServiceDefaults>(&upstream.destination_name);
+        let protocol = destination.protocol.or(global.protocol());
+        upstream.config = upstream_config(upstream, &service, &protocol);
     }
     merged
 }
 
-/// If `field` is empty, fills it from the first of `layers` that is set.
+/// If `field` is empty, fills it from the first of `layers` that is set. `convert` turns the type
+/// of a configuration entry into that of a registration.
 fn inherit<'a, T, L>(field: &mut T, layers: &[&'a L], convert: impl Fn(&'a L) -> T)
 where
     T: Default + PartialEq,
@@ -108,19 +98,41 @@ fn upstream_config(
     caller: &ServiceDefaults,
     protocol: &Keyword<Protocol>,
 ) -> Option<RawConfig> {
-    let given = caller.upstream_config.as_ref();
-    let general = given.and_then(|given| given.defaults.as_ref());
-    let mut overrides = given.into_iter().flat_map(|given| &given.overrides);
-    let specific = overrides
+    let configured = caller.upstream_config.as_ref();
+    let for_all_upstreams = configured.and_then(|config| config.defaults.as_ref());
+    let for_this_upstream = configured
+        .into_iter()
+        .flat_map(|config| &config.overrides)
         .find(|settings| settings.name == upstream.destination_name && settings.peer.is_empty());
-    layered([
+    merge_layers([
         config_of(&[("protocol", protocol)]),
-        general.map(config_of_override).unwrap_or_default(),
-        specific.map(config_of_override).unwrap_or_default(),
+        for_all_upstreams
+            .map(config_of_override)
+            .unwrap_or_default(),
+        for_this_upstream
+            .map(config_of_override)
+            .unwrap_or_default(),
         upstream.config.clone().unwrap_or_default(),
     ])
 }
 
+/// Returns the fields of `service-defaults` that a proxy reads from its `Config` map.
+fn config_of_service(service: &ServiceDefaults) -> RawConfig {
+    config_of(&[
+        ("protocol", &service.protocol),
+        ("max_inbound_connections", &service.max_inbound_connections),
+        (
+            "local_connect_timeout_ms",
+            &service.local_connect_timeout_ms,
+        ),
+        (
+            "local_request_timeout_ms",
+            &service.local_request_timeout_ms,
+        ),
+    ])
+}
+
+/// Returns the fields of an `UpstreamConfig` that a proxy reads from an upstream's `Config` map.
 fn config_of_override(settings: &UpstreamOverride) -> RawConfig {
     config_of(&[
         ("protocol", &settings.protocol),
@@ -141,11 +153,13 @@ fn config_of(fields: &[(&str, &dyn Field)]) -> RawConfig {
 
 /// Merges several `Config` maps. A key in a later layer replaces the same key in an earlier layer,
 /// even if the two are spelled differently. Returns `None` if the result is empty.
-fn layered(layers: impl IntoIterator<Item = RawConfig>) -> Option<RawConfig> {
+fn merge_layers(layers: impl IntoIterator<Item = RawConfig>) -> Option<RawConfig> {
     let mut merged = RawConfig::new();
     for layer in layers {
         merged.retain(|key, _| {
-            layer.contains_key(key) || layer.keys().all(|new| !is_same_field(key, new))
+            let is_respelled =
+                !layer.contains_key(key) && layer.keys().any(|new| is_same_field(key, new));
+            !is_respelled
         });
         merged.extend(layer);
     }

@@ -33,7 +33,7 @@ const NAME_BYTES_MAX: usize = 256;
 /// # Errors
 /// Returns the first rule that the entry breaks.
 pub fn validate(entry: &Entry, row: &EntryRow) -> Result<(), InvalidEntry> {
-    sizes(entry, row)?;
+    check_size_and_names(entry, row)?;
     if let Some(restriction) = Restriction::of_entry(entry) {
         return Err(InvalidEntry(restriction.to_string()));
     }
@@ -51,12 +51,14 @@ pub fn validate(entry: &Entry, row: &EntryRow) -> Result<(), InvalidEntry> {
     }
 }
 
-fn sizes(entry: &Entry, row: &EntryRow) -> Result<(), InvalidEntry> {
+/// Checks the rules that all kinds of entries share: the limits on size, names and `Meta`.
+fn check_size_and_names(entry: &Entry, row: &EntryRow) -> Result<(), InvalidEntry> {
     require!(
         row.json.expose().len() <= ENTRY_BYTES_MAX,
         "the entry is larger than {ENTRY_BYTES_MAX} bytes, {OVER_LIMIT}"
     );
     require!(!row.name.is_empty(), "Name is required");
+    // `links` holds the names of the services that the entry refers to.
     for name in row.links.iter().chain([&row.name]) {
         require!(
             name.len() <= NAME_BYTES_MAX,

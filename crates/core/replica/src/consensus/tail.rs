@@ -1,6 +1,9 @@
-//! The end of the log in memory, with the hard state and the members. The `raft` crate reads
-//! entries back to send them to followers, but a step must not wait for the disk. Most followers
-//! lack only recent entries, so those stay here. A follower that is further behind gets a snapshot.
+//! The storage that the `raft` crate reads: the newest log entries in memory, with the hard state
+//! (term, vote and commit index) and the members.
+//!
+//! The `raft` crate reads entries back to send them to followers, and must not wait for the disk.
+//! Most followers lack only recent entries, so those stay here, even after they were applied. A
+//! follower that is further behind gets a snapshot.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -60,11 +63,16 @@ impl Tail {
         let mut hard_state = RaftHardState::default();
         hard_state.set_term(start.hard_state.term);
         hard_state.set_vote(start.hard_state.vote);
-        let last = start
+        let last_index = start
             .entries
             .last()
             .map_or(start.applied_index, |entry| entry.index);
-        let commit = start.hard_state.commit.max(start.applied_index).min(last);
+        // Applied entries are committed, but the commit index cannot lie beyond the end of the log.
+        let commit = start
+            .hard_state
+            .commit
+            .max(start.applied_index)
+            .min(last_index);
         hard_state.set_commit(commit);
         Tail {
             hard_state,
@@ -83,6 +91,7 @@ impl Tail {
         }
     }
 
+    /// Returns the term, vote and commit index in the form in which they are saved to disk.
     pub fn durable_hard_state(&self) -> HardState {
         HardState {
             term: self.hard_state.get_term(),
@@ -91,27 +100,31 @@ impl Tail {
         }
     }
 
+    /// Appends entries. They replace any entries in memory with the same or a higher index.
     pub fn append(&mut self, entries: Vec<Entry>) {
-        let Some(first) = entries.first().map(Entry::get_index) else {
+        let Some(first_index) = entries.first().map(Entry::get_index) else {
             return;
         };
-        while let Some(entry) = self.entries.pop_back_if(|entry| entry.get_index() >= first) {
-            self.bytes -= entry.data.len() + ENTRY_BYTES;
+        while let Some(entry) = self
+            .entries
+            .pop_back_if(|entry| entry.get_index() >= first_index)
+        {
+            self.bytes -= memory_bytes(&entry);
         }
-        self.bytes += entries
-            .iter()
-            .map(|entry| entry.data.len() + ENTRY_BYTES)
-            .sum::<usize>();
+        self.bytes += entries.iter().map(memory_bytes).sum::<usize>();
         self.entries.extend(entries);
     }
 
     /// Removes entries up to index `through` from memory, but keeps the newest ones, which
     /// followers may still need. All followers have the entries up to index `replicated`.
     pub fn trim(&mut self, through: u64, replicated: u64) {
-        let bytes_max = match self.members.only() {
-            Some(_) => 0,
-            None if self.is_sending_snapshot || self.wants_snapshot.get() => CATCH_UP_BYTES_MAX,
-            None => TAIL_BYTES_MAX,
+        let is_only_server = self.members.only().is_some();
+        let bytes_max = if is_only_server {
+            0
+        } else if self.is_sending_snapshot || self.wants_snapshot.get() {
+            CATCH_UP_BYTES_MAX
+        } else {
+            TAIL_BYTES_MAX
         };
         while self.should_trim(bytes_max, replicated) {
             let Some(entry) = self
@@ -122,7 +135,7 @@ impl Tail {
             };
             self.before_index = entry.get_index();
             self.before_term = entry.get_term();
-            self.bytes -= entry.data.len() + ENTRY_BYTES;
+            self.bytes -= memory_bytes(&entry);
         }
         if self.entries.is_empty() {
             self.entries.shrink_to(TAIL_CAPACITY_MAX);
@@ -139,12 +152,22 @@ impl Tail {
         if self.bytes > bytes_max {
             return true;
         }
-        self.bytes > TAIL_BYTES_MIN && self.before_index < replicated
+        let all_followers_have_oldest = self.before_index < replicated;
+        self.bytes > TAIL_BYTES_MIN && all_followers_have_oldest
     }
 
+    /// Converts a log index to a position in `entries`, which may lie beyond their end. Returns
+    /// `None` if the entry has already been removed from memory.
     fn position(&self, index: u64) -> Option<usize> {
-        usize::try_from(index.checked_sub(self.before_index + 1)?).ok()
+        let first_index = self.before_index + 1;
+        let offset = index.checked_sub(first_index)?;
+        usize::try_from(offset).ok()
     }
+}
+
+/// Returns the memory that an entry uses, including its data.
+fn memory_bytes(entry: &Entry) -> usize {
+    entry.data.len() + ENTRY_BYTES
 }
 
 impl Storage for Tail {
@@ -170,6 +193,7 @@ impl Storage for Tail {
         let mut found = Vec::new();
         for entry in self.entries.range(from..to.min(self.entries.len())) {
             bytes += u64::from(entry.compute_size());
+            // The first entry is returned even if it exceeds the limit.
             if !found.is_empty() && bytes > limit {
                 break;
             }

@@ -19,12 +19,33 @@ const READS_MAX: usize = 1024;
 /// Holds requests from other servers until this newly elected leader is ready to serve them.
 #[derive(Debug, Default)]
 pub(super) struct EarlyRequests {
-    /// Forwarded requests (writes, session renewals and the like), each with its sender's Raft id
-    /// and its time of arrival.
-    requests: Vec<(u64, Duration, LeaderRequest)>,
+    requests: Vec<ForwardedRequest>,
+    /// The encoded size of all `requests`.
     bytes: usize,
-    /// Read index requests, each with its sender's Raft id.
+    /// Read index requests, each with its sender's Raft id. With these, a follower asks how much of
+    /// the log it must apply before it answers a consistent read.
     reads: Vec<(u64, RaftMessage)>,
+}
+
+/// A request that another server has forwarded to the leader, such as a write or a session renewal.
+#[derive(Debug)]
+struct ForwardedRequest {
+    /// The Raft id of the sender.
+    from: u64,
+    received_at: Duration,
+    request: LeaderRequest,
+}
+
+impl ForwardedRequest {
+    /// Returns the sender and the request, with the time that it has waited deducted from its
+    /// `remaining_ms`.
+    fn release(self, now: Duration) -> (u64, LeaderRequest) {
+        let waited = now.saturating_sub(self.received_at);
+        let waited_ms = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
+        let mut request = self.request;
+        request.remaining_ms = request.remaining_ms.saturating_sub(waited_ms);
+        (self.from, request)
+    }
 }
 
 impl EarlyRequests {
@@ -34,7 +55,11 @@ impl EarlyRequests {
         let bytes = self.bytes + encoded_bytes(&request);
         if bytes <= PENDING_BYTES_MAX {
             self.bytes = bytes;
-            self.requests.push((from, now, request));
+            self.requests.push(ForwardedRequest {
+                from,
+                received_at: now,
+                request,
+            });
         }
     }
 
@@ -64,14 +89,9 @@ impl EarlyRequests {
     /// from its `remaining_ms`.
     pub fn take(&mut self, now: Duration) -> impl Iterator<Item = (u64, LeaderRequest)> + use<> {
         self.bytes = 0;
-        std::mem::take(&mut self.requests).into_iter().map(
-            move |(from, received_at, mut request)| {
-                let waited_ms = u64::try_from(now.saturating_sub(received_at).as_millis());
-                request.remaining_ms = request
-                    .remaining_ms
-                    .saturating_sub(waited_ms.unwrap_or(u64::MAX));
-                (from, request)
-            },
-        )
+        let requests = std::mem::take(&mut self.requests);
+        requests
+            .into_iter()
+            .map(move |request| request.release(now))
     }
 }

@@ -1,5 +1,9 @@
-//! Measures the running time, which is the time that the cluster has run. Marks map log indexes to
-//! the running time at which they were written, so the age of a row follows from its index.
+//! Tells how old a row is from the index of the log entry that wrote it.
+//!
+//! Ages are measured in running time: a clock that advances by the difference between the
+//! timestamps of consecutive log entries, and that pauses during a change of leader. About once a
+//! second, a mark records the clock's reading together with a log index. An entry is dated by the
+//! first mark at or after its index. Old marks are thinned out, so that the list stays short.
 
 use std::sync::Arc;
 
@@ -74,9 +78,11 @@ impl AgeClock {
     /// Returns a lower bound on the time that the cluster has run since the entry with this index.
     pub fn age_ms(&self, index: Index) -> u64 {
         let position = self.marks.partition_point(|mark| mark.through < index);
-        self.marks
-            .get(position)
-            .map_or(0, |mark| self.now_ms.saturating_sub(mark.at_ms))
+        match self.marks.get(position) {
+            Some(mark) => self.now_ms.saturating_sub(mark.at_ms),
+            // The entry is newer than the last mark.
+            None => 0,
+        }
     }
 
     /// True if the entry with this index was written after this clock had started. Earlier entries
@@ -90,19 +96,20 @@ impl AgeClock {
     /// Advances this clock by the time that has passed since the previous log entry. `index` and
     /// `stamp_ms` are the index and the wall-clock timestamp of the entry being applied.
     pub fn advance(&mut self, index: Index, stamp_ms: u64) {
-        let previous = AgeMark {
+        let previous_entry = AgeMark {
             through: Index(index.0.saturating_sub(1)),
             at_ms: self.now_ms,
         };
         self.now_ms = self.running_ms_at(stamp_ms).unwrap_or(self.now_ms);
         self.last_stamp_ms = Some(stamp_ms);
 
-        let needs_mark = self.marks.last().is_none_or(|last| {
-            last.through < previous.through
-                && self.now_ms.saturating_sub(last.at_ms) >= MARK_INTERVAL_MS
+        let needs_mark = self.marks.last().is_none_or(|last_mark| {
+            let has_unmarked_entries = last_mark.through < previous_entry.through;
+            let since_last_mark_ms = self.now_ms.saturating_sub(last_mark.at_ms);
+            has_unmarked_entries && since_last_mark_ms >= MARK_INTERVAL_MS
         });
         if needs_mark {
-            self.add_mark(previous);
+            self.add_mark(previous_entry);
         }
     }
 
@@ -133,9 +140,12 @@ impl AgeClock {
 fn merge_marks(marks: &[AgeMark], now_ms: u64) -> Vec<AgeMark> {
     let mut kept: Vec<AgeMark> = Vec::with_capacity(marks.len());
     for mark in marks {
-        if let [.., before, _candidate] = kept.as_slice() {
-            let error_ms = mark.at_ms.saturating_sub(before.at_ms);
-            if error_ms <= now_ms.saturating_sub(mark.at_ms) / PRECISION_PARTS {
+        // If the last kept mark is dropped, its entries are dated by `mark`. They were written
+        // after the mark before it, which bounds the error.
+        if let [.., second_last, _last] = kept.as_slice() {
+            let error_ms = mark.at_ms.saturating_sub(second_last.at_ms);
+            let age_ms = now_ms.saturating_sub(mark.at_ms);
+            if error_ms <= age_ms / PRECISION_PARTS {
                 kept.pop();
             }
         }

@@ -1,6 +1,10 @@
 //! Stores the configuration entries of the mesh, which include its intentions. The
 //! `core/mesh-rules` crate interprets the entries, and validates them before they enter the log.
 //! See ADR 30.
+//!
+//! Some entries reserve a virtual IP address for the services that they name. The catalog counts
+//! these reservations, which it calls pins. An address is freed once its service has no pins and no
+//! instances in the mesh.
 
 pub(crate) mod gateways;
 pub mod kind;
@@ -20,6 +24,11 @@ use crate::level::LEVEL_ADDRESSES;
 use crate::store::{Tables, Writer};
 use crate::{Event, Index, Outcome, ServiceName};
 
+/// The kind that selects every entry when entries are listed.
+const ALL_KINDS: &str = "";
+/// Stands for a virtual address that has not been assigned yet.
+const NO_ADDRESS: u32 = 0;
+
 /// Changes to configuration entries that a server has validated. They are applied only if no entry
 /// has changed since the validation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
@@ -30,6 +39,8 @@ pub struct EntryCommand {
     pub delete: Vec<EntryKey>,
 }
 
+/// Writes and deletes the entries of a command. The outcome is false, and nothing changes, if any
+/// entry has changed since the command was validated.
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &EntryCommand) -> Outcome {
     if writer.tables.connect.mesh.entries.indexes.all != command.checked_at {
         return Outcome::Flag(false);
@@ -55,6 +66,7 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &EntryCommand) -> Outcome 
         touch(writer, key.clone());
     }
 
+    // Release addresses last, so that a service keeps its address if a new entry names it again.
     for service in &previous_services {
         release_unused(writer.tables, service);
     }
@@ -74,10 +86,14 @@ pub(crate) fn load(tables: &mut Tables, row: EntryRow) {
 /// counts are never decremented, and some reservations are lost.
 pub(crate) fn reserve_addresses_again(writer: &mut Writer<'_>) {
     let entries = writer.tables.connect.mesh.entries.clone();
-    for service in entries.list("").into_iter().flat_map(|row| row.addressed()) {
+    for service in entries
+        .list(ALL_KINDS)
+        .into_iter()
+        .flat_map(|row| row.addressed())
+    {
         writer.tables.catalog.virtuals.clear_pins(&service);
     }
-    for row in entries.list("") {
+    for row in entries.list(ALL_KINDS) {
         insert(writer.tables, EntryRow::clone(row));
         // Under the older rules, a configuration entry with non-ASCII names could lose its
         // reservation of a virtual IP address. Whether that happened on a given server depends on
@@ -93,9 +109,11 @@ pub(crate) fn reserve_addresses_again(writer: &mut Writer<'_>) {
 /// Stores a configuration entry, and reserves the virtual addresses of its services.
 fn insert(tables: &mut Tables, mut row: EntryRow) {
     let services = row.addressed();
-    row.addresses.resize(services.len(), 0);
-    for (service, number) in services.iter().zip(&mut row.addresses) {
-        *number = tables.catalog.virtuals.pin(service, *number);
+    row.addresses.resize(services.len(), NO_ADDRESS);
+    for (service, address) in services.iter().zip(&mut row.addresses) {
+        // A row that already has an address keeps it if possible.
+        let preferred = *address;
+        *address = tables.catalog.virtuals.pin(service, preferred);
     }
     Arc::make_mut(&mut tables.connect.mesh).entries.put(row);
 }
@@ -115,12 +133,14 @@ fn release_unused(tables: &mut Tables, service: &ServiceName) {
     if tables.system.level >= LEVEL_ADDRESSES {
         catalog.virtuals.unpin(service);
     } else {
+        // The older rules do not count reservations down, so search the entries for another one.
         if is_address_reserved(entries, service) {
             return;
         }
         catalog.virtuals.clear_pins(service);
     }
-    if catalog.endpoints(service).next().is_none() {
+    let has_mesh_endpoints = catalog.endpoints(service).next().is_some();
+    if !has_mesh_endpoints {
         catalog.virtuals.release(service);
     }
 }

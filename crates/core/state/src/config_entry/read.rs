@@ -1,4 +1,7 @@
-//! Reads of configuration entries, the permissions that they need, and the writes that wake them.
+//! Reads of configuration entries. For each query, `may_ask` checks the caller's permissions,
+//! `answer` finds the rows, and `topics` lists the data whose change wakes a blocking query.
+//!
+//! A service's discovery chain consists of the entries that decide where its traffic goes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,6 +19,8 @@ use crate::{Body, Index, Permissions, Topic};
 /// watches. Each one takes memory. Above this limit, the query instead wakes on a change of any
 /// configuration entry.
 pub const TOPICS_MAX: usize = 64;
+/// The kind that selects every entry when entries are listed.
+const ALL_KINDS: &str = "";
 
 /// A read of configuration entries. Variants are only appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
@@ -72,13 +77,17 @@ pub(crate) fn may_ask(permissions: &Permissions, query: &EntryQuery) -> Result<(
     }
 }
 
-fn index(tables: &Tables) -> Index {
+/// Returns the index that all queries for entries report: that of the last change to any entry, or
+/// the index of the system table if there has been none.
+fn reported_index(tables: &Tables) -> Index {
     match tables.connect.mesh.entries.indexes.all {
         Index(0) => tables.system.index,
         index => index,
     }
 }
 
+/// Returns the index and the rows that answer a query. For `Get` and `List`, `filter` hides the
+/// entries that the caller may not read.
 pub(crate) fn answer(tables: &Tables, query: &EntryQuery, filter: &RowFilter<'_>) -> (Index, Body) {
     let entries = &tables.connect.mesh.entries;
     let rows = match query {
@@ -113,10 +122,10 @@ pub(crate) fn answer(tables: &Tables, query: &EntryQuery, filter: &RowFilter<'_>
             });
             rows
         }
-        EntryQuery::Copies => entries.list(""),
+        EntryQuery::Copies => entries.list(ALL_KINDS),
     };
     (
-        index(tables),
+        reported_index(tables),
         Body::Entries(rows.into_iter().cloned().collect()),
     )
 }
@@ -127,41 +136,22 @@ pub(crate) fn answer(tables: &Tables, query: &EntryQuery, filter: &RowFilter<'_>
 /// A change of any other entry does not wake the query. It still raises the index that the query
 /// reports, because all entries share one index.
 pub(crate) fn topics(tables: &Tables, query: &EntryQuery) -> Vec<Topic> {
-    let mut topics = Vec::new();
-    match query {
-        EntryQuery::Get { kind, name } => topics.push(entry_topic(kind, name)),
+    let mut topics: Vec<Topic> = match query {
+        EntryQuery::Get { kind, name } => vec![entry_topic(kind, name)],
         EntryQuery::Intentions {
             services,
             by_source: false,
-        } => {
-            topics.extend(with_wildcard(services).map(intentions_topic));
-        }
+        } => with_wildcard(services).map(intentions_topic).collect(),
         EntryQuery::Related {
             chains,
             destinations,
-        } => {
-            // A discovery chain can only gain a service through a change to an entry that is
-            // already part of the chain, so it is enough to watch the current services.
-            let rows = chain_entries(&tables.connect.mesh.entries, chains);
-            let services = chains
-                .iter()
-                .chain(rows.into_iter().flat_map(|row| &row.links));
-            topics.extend(services.map(|name| entry_topic(kind::DEFAULTS, name)));
-            topics.extend(with_wildcard(destinations).map(intentions_topic));
-            topics.push(Topic::GlobalEntries);
-            // The discovery chain of a single service includes the service's virtual IP address.
-            // Writing an intention or a gateway entry can assign that address, so the query must
-            // watch those too.
-            if let ([service], []) = (chains.as_slice(), destinations.as_slice()) {
-                topics.extend([intentions_topic(service), Topic::Gateways]);
-            }
-        }
+        } => related_topics(&tables.connect.mesh.entries, chains, destinations),
         EntryQuery::Intentions {
             by_source: true, ..
         }
         | EntryQuery::List(_)
-        | EntryQuery::Copies => topics.push(Topic::ConfigEntries),
-    }
+        | EntryQuery::Copies => vec![Topic::ConfigEntries],
+    };
     topics.order();
     topics.dedup();
     if topics.len() > TOPICS_MAX {
@@ -169,6 +159,26 @@ pub(crate) fn topics(tables: &Tables, query: &EntryQuery) -> Vec<Topic> {
     } else {
         topics
     }
+}
+
+/// Returns what a blocking `EntryQuery::Related` must watch.
+fn related_topics(entries: &EntryTables, chains: &[String], destinations: &[String]) -> Vec<Topic> {
+    // A discovery chain can only gain a service through a change to an entry that is already part
+    // of the chain, so it is enough to watch the current services.
+    let rows = chain_entries(entries, chains);
+    let linked_services = rows.into_iter().flat_map(|row| &row.links);
+    let services = chains.iter().chain(linked_services);
+
+    let mut topics = Vec::new();
+    topics.extend(services.map(|name| entry_topic(kind::DEFAULTS, name)));
+    topics.extend(with_wildcard(destinations).map(intentions_topic));
+    topics.push(Topic::GlobalEntries);
+    // The discovery chain of a single service includes the service's virtual IP address. Writing an
+    // intention or a gateway entry can assign that address, so the query must watch those too.
+    if let ([service], []) = (chains, destinations) {
+        topics.extend([intentions_topic(service), Topic::Gateways]);
+    }
+    topics
 }
 
 fn entry_topic(kind: &str, name: &str) -> Topic {

@@ -21,6 +21,8 @@ pub(super) const FAILOVER_TARGETS_MAX: usize = 64;
 pub(super) const QUERIES_BYTES_MAX: usize = 48 << 20;
 /// Limits the variables in a template, because each may expand to the whole name that was queried.
 pub(super) const VARIABLES_MAX: usize = 256;
+/// The name with which a template is rendered, only to find out whether it has mistakes.
+const TRIAL_NAME: &str = "";
 
 /// Checks the permissions for a write and validates it. Returns an outcome if the write is refused,
 /// and `None` if it should be proposed. An update needs permission for the old and the new name.
@@ -33,21 +35,23 @@ pub(crate) fn admit(
         PreparedCommand::Create(row) | PreparedCommand::Update(row) => Some(&**row),
         PreparedCommand::Delete(_) => None,
     };
-    let old = replaced(&tables.prepared, command);
+    // The query that is updated or deleted. An error in finding it, such as an unknown id, is
+    // reported only after the permissions have been checked.
+    let old_or_error = replaced(&tables.prepared, command);
 
     if let Some(row) = new {
         require_write(permissions, row)?;
     }
-    if let Ok(Some(row)) = &old {
+    if let Ok(Some(row)) = &old_or_error {
         require_write(permissions, row)?;
     }
 
-    let result = match (old, new) {
+    let validation = match (old_or_error, new) {
         (Err(error), _) => Err(error),
         (Ok(old), Some(new)) => check_new_row(tables, new, old.map(|old| &**old)),
         (Ok(_), None) => Ok(()),
     };
-    Ok(result.err().map(Outcome::from))
+    Ok(validation.err().map(Outcome::from))
 }
 
 fn require_write(permissions: &Permissions, row: &PreparedRow) -> Result<(), Denial> {
@@ -77,11 +81,13 @@ fn check_new_row(
     }
 
     if row.is_template {
+        // A template that already exceeds the limit may keep its number of variables.
         let old_count = old.map_or(0, |old| template::count_variables(old.query()));
-        if template::count_variables(query.clone()) > VARIABLES_MAX.max(old_count) {
+        let new_count = template::count_variables(query.clone());
+        if new_count > VARIABLES_MAX.max(old_count) {
             return Err(DefinitionError::TooManyVariables.into());
         }
-        template::render(&query, "")?;
+        template::render(&query, TRIAL_NAME)?;
     }
     Ok(())
 }
@@ -96,7 +102,7 @@ pub fn complaint(row: &PreparedRow) -> Option<String> {
     if !row.is_template {
         return None;
     }
-    template::render(&query, "")
+    template::render(&query, TRIAL_NAME)
         .err()
         .map(|error| error.to_string())
 }

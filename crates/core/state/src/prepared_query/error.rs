@@ -1,4 +1,4 @@
-//! Why a write of a prepared query is refused.
+//! The reasons why a write of a prepared query is refused.
 //!
 //! Invariant: a message that applying a log entry can produce is never reworded, because servers
 //! compare the hashes of refusals.
@@ -29,6 +29,7 @@ pub(super) enum QueryWriteError {
     NotFound { id: String },
     #[error("Prepared Query lookup failed: {NOT_AN_ID}")]
     NotAnId,
+    /// A template with an empty name matches every name, so only one may exist.
     #[error("raft apply failed: there is already a template with an empty name")]
     SecondCatchAll,
     #[error("raft apply failed: name '{0}' aliases an existing query name")]

@@ -29,7 +29,7 @@ pub struct TxnCommand {
 /// A transaction that only reads.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub struct TxnQuery {
-    /// The operations in order, encoded by the codec. A read-only transaction never blocks.
+    /// The list of operations, encoded as bytes. A read-only transaction never blocks.
     pub ops: Vec<u8>,
 }
 

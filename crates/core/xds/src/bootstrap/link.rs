@@ -1,4 +1,8 @@
-//! How a client connects to its agent's gRPC port, and how Envoy's bootstrap file expresses that.
+//! The link from a proxy to its agent's gRPC port: an address, an ACL token and TLS settings. This
+//! file converts a link to the parts of Envoy's bootstrap file that describe it, and back.
+//!
+//! The address and the TLS settings go into a cluster, which is Envoy's term for a destination. The
+//! token goes into the settings of ADS, the gRPC stream on which Envoy gets its configuration.
 
 use std::net::IpAddr;
 
@@ -8,6 +12,7 @@ use tribune_ordering::CollectOrdered as _;
 use super::envoy_file::*;
 use crate::messages::{self, split_address};
 
+/// The name of the Envoy cluster that leads to the agent.
 const AGENT_CLUSTER: &str = "local_agent";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +42,7 @@ pub struct BootstrappedProxy {
     pub link: AgentLink,
 }
 
+/// Why a text cannot be read as a bootstrap file of `connect envoy`.
 #[derive(Debug, thiserror::Error)]
 pub enum ForeignBootstrap {
     #[error(transparent)]
@@ -58,37 +64,18 @@ impl BootstrappedProxy {
                 ForeignBootstrap::NotJson(error)
             }
         })?;
-        let cluster =
-            file.static_resources
-                .clusters
-                .into_iter()
-                .find_map(|cluster| match cluster {
-                    GeneratedOrCustom::Own(cluster) if cluster.name == AGENT_CLUSTER => {
-                        Some(cluster)
-                    }
-                    _ => None,
-                });
-        let cluster = cluster.ok_or(ForeignBootstrap::OtherContent)?;
-        let [
-            EndpointGroup {
-                lb_endpoints: [agent],
-            },
-        ] = cluster.load_assignment.endpoints;
+        let cluster = find_agent_cluster(file.static_resources.clusters)
+            .ok_or(ForeignBootstrap::OtherContent)?;
+
+        // Each of these arrays has exactly one element.
+        let [group] = cluster.load_assignment.endpoints;
+        let [agent] = group.lb_endpoints;
         let [service] = file.dynamic_resources.ads_config.grpc_services;
+
+        let token_header = service.initial_metadata.into_iter().next();
         let link = AgentLink {
-            address: match agent.endpoint.address {
-                Address::SocketAddress {
-                    address,
-                    port_value,
-                } => host_and_port(&address, port_value),
-                Address::Pipe(Path { path }) => format!("unix://{path}"),
-            },
-            token: service
-                .initial_metadata
-                .into_iter()
-                .map(|pair| pair.value)
-                .next()
-                .unwrap_or_default(),
+            address: address_text(agent.endpoint.address),
+            token: token_header.map(|header| header.value).unwrap_or_default(),
             tls: cluster
                 .transport_socket
                 .map(|socket| socket.typed_config.settings.into()),
@@ -100,7 +87,15 @@ impl BootstrappedProxy {
     }
 }
 
+fn find_agent_cluster(clusters: Vec<GeneratedOrCustom<Cluster>>) -> Option<Cluster> {
+    clusters.into_iter().find_map(|cluster| match cluster {
+        GeneratedOrCustom::Own(cluster) if cluster.name == AGENT_CLUSTER => Some(cluster),
+        _ => None,
+    })
+}
+
 impl AgentLink {
+    /// Returns the settings of the gRPC stream on which Envoy gets its configuration.
     pub(super) fn envoy_ads(&self) -> AdsConfig {
         // By default, Envoy may wait 30 seconds before it notices that the agent is back.
         let retry_back_off = BackOff {
@@ -126,6 +121,7 @@ impl AgentLink {
         }
     }
 
+    /// Returns the Envoy cluster that connects to the agent over HTTP/2.
     pub(super) fn envoy_cluster(&self) -> Cluster {
         let connection_keepalive = Keepalive {
             interval: "30s",
@@ -156,7 +152,7 @@ impl AgentLink {
 
 impl From<&LinkTls> for UpstreamTls {
     fn from(tls: &LinkTls) -> UpstreamTls {
-        let name = |san_type| SanMatcher {
+        let server_name_as = |san_type| SanMatcher {
             san_type,
             matcher: ExactText {
                 exact: tls.server_name.clone(),
@@ -164,8 +160,8 @@ impl From<&LinkTls> for UpstreamTls {
         };
         let mut expected_names = Vec::new();
         if !tls.server_name.is_empty() {
-            expected_names.push(name("DNS"));
-            expected_names.push(name("IP_ADDRESS"));
+            expected_names.push(server_name_as("DNS"));
+            expected_names.push(server_name_as("IP_ADDRESS"));
         }
         let mut tls_certificates = Vec::new();
         if !tls.cert_file.is_empty() {
@@ -199,12 +195,8 @@ impl From<&LinkTls> for UpstreamTls {
 }
 
 impl From<UpstreamTls> for LinkTls {
-    fn from(
-        UpstreamTls {
-            sni,
-            common_tls_context: context,
-        }: UpstreamTls,
-    ) -> LinkTls {
+    fn from(tls: UpstreamTls) -> LinkTls {
+        let context = tls.common_tls_context;
         let certificate = context
             .tls_certificates
             .into_iter()
@@ -215,14 +207,15 @@ impl From<UpstreamTls> for LinkTls {
             ca_file: String::new(),
             cert_file: certificate.certificate_chain.filename,
             key_file: certificate.private_key.filename,
-            server_name: sni,
+            server_name: tls.sni,
         }
     }
 }
 
+/// Returns an Envoy cluster whose only endpoint is `target`: a host and port, or a `unix://` path.
 pub(super) fn cluster(name: &str, target: &str) -> Cluster {
-    let is_fixed =
-        target.starts_with("unix://") || split_address(target).0.parse::<IpAddr>().is_ok();
+    let (host, _port) = split_address(target);
+    let needs_no_dns = target.starts_with("unix://") || host.parse::<IpAddr>().is_ok();
     let endpoint = LbEndpoint {
         endpoint: Addressed {
             address: address(target),
@@ -230,7 +223,7 @@ pub(super) fn cluster(name: &str, target: &str) -> Cluster {
     };
     Cluster {
         name: name.to_owned(),
-        discovery: if is_fixed { "STATIC" } else { "STRICT_DNS" },
+        discovery: if needs_no_dns { "STATIC" } else { "STRICT_DNS" },
         dns_lookup_family: "V4_PREFERRED",
         load_assignment: Assignment {
             cluster_name: name.to_owned(),
@@ -243,6 +236,7 @@ pub(super) fn cluster(name: &str, target: &str) -> Cluster {
     }
 }
 
+/// Converts `host:port` or a `unix://` path to Envoy's form of an address.
 pub(super) fn address(text: &str) -> Address {
     if let Some(path) = text.strip_prefix("unix://") {
         return Address::Pipe(Path {
@@ -253,6 +247,17 @@ pub(super) fn address(text: &str) -> Address {
     Address::SocketAddress {
         address: host.to_owned(),
         port_value,
+    }
+}
+
+/// Converts Envoy's form of an address to `host:port` or a `unix://` path.
+fn address_text(address: Address) -> String {
+    match address {
+        Address::SocketAddress {
+            address: host,
+            port_value,
+        } => host_and_port(&host, port_value),
+        Address::Pipe(Path { path }) => format!("unix://{path}"),
     }
 }
 

@@ -68,7 +68,9 @@ pub struct Token {
     pub node_identities: Vec<NodeIdentity>,
     #[serde(skip_serializing_if = "is_default")]
     pub templated_policies: Vec<TemplatedPolicy>,
+    /// True if the token is valid only in the datacenter that created it.
     pub local: bool,
+    /// The auth method through which a login created the token, if any.
     #[serde(skip_serializing_if = "is_default")]
     pub auth_method: String,
     #[serde(skip_serializing_if = "is_default")]
@@ -206,7 +208,9 @@ pub struct BindingRule {
     pub description: String,
     pub auth_method: String,
     pub selector: String,
+    /// What a matching login gets, such as a `role` or a `service` identity.
     pub bind_type: String,
+    /// The name of the role, policy or identity that a matching login gets.
     pub bind_name: String,
     #[serde(skip_serializing_if = "is_default")]
     pub bind_vars: Option<Variables>,
@@ -252,6 +256,7 @@ pub struct Login {
 #[serde(default, rename_all = "PascalCase")]
 pub struct Authorization {
     pub resource: String,
+    /// The name of the resource, such as a key or a service name.
     #[serde(skip_serializing_if = "is_default")]
     pub segment: String,
     pub access: String,

@@ -35,6 +35,7 @@ pub struct PointValue {
     pub points: Vec<f64>,
 }
 
+/// Statistics of the values that a counter or a timer recorded during the interval.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct SampledValue {

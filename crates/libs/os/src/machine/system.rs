@@ -1,4 +1,6 @@
-//! The operating system: its kernel, its distribution, its uptime, and its virtual machine.
+//! Describes the operating system: its kernel, its distribution, its uptime, and its virtual
+//! machine. Facts that each platform reports in its own way come from the module `form`, which
+//! selects the implementation for the platform.
 
 use std::ffi::CStr;
 
@@ -34,18 +36,25 @@ pub(super) fn system() -> HostSystem {
 /// Returns the id of this installation of the system, formatted as a UUID if it is one.
 fn installation_id() -> String {
     let id = read("/etc/machine-id").trim().to_owned();
-    uuid::Uuid::try_parse(&id).map_or(id, |id| id.to_string())
+    match uuid::Uuid::try_parse(&id) {
+        Ok(parsed) => parsed.to_string(),
+        Err(_) => id,
+    }
 }
 
+/// The distribution of the operating system.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Release {
+    /// The name of the distribution, such as `ubuntu`.
     id: String,
+    /// The distribution from which this one derives, such as `debian`, or else its own name.
     family: String,
     version: String,
 }
 
 impl Release {
     fn read() -> Release {
+        // Only macOS reports a product version. Other systems describe themselves in a file.
         match form::product_version() {
             Some(version) => Release {
                 id: OS_NAME.into(),
@@ -59,8 +68,8 @@ impl Release {
     /// Parses an os-release(5) file. Its lines have the form `NAME=value`, with optional quotes.
     fn parse(text: &str) -> Release {
         let id = release_value(text, "ID");
-        let like = release_value(text, "ID_LIKE");
-        let family = like
+        let related_ids = release_value(text, "ID_LIKE");
+        let family = related_ids
             .split(' ')
             .next()
             .filter(|first| !first.is_empty())

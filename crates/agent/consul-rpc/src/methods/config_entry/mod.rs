@@ -1,5 +1,8 @@
-//! The methods `ConfigEntry.*`. Their arguments and replies are sequences of MessagePack values
-//! wrapped in one string, and the entries have the same form as in Consul's snapshots.
+//! Consul's RPC methods `ConfigEntry.*`, which read and write configuration entries. Reads query
+//! the state directly. Writes are translated into requests to the HTTP route `/v1/config`.
+//!
+//! Arguments and replies are "packed": a sequence of MessagePack values is wrapped in one string.
+//! The entries have the same form as in Consul's snapshots.
 //!
 //! Invariant: a reply contains only entries of the requested kind, and never a private key.
 
@@ -48,15 +51,18 @@ async fn get(context: Context, arguments: ReadArguments) -> Result<Reply, RpcErr
         .await?;
     let encode = |rows: &Vec<Arc<EntryRow>>| {
         let mut out = Vec::new();
-        msgpack::append(&mut out, rows.first().map_or("", |row| &row.kind))?;
+        let found_kind: &str = rows.first().map_or("", |row| &row.kind);
+        msgpack::append(&mut out, found_kind)?;
         for row in rows {
             append_entry(&mut out, row)?;
         }
         Ok(out.into())
     };
-    let entry = context.shared_fields(&rows, "", encode).await?;
+    // Calls with the same rows share one encoding. No option affects it, so it has one variant.
+    let only_variant = "";
+    let kind_and_entry = context.shared_fields(&rows, only_variant, encode).await?;
     let meta = msgpack::encode(&context.meta(rows.shared()))?;
-    Reply::of(&RawBytes(&[entry, meta].concat()))
+    Reply::of(&RawBytes(&[kind_and_entry, meta].concat()))
 }
 
 /// Lists the configuration entries of one kind. The reply contains their number, their kind, and a
@@ -77,16 +83,18 @@ async fn list(context: Context, arguments: ReadArguments) -> Result<Reply, RpcEr
         let matches = matching_defaults(filter, &rows)?;
         (matches.len(), encode_list(&kind, &matches)?)
     } else {
+        // Without a filter, calls for the same kind share one encoding of the list.
         let list_kind = kind.clone();
         let encode = move |rows: &Vec<Arc<EntryRow>>| Ok(encode_list(&list_kind, rows)?);
         let fields = context.shared_fields(&rows, &kind, encode).await?;
         (rows.len(), fields)
     };
 
-    let mut leading_values = Vec::new();
-    msgpack::append(&mut leading_values, &count)?;
-    msgpack::append(&mut leading_values, &kind)?;
-    Reply::with_encoded(context.meta(rows.shared()), &fields)?.packed(&leading_values)
+    let mut count_and_kind = Vec::new();
+    msgpack::append(&mut count_and_kind, &count)?;
+    msgpack::append(&mut count_and_kind, &kind)?;
+    let meta = context.meta(rows.shared());
+    Reply::with_encoded(meta, &fields)?.packed(&count_and_kind)
 }
 
 /// Encodes a struct with the two fields `Kind` and `Entries`.
@@ -109,12 +117,12 @@ fn append_entry(out: &mut Vec<u8>, row: &EntryRow) -> Result<(), CodecError> {
     if row.kind != InlineCertificate::KIND {
         return put_entry(out, row).map_err(CodecError::invalid);
     }
-    let public = InlineCertificate {
+    let without_key = InlineCertificate {
         private_key: String::new(),
         ..read_row(row)
     };
     let public_row = EntryRow {
-        json: Entry::from(public).to_row().json,
+        json: Entry::from(without_key).to_row().json,
         ..row.clone()
     };
     put_entry(out, &public_row).map_err(CodecError::invalid)
@@ -123,40 +131,46 @@ fn append_entry(out: &mut Vec<u8>, row: &EntryRow) -> Result<(), CodecError> {
 /// Refuses any kind of entry that Consul does not have. The empty kind, which would select all
 /// entries, is refused too, because an agent cannot decode a list of several kinds.
 fn check_kind(name: &str) -> Result<(), RpcError> {
-    if Entry::KINDS.contains(&name) && !kind::OWN.contains(&name) {
+    let is_tribune_only = kind::OWN.contains(&name);
+    if Entry::KINDS.contains(&name) && !is_tribune_only {
         return Ok(());
     }
-    Err(RpcError::failed(
-        DecodeError::UnknownKind(format!("{name:.64}")).to_string(),
-    ))
+    let truncated_name = format!("{name:.64}");
+    let error = DecodeError::UnknownKind(truncated_name);
+    Err(RpcError::failed(error.to_string()))
 }
 
+/// Creates or replaces a configuration entry. The reply says whether it was written.
 async fn apply(context: Context, packed: Bytes) -> Result<Reply, RpcError> {
-    let sent = EntryRequest::decode(&packed).map_err(CodecError::invalid)?;
-    let entry = codec::encode(sent.entry.as_field());
+    let arguments = EntryRequest::decode(&packed).map_err(CodecError::invalid)?;
+    let entry = codec::encode(arguments.entry.as_field());
     let request = RouteRequest::new(&context, HttpMethod::PUT, "/v1/config").json(&entry)?;
-    let cas = sent.condition;
+    let cas = arguments.condition;
     // Free the decoded forms of the entry before waiting. They take much more memory than the JSON
     // in the request, and many writes may be waiting at once.
-    drop(sent);
+    drop(arguments);
     drop(entry);
     Reply::of(&send(request, cas).await.json::<bool>()?)
 }
 
+/// Deletes a configuration entry. The reply says whether it was deleted.
 async fn delete(context: Context, packed: Bytes) -> Result<Reply, RpcError> {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
     struct Deletion {
         deleted: bool,
     }
-    let sent = EntryRequest::decode(&packed).map_err(CodecError::invalid)?;
+    let arguments = EntryRequest::decode(&packed).map_err(CodecError::invalid)?;
     let request = RouteRequest::new(&context, HttpMethod::DELETE, "/v1/config/");
-    let request = request.name(sent.entry.kind()).name(sent.entry.name());
-    let cas = sent.condition;
-    drop(sent);
+    let request = request
+        .name(arguments.entry.kind())
+        .name(arguments.entry.name());
+    let cas = arguments.condition;
+    drop(arguments);
     let response = send(request, cas).await;
     // The route responds with a boolean only if the deletion is a check-and-set.
-    let deleted = if cas.is_some() {
+    let is_check_and_set = cas.is_some();
+    let deleted = if is_check_and_set {
         response.json()?
     } else {
         response.check()?;
@@ -165,6 +179,7 @@ async fn delete(context: Context, packed: Bytes) -> Result<Reply, RpcError> {
     Reply::of(&Deletion { deleted })
 }
 
+/// Sends a write. With `cas`, it succeeds only if the entry still has that modify index.
 async fn send(request: RouteRequest<'_>, cas: Option<u64>) -> RouteResponse {
     match cas {
         Some(index) => request.param("cas", index).send().await,

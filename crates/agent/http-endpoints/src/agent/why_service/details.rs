@@ -1,5 +1,7 @@
-//! The response of `/v1/agent/why/service`, which adds fields to the client library's type `Why`.
-//! Other programs construct `Why`, so adding fields to it would break them.
+//! The response of `/v1/agent/why/service`, which explains the state of a service's instances.
+//!
+//! It has the fields of the client library's type `Why`, and more details about each instance.
+//! Other programs construct `Why`, so adding fields to that type would break them.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -9,7 +11,7 @@ use tribune_api::json::is_default;
 use tribune_api::listing::Health;
 use tribune_api::why::{Why, WhyInstance, WhyRemoval};
 use tribune_dns::locality;
-use tribune_state::catalog::{CheckStatus, Instance, Weights};
+use tribune_state::catalog::{CheckRow, CheckStatus, Instance, Weights};
 use tribune_state::listing::{Sidecars, instance_health, is_alias};
 
 /// The output of a sidecar's check is cut after this length.
@@ -19,12 +21,15 @@ const OUTPUT_BYTES_MAX: usize = 1024;
 #[serde(rename_all = "PascalCase")]
 pub(super) struct DetailedWhy {
     service: String,
+    /// False if there is no such service.
     known: bool,
+    /// If the service is unknown, the services with the most similar names.
     nearest: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     removed: Option<WhyRemoval>,
     dns_only_passing: bool,
     instances: Vec<DetailedInstance>,
+    /// The number of instances on all pages, if the request has a `limit`.
     #[serde(skip_serializing_if = "Option::is_none")]
     total: Option<usize>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -73,32 +78,19 @@ impl DetailedWhy {
     /// order. `endpoints` holds the service's mesh endpoints, which include its sidecars.
     pub fn new(why: Why, rows: &[&Instance], endpoints: &[Instance]) -> DetailedWhy {
         let nodes: HashSet<_> = rows.iter().map(|row| &row.node.node).collect();
-        let nearby = endpoints
+        let on_same_nodes = endpoints
             .iter()
             .filter(|endpoint| nodes.contains(&endpoint.node.node));
-        let sidecars = Sidecars::new(nearby.map(|endpoint| (&*endpoint.service, endpoint)))
+        // Health is ordered from worst to best, so the lowest sidecar is the least healthy one.
+        let sidecars = Sidecars::new(on_same_nodes.map(|endpoint| (&*endpoint.service, endpoint)))
             .keep_lowest_by(|sidecar| instance_health(sidecar));
         let mut instances = Vec::with_capacity(rows.len());
         for (instance, row) in why.instances.into_iter().zip(rows) {
-            let locality = locality(&row.node, &row.service).unwrap_or_default();
-            let worst = sidecars
+            let worst_sidecar = sidecars
                 .of(&row.service)
                 .min_by_key(|sidecar| instance_health(sidecar));
-            instances.push(DetailedInstance {
-                why: instance,
-                kind: row.service.kind.to_string(),
-                meta: row
-                    .service
-                    .meta
-                    .as_ref()
-                    .map(Into::into)
-                    .unwrap_or_default(),
-                weights: row.service.weights,
-                region: locality.region,
-                zone: locality.zone,
-                sidecar_of: row.service.proxy_destination.to_string(),
-                sidecar: worst.map(|sidecar| ShownSidecar::new(sidecar)),
-            });
+            let sidecar = worst_sidecar.map(|sidecar| ShownSidecar::new(sidecar));
+            instances.push(DetailedInstance::new(instance, row, sidecar));
         }
         DetailedWhy {
             service: why.service,
@@ -114,25 +106,35 @@ impl DetailedWhy {
     }
 }
 
+impl DetailedInstance {
+    fn new(why: WhyInstance, row: &Instance, sidecar: Option<ShownSidecar>) -> DetailedInstance {
+        let service = &row.service;
+        let locality = locality(&row.node, service).unwrap_or_default();
+        DetailedInstance {
+            why,
+            kind: service.kind.to_string(),
+            meta: service.meta.as_ref().map(Into::into).unwrap_or_default(),
+            weights: service.weights,
+            region: locality.region,
+            zone: locality.zone,
+            sidecar_of: service.proxy_destination.to_string(),
+            sidecar,
+        }
+    }
+}
+
 impl ShownSidecar {
     fn new(sidecar: &Instance) -> ShownSidecar {
         let mut sidecar = sidecar.clone();
+        // An alias check mirrors the health of the service, and says nothing about the sidecar.
         sidecar.checks.retain(|check| !is_alias(check));
         let failing = sidecar
             .checks
             .iter()
             .filter(|check| check.status != CheckStatus::Passing);
+        // `false` sorts first, so this prefers a critical check.
         let worst = failing.min_by_key(|check| check.status != CheckStatus::Critical);
-        let output = worst.map(|check| {
-            let text: &str = if check.output.is_empty() {
-                &check.notes
-            } else {
-                &check.output
-            };
-            text.split_at(text.floor_char_boundary(OUTPUT_BYTES_MAX))
-                .0
-                .to_owned()
-        });
+        let output = worst.map(|check| short_output(check));
         ShownSidecar {
             id: sidecar.service.id.to_string(),
             service: sidecar.service.service.to_string(),
@@ -141,6 +143,17 @@ impl ShownSidecar {
             output,
         }
     }
+}
+
+/// Returns the start of a check's output, or of its notes if it has no output.
+fn short_output(check: &CheckRow) -> String {
+    let text: &str = if check.output.is_empty() {
+        &check.notes
+    } else {
+        &check.output
+    };
+    let (start, _rest) = text.split_at(text.floor_char_boundary(OUTPUT_BYTES_MAX));
+    start.to_owned()
 }
 
 /// Estimates the memory that an instance's metadata adds to a response. The metadata counts twice,

@@ -1,5 +1,8 @@
-//! Where the process spends its processor time. A timer of the system interrupts the thread that
-//! runs, and that thread records its own stack.
+//! Measures where the process spends its processor time.
+//!
+//! A system timer sends `SIGPROF` to whichever thread is running. The signal handler,
+//! `take_sample`, pushes that thread's stack into the preallocated buffer `SAMPLES`. Outside the
+//! handler, `Sampler::count` regularly empties the buffer and counts how often each stack occurred.
 //!
 //! Invariant: the handler of the signal neither allocates nor waits for a lock.
 #![expect(
@@ -25,6 +28,10 @@ const WAITING_MAX: usize = 1024;
 /// The maximum number of distinct stacks, which take 16 MiB. Samples of further stacks are counted
 /// under an empty stack.
 const STACKS_MAX: usize = 32_768;
+/// The value that fills the unused end of a `Stack`.
+const NO_ADDRESS: usize = 0;
+const EMPTY_STACK: Stack = [NO_ADDRESS; DEPTH_MAX];
+const NANOS_PER_MICRO: u64 = 1000;
 
 /// The samples that have not been counted yet. `None` while no profile is running.
 static SAMPLES: Mutex<Option<Vec<Stack>>> = Mutex::new(None);
@@ -32,6 +39,7 @@ static SAMPLES: Mutex<Option<Vec<Stack>>> = Mutex::new(None);
 /// Samples the stacks of this process while it exists.
 pub struct Sampler {
     sampling: Sampling,
+    /// The number of samples of each stack.
     counts: BTreeMap<Stack, u64>,
 }
 
@@ -50,9 +58,12 @@ impl Sampler {
     /// Counts the buffered samples, which frees the buffer. Call this several times a second.
     pub fn count(&mut self) {
         let mut samples = SAMPLES.lock().unwrap_or_else(PoisonError::into_inner);
-        for stack in samples.iter_mut().flat_map(|samples| samples.drain(..)) {
+        let Some(buffer) = samples.as_mut() else {
+            return;
+        };
+        for stack in buffer.drain(..) {
             let can_store = self.counts.len() < STACKS_MAX || self.counts.contains_key(&stack);
-            let key = if can_store { stack } else { [0; DEPTH_MAX] };
+            let key = if can_store { stack } else { EMPTY_STACK };
             *self.counts.entry(key).or_default() += 1;
         }
     }
@@ -65,26 +76,38 @@ impl Sampler {
     }
 }
 
+/// Converts the addresses of each stack to function names, and its count to nanoseconds.
 fn with_names(counts: BTreeMap<Stack, u64>) -> Vec<(Vec<Name>, u64)> {
     let mut addresses = BTreeSet::new();
-    addresses.extend(counts.keys().flatten().filter(|address| **address != 0));
-    let known = symbols::names(&addresses);
+    addresses.extend(
+        counts
+            .keys()
+            .flatten()
+            .filter(|address| **address != NO_ADDRESS),
+    );
+    let name_by_address = symbols::names(&addresses);
     let samples = counts.into_iter().map(|(stack, count)| {
-        let names = stack
+        let mut names: Vec<Name> = stack
             .iter()
-            .map_while(|address| known.get(address).cloned());
-        let mut names: Vec<Name> = names.collect();
-        // Remove the innermost frames, up to the signal handler and the system's trampoline that
-        // returns from it.
-        let handler = names
-            .iter()
-            .rposition(|name| name.ends_with("sampler::take_sample"));
-        if let Some(handler) = handler {
-            names.drain(..names.len().min(handler + 2));
-        }
-        (names, count * u64::from(PERIOD_US) * 1000)
+            .map_while(|address| name_by_address.get(address).cloned())
+            .collect();
+        remove_handler_frames(&mut names);
+        (names, count * u64::from(PERIOD_US) * NANOS_PER_MICRO)
     });
     samples.collect()
+}
+
+/// Removes the innermost frames, up to the signal handler and the system's trampoline that returns
+/// from it.
+fn remove_handler_frames(names: &mut Vec<Name>) {
+    let handler = names
+        .iter()
+        .rposition(|name| name.ends_with("sampler::take_sample"));
+    if let Some(handler) = handler {
+        let trampoline = handler + 1;
+        let frames_to_remove = names.len().min(trampoline + 1);
+        names.drain(..frames_to_remove);
+    }
 }
 
 /// A guard that keeps the sampling timer running until it is dropped.
@@ -92,10 +115,14 @@ struct Sampling;
 
 impl Sampling {
     fn start() -> io::Result<Sampling> {
-        match &mut *SAMPLES.lock().unwrap_or_else(PoisonError::into_inner) {
-            Some(_) => return Err(io::Error::other("another CPU profile is already running")),
-            samples => *samples = Some(Vec::with_capacity(WAITING_MAX)),
+        {
+            let mut samples = SAMPLES.lock().unwrap_or_else(PoisonError::into_inner);
+            if samples.is_some() {
+                return Err(io::Error::other("another CPU profile is already running"));
+            }
+            *samples = Some(Vec::with_capacity(WAITING_MAX));
         }
+        // Create the guard now, so that it frees the buffer if one of the next steps fails.
         let sampling = Sampling;
         // The first walk of a stack may allocate, so it must not happen in the signal handler.
         stack::current();
@@ -117,6 +144,7 @@ impl Drop for Sampling {
     }
 }
 
+/// Makes the system send `SIGPROF` each time the process has used `period_us` of processor time.
 fn set_timer(period_us: u32) -> io::Result<()> {
     let period = libc::timeval {
         tv_sec: 0,
@@ -135,15 +163,16 @@ fn set_timer(period_us: u32) -> io::Result<()> {
     }
 }
 
+/// The handler of `SIGPROF`. It records the stack of the interrupted thread.
 extern "C" fn take_sample(_signal: libc::c_int) {
     // If the lock is held by another thread or by the interrupted code, this sample is dropped.
     let Ok(mut samples) = SAMPLES.try_lock() else {
         return;
     };
     // Pushing beyond the reserved capacity would allocate.
-    if let Some(samples) = samples.as_mut()
-        && samples.len() < WAITING_MAX
+    if let Some(buffer) = samples.as_mut()
+        && buffer.len() < WAITING_MAX
     {
-        samples.push(stack::current());
+        buffer.push(stack::current());
     }
 }
