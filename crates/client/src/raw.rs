@@ -1,4 +1,5 @@
-//! Untyped requests, for the command line and for watches.
+//! Untyped requests, for the command line and for watches. A request's path is a fixed `route`
+//! followed by a `name`, which is URL-encoded and may be empty.
 
 use bytes::Bytes;
 use serde_json::Value;
@@ -21,12 +22,14 @@ pub fn with_tls(config: crate::Config, tls: Option<rustls::ClientConfig>) -> Res
 
 /// The settings of a client.
 pub fn config(client: &Client) -> &crate::Config {
-    client.0.settings().0
+    let (config, _) = client.0.settings();
+    config
 }
 
 /// Returns the host of the client's agent, or an empty string if the agent is on a Unix socket.
 pub fn host(client: &Client) -> String {
-    match client.0.settings().1 {
+    let (_, endpoint) = client.0.settings();
+    match endpoint {
         Endpoint::Tcp { host, .. } => host.clone(),
         Endpoint::Unix(_) => String::new(),
     }
@@ -48,7 +51,7 @@ pub fn read(
     (route, name): (&str, &str),
     params: &[(&'static str, &str)],
 ) -> Read<Value> {
-    let call = with_all(Call::new("GET", route, name), params);
+    let call = with_params(Call::new("GET", route, name), params);
     Read::new(&client.0, call, json)
 }
 
@@ -72,7 +75,7 @@ pub async fn send_with(
     params: &[(&'static str, &str)],
     body: &Value,
 ) -> Result<Value, Error> {
-    let call = with_all(Call::new(method, route, name), params);
+    let call = with_params(Call::new(method, route, name), params);
     let call = if body.is_null() {
         call
     } else {
@@ -94,7 +97,7 @@ pub async fn stream(
     route: &str,
     params: &[(&'static str, &str)],
 ) -> Result<crate::Download, Error> {
-    crate::Download::open(&client.0, &with_all(Call::new("GET", route, ""), params)).await
+    crate::Download::open(&client.0, &with_params(Call::new("GET", route, ""), params)).await
 }
 
 /// Uploads a backup archive to one of the restore routes.
@@ -106,7 +109,7 @@ pub async fn restore(
 ) -> Result<RestoreReport, Error> {
     client
         .snapshot()
-        .upload(with_all(Call::new("PUT", route, ""), params), archive)
+        .upload(with_params(Call::new("PUT", route, ""), params), archive)
         .await
 }
 
@@ -142,7 +145,7 @@ pub async fn fetch(client: &Client, target: String) -> Result<Fetched, Error> {
     })
 }
 
-fn with_all(mut call: Call, params: &[(&'static str, &str)]) -> Call {
+fn with_params(mut call: Call, params: &[(&'static str, &str)]) -> Call {
     for (name, value) in params {
         call = call.with(name, value);
     }

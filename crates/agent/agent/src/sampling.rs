@@ -29,12 +29,14 @@ pub async fn run(server: Server, registry: Registry, data_dir: Option<PathBuf>) 
     );
 }
 
+/// Records the write rate, the commit time, the elections and the disk usage in each interval.
 async fn sample_cluster(server: &Server, registry: &Registry, data_dir: Option<PathBuf>) {
     let mut intervals = registry.intervals();
     let mut disk_gauge = None;
-    let mut term = server.status().term;
-    let mut applied = 0;
-    let mut began = Instant::now();
+    // Writes and elections are counted from the previous sample.
+    let mut previous_term = server.status().term;
+    let mut previous_applied = 0;
+    let mut previous_sample_at = Instant::now();
     while intervals.changed().await.is_ok() {
         let path = data_dir.clone();
         let disk = spawn_blocking(move || tribune_os::machine::disk(&path?).ok())
@@ -48,43 +50,42 @@ async fn sample_cluster(server: &Server, registry: &Registry, data_dir: Option<P
         let status = server.status();
         let commits = registry.last_interval("raft.commitTime");
         // The entries with which a server catches up after its start are not new writes.
-        let writes = if applied == 0 {
-            0
-        } else {
-            status.applied.saturating_sub(applied)
-        };
-        let seconds = began.elapsed().as_secs_f64().max(1.0);
+        let has_baseline = previous_applied > 0;
+        let mut writes = 0;
+        let mut elections = 0;
+        if has_baseline {
+            writes = status.applied.saturating_sub(previous_applied);
+            elections = status.term.saturating_sub(previous_term);
+        }
+        let seconds = previous_sample_at.elapsed().as_secs_f64().max(1.0);
         trends_of(server).record_cluster(ClusterPoint {
             time: unix_time().as_secs(),
             writes_per_second: rounded(count_as_f64(writes) / seconds),
             commit_ms: (commits.count > 0).then(|| rounded(commits.mean())),
-            elections: if applied == 0 {
-                0
-            } else {
-                status.term.saturating_sub(term)
-            },
+            elections,
             has_leader: status.leader.is_some(),
             disk_used_percent: disk.map(|disk| rounded(disk.used_percent)),
         });
-        if applied > 0 || status.leader.is_some() {
-            term = status.term;
-            applied = status.applied;
-            began = Instant::now();
+        if has_baseline || status.leader.is_some() {
+            previous_term = status.term;
+            previous_applied = status.applied;
+            previous_sample_at = Instant::now();
         }
     }
 }
 
+/// Records the health counts of the services in each interval in which the catalog has changed.
 async fn sample_services(server: &Server, registry: &Registry) {
     let mut intervals = registry.intervals();
-    let mut counted = None;
+    let mut counted_index = None;
     while intervals.changed().await.is_ok() {
         let view = server.view();
         let trends = trends_of(server).clone();
         let index = view.catalog_index();
         // Record the service counts only while a leader is known. A server that has not joined the
         // cluster yet would otherwise record that all services are gone.
-        if server.contact().known_leader && counted != Some(index) {
-            counted = Some(index);
+        if server.contact().known_leader && counted_index != Some(index) {
+            counted_index = Some(index);
             let count =
                 move || trends.record_services(unix_time().as_secs(), &view.health_counts());
             let _ = spawn_blocking(count).await;
@@ -100,12 +101,13 @@ async fn sample_autopilot(server: &Server, registry: &Registry) {
     loop {
         let mut members = Vec::new();
         if server.contact().known_leader
-            && let Ok(SignalOutcome::Members(all)) = server
+            && let Ok(SignalOutcome::Members(reported)) = server
                 .signal(Signal::Members { is_stale: false }, Caller::Server)
                 .await
         {
-            members = all;
+            members = reported;
         }
+        // A member has `stable_ms` only while it is healthy.
         let is_healthy =
             !members.is_empty() && members.iter().all(|member| member.stable_ms.is_some());
         healthy.set(is_healthy.into());
@@ -119,6 +121,7 @@ async fn sample_autopilot(server: &Server, registry: &Registry) {
     }
 }
 
+/// Rounds to two decimal places.
 fn rounded(value: f64) -> f64 {
     (value * 100.0).round() / 100.0
 }

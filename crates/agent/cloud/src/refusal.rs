@@ -50,7 +50,7 @@ impl Refusal {
         } else {
             RefusalKind::Other
         };
-        let mut reason = reason(body);
+        let mut reason = read_reason(body);
         for secret in secrets
             .iter()
             .filter(|secret| secret.len() >= SECRET_BYTES_MIN)
@@ -65,7 +65,8 @@ impl Refusal {
     }
 }
 
-fn reason(body: &str) -> String {
+/// Extracts the error code and the first line of the message from an XML or JSON body.
+fn read_reason(body: &str) -> String {
     let parts = match xml::parse(body) {
         Ok(document) => {
             vec![
@@ -119,7 +120,7 @@ enum Code {
 impl JsonError {
     /// Returns the parts of the error in the order in which they are shown: codes, then messages.
     fn into_parts(self) -> Vec<Option<String>> {
-        let (code, details) = match self.error {
+        let (code, nested_message) = match self.error {
             Some(ErrorField::OAuthCode(code)) => (Some(code), None),
             Some(ErrorField::Details {
                 code: Some(Code::Name(code)),
@@ -131,7 +132,7 @@ impl JsonError {
         vec![
             code,
             self.aws_code,
-            details,
+            nested_message,
             self.error_description,
             self.message,
         ]

@@ -1,5 +1,7 @@
-//! Values by key, and how values from several sources merge: lists append, maps merge by name, any
-//! other value replaces the earlier one. It reads no files and checks only the types of values.
+//! The agent's configuration values by key, and how values from several sources merge: lists
+//! append, maps merge by name, and any other value replaces the earlier one. This module reads no
+//! files. Each key is described by a `Row` of the `table` module, which gives its type and default.
+//!
 //! Invariant: each value has the type of its row, or is null if a file had a value of another type.
 
 use std::fmt;
@@ -20,6 +22,7 @@ pub struct Settings {
     /// same name, so that the last one replaced the others. Each pair is the setting's key and the
     /// name within the map.
     overridden: SortedSet<(&'static str, String)>,
+    /// True with `-dev`, under which some keys have other defaults.
     dev: bool,
 }
 
@@ -96,7 +99,7 @@ impl Settings {
     pub fn overridden_names(&self, key: &str) -> impl Iterator<Item = &str> {
         self.overridden
             .iter()
-            .filter(move |(map, _)| *map == key)
+            .filter(move |(map_key, _)| *map_key == key)
             .map(|(_, name)| name.as_str())
     }
 
@@ -152,27 +155,29 @@ impl Settings {
             .rows()
             .filter_map(|(row, _)| Some((row, row.alias_of?)))
             .collect();
-        for (row, new) in deprecated {
+        for (row, new_key) in deprecated {
             let value = self.values.remove(row.key).unwrap_or_default();
             let origin = self
                 .origins
                 .remove(row.key)
                 .unwrap_or_else(|| row.key.to_owned());
+            // Some deprecated keys also turn on a boolean key, unless that is set explicitly.
             if let Some(implied) = row.implies
                 && !self.is_set(implied)
                 && value != ""
             {
                 self.set_from(implied, true.into(), origin.clone());
             }
-            if self.values.get(new) == Some(&value) {
+            if self.values.get(new_key) == Some(&value) {
                 continue;
             }
             warnings.push(format!(
-                "The '{}' field is deprecated. Use the '{new}' field instead.",
+                "The '{}' field is deprecated. Use the '{new_key}' field instead.",
                 row.key
             ));
-            if value.is_array() || !self.is_set(new) {
-                self.set_from(new, value, origin);
+            // A list is appended even if the new key is set too.
+            if value.is_array() || !self.is_set(new_key) {
+                self.set_from(new_key, value, origin);
             }
         }
         warnings
@@ -183,11 +188,11 @@ impl Settings {
     pub fn keep_what_needs_a_restart(&mut self, running: &Settings) -> Vec<&'static str> {
         let mut changed = Vec::new();
         for row in table::rows().filter(|row| !row.reloadable) {
-            let value = running.values.get(row.key);
-            if self.values.get(row.key) == value {
+            let running_value = running.values.get(row.key);
+            if self.values.get(row.key) == running_value {
                 continue;
             }
-            match value {
+            match running_value {
                 Some(value) => self.values.insert(row.key, value.clone()),
                 None => self.values.remove(row.key),
             };

@@ -106,13 +106,16 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     // Fail at once if the agent is unreachable. After this first request, the watch retries on
     // errors.
-    let is_for_all = flags.text("datacenter") == Some(ALL_DATACENTERS);
-    let first = if is_for_all {
+    let is_for_all_datacenters = flags.text("datacenter") == Some(ALL_DATACENTERS);
+    let first_request_client = if is_for_all_datacenters {
         console.client(&flags.without("datacenter"))?
     } else {
         client.clone()
     };
-    console.wait(first.status().leader(), "Error querying Consul agent")?;
+    console.wait(
+        first_request_client.status().leader(),
+        "Error querying Consul agent",
+    )?;
     let runner = Runner::new(plan);
     match program(console, flags) {
         Some(program) => runtime()?.block_on(follow(console, runner, &client, &program)),
@@ -120,12 +123,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
 }
 
+/// Runs `watch -feed`, which prints the rows of some topics, and then each change to them.
 fn run_feed(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let flags = &flags.clone().with_later_flags(&COMMAND.all_flags());
-    let flags = flags
+    // With `-feed`, the arguments are topics instead of a program, so flags may follow them.
+    let reparsed = flags.clone().with_later_flags(&COMMAND.all_flags());
+    let flags = reparsed
         .as_ref()
         .map_err(|error| Failure::with_usage(error.to_string()))?;
-    let others = [
+    let conflicting_flags = [
         "type",
         "key",
         "prefix",
@@ -136,7 +141,10 @@ fn run_feed(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         "passingonly",
         "tag",
     ];
-    if flags.words.is_empty() || others.iter().any(|flag| flags.text(flag).is_some()) {
+    let has_conflicting_flag = conflicting_flags
+        .iter()
+        .any(|flag| flags.text(flag).is_some());
+    if flags.words.is_empty() || has_conflicting_flag {
         return Err(Failure::text(
             "-feed takes topics and no -type, such as: -feed service:web",
         ));
@@ -151,7 +159,7 @@ fn run_feed(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 /// Prints each event as one line of JSON, until the output is closed.
 async fn print_feed(console: &mut Console, mut feed: Feed) -> Result<(), Failure> {
-    let mut has_begun = false;
+    let mut has_printed_event = false;
     while !console.is_output_closed && console.write_error.is_none() {
         match feed.next_json().await {
             Ok((name, data)) => {
@@ -159,9 +167,9 @@ async fn print_feed(console: &mut Console, mut feed: Feed) -> Result<(), Failure
                 let head = json!({ "Event": name, "ID": feed.last_id() }).to_string();
                 let fields = data.strip_prefix('{').unwrap_or("}");
                 console.data(format!("{},{fields}\n", head.trim_end_matches('}')).as_bytes());
-                has_begun = true;
+                has_printed_event = true;
             }
-            Err(error) if has_begun && error.is_transient() => {
+            Err(error) if has_printed_event && error.is_transient() => {
                 console.error(&format!("Watch errored: {error}"));
             }
             Err(error) => return Err(Failure::text(format!("Error reading the feed: {error}"))),
@@ -170,6 +178,7 @@ async fn print_feed(console: &mut Console, mut feed: Feed) -> Result<(), Failure
     Ok(())
 }
 
+/// Converts the flags to the description of what to watch.
 fn plan(flags: &Parsed) -> Result<WatchPlan, Failure> {
     let mut parameters = Map::new();
     for flag in [
@@ -186,11 +195,11 @@ fn plan(flags: &Parsed) -> Result<WatchPlan, Failure> {
         parameters.insert("tag".to_owned(), flags.list("tag").into());
     }
     if let Some(text) = flags.given("passingonly") {
-        let only = tribune_api::flags::parse_bool(text).ok_or_else(|| {
+        let is_passing_only = tribune_api::flags::parse_bool(text).ok_or_else(|| {
             let why = format!("strconv.ParseBool: parsing {text:?}: invalid syntax");
             Failure::text(format!("Failed to parse passingonly flag: {why}"))
         })?;
-        if only {
+        if is_passing_only {
             parameters.insert("passingonly".to_owned(), Value::Bool(true));
         }
     }
@@ -279,18 +288,16 @@ async fn next_change(console: &mut Console, runner: &mut Runner, client: &Client
 fn how_ended(status: ExitStatus) -> String {
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("exit status {code}"),
-        (None, Some(signal)) => {
-            let known = SIGNALS.iter().find(|(number, _)| *number == signal);
-            known.map_or(format!("signal {signal}"), |(_, name)| {
-                format!("signal: {name}")
-            })
-        }
+        (None, Some(signal)) => match SIGNAL_NAMES.iter().find(|(number, _)| *number == signal) {
+            Some((_, name)) => format!("signal: {name}"),
+            None => format!("signal {signal}"),
+        },
         (None, None) => status.to_string(),
     }
 }
 
 /// The usual signals as Go names them.
-const SIGNALS: [(i32, &str); 5] = [
+const SIGNAL_NAMES: [(i32, &str); 5] = [
     (1, "hangup"),
     (2, "interrupt"),
     (6, "aborted"),

@@ -31,7 +31,7 @@ pub(crate) enum ProxySelector<'a> {
 
 /// Returns the id of the one proxy on the agent that `selector` matches.
 pub(crate) fn find_proxy(agent: &Agent, selector: ProxySelector<'_>) -> Result<String, Failure> {
-    let all: BTreeMap<String, AgentService> = agent
+    let services: BTreeMap<String, AgentService> = agent
         .get("/v1/agent/services", "", &[CURRENT_PERMISSIONS])
         .map_err(failed("Error reading the agent's services"))?;
     let (what, name) = match selector {
@@ -39,16 +39,9 @@ pub(crate) fn find_proxy(agent: &Agent, selector: ProxySelector<'_>) -> Result<S
         ProxySelector::GatewayNamed(name) => ("gateway", name),
         ProxySelector::GatewayOfKind(kind) => ("gateway", kind.into()),
     };
-    let mut matching = all.into_iter().filter(|(_, service)| {
-        let compared = match selector {
-            ProxySelector::SidecarOf(_) => service
-                .proxy
-                .as_ref()
-                .map_or("", |proxy| &proxy.destination_service_id),
-            ProxySelector::GatewayNamed(_) => &service.service,
-            ProxySelector::GatewayOfKind(_) => &service.kind,
-        };
-        !service.kind.is_empty() && compared.eq_ignore_ascii_case(name)
+    let mut matching = services.into_iter().filter(|(_, service)| {
+        let is_proxy = !service.kind.is_empty();
+        is_proxy && selected_field(selector, service).eq_ignore_ascii_case(name)
     });
     match (matching.next(), matching.next()) {
         (Some((id, _)), None) => Ok(id),
@@ -58,6 +51,18 @@ pub(crate) fn find_proxy(agent: &Agent, selector: ProxySelector<'_>) -> Result<S
         (Some(_), Some(_)) => Err(Failure::text(format!(
             "More than one {what} is registered for {name}: choose one with -proxy-id"
         ))),
+    }
+}
+
+/// Returns the field of `service` that is compared with the id, name or kind in `selector`.
+fn selected_field<'a>(selector: ProxySelector<'_>, service: &'a AgentService) -> &'a str {
+    match selector {
+        ProxySelector::SidecarOf(_) => service
+            .proxy
+            .as_ref()
+            .map_or("", |proxy| &proxy.destination_service_id),
+        ProxySelector::GatewayNamed(_) => &service.service,
+        ProxySelector::GatewayOfKind(_) => &service.kind,
     }
 }
 
@@ -110,7 +115,7 @@ pub(crate) fn of_built_in(name: &str, flags: &Parsed) -> Result<ServiceDefinitio
         ..ServiceDefinition::default()
     };
     if let Some((host, port)) = listen {
-        service.address = if host == "0.0.0.0" { "" } else { host }.to_owned();
+        service.address = without_wildcard(host).to_owned();
         service.port = port.into();
         service.check = Some(listening_check("Proxy", host, port));
     }
@@ -122,6 +127,7 @@ fn sidecar(name: &str, flags: &Parsed) -> Result<ConnectProxy, Failure> {
     let upstreams = upstreams.collect::<Result<Vec<_>, _>>()?;
     let (host, port) = match (flags.given("listen"), flags.given("service-addr")) {
         (Some(_), Some(text)) => address("service-addr", text)?,
+        // A proxy that only calls upstreams has no local service to forward to.
         (None, None) if !upstreams.is_empty() && !flags.bool("register") => ("", 0),
         _ => {
             return Err(Failure::text(
@@ -138,6 +144,8 @@ fn sidecar(name: &str, flags: &Parsed) -> Result<ConnectProxy, Failure> {
     })
 }
 
+/// Parses the value of `-upstream`: `NAME:PORT` or `NAME:HOST:PORT`. A name that ends in `.query`
+/// refers to a prepared query.
 fn upstream(text: &str) -> Result<Upstream, Failure> {
     let (name, local) = text.split_once(':').unwrap_or(("", text));
     let (host, port) = match address("upstream", local) {
@@ -171,11 +179,11 @@ pub(crate) fn of_envoy_gateway(
     let advertised = binding("address", flags.given("address").unwrap_or(":8443"))?;
     let mut bindings = Vec::new();
     for text in flags.list("bind-address") {
-        let (name, text) = text.split_once('=').unwrap_or(("default", text));
-        bindings.push((name.to_owned(), binding("bind-address", text)?));
+        let (binding_name, value) = text.split_once('=').unwrap_or(("default", text));
+        bindings.push((binding_name.to_owned(), binding("bind-address", value)?));
     }
-    let checked = bindings.first().map_or(&advertised, |(_, binding)| binding);
-    let mut check = listening_check(kind.into(), &checked.address, checked.port);
+    let checked_address = bindings.first().map_or(&advertised, |(_, binding)| binding);
+    let mut check = listening_check(kind.into(), &checked_address.address, checked_address.port);
     if let Some(time) = flags.given("deregister-after-critical") {
         check.deregister_critical_service_after =
             time.parse().map_err(failed("-deregister-after-critical"))?;
@@ -216,6 +224,7 @@ pub(crate) fn of_envoy_gateway(
     Ok(service)
 }
 
+/// Parses the value of a flag as an address and a port, after expanding any address template in it.
 fn binding(flag: &str, text: &str) -> Result<Binding, Failure> {
     let text = tribune_config::expand_address(text).map_err(failed(&format!("-{flag}")))?;
     address(flag, &text).map(|(host, port)| Binding {
@@ -227,10 +236,15 @@ fn binding(flag: &str, text: &str) -> Result<Binding, Failure> {
 fn listening_check(subject: &str, host: &str, port: u16) -> CheckDefinition {
     CheckDefinition {
         name: format!("{subject} listening"),
-        tcp: link::joined(if host == "0.0.0.0" { "" } else { host }, port.into()),
+        tcp: link::joined(without_wildcard(host), port.into()),
         interval: CHECK_INTERVAL,
         ..CheckDefinition::default()
     }
+}
+
+/// Returns an empty host for `0.0.0.0`, which can be listened on, but not connected to.
+fn without_wildcard(host: &str) -> &str {
+    if host == "0.0.0.0" { "" } else { host }
 }
 
 /// Parses the value of a flag as `HOST:PORT` or `PORT`. The host is empty if only a port is given.

@@ -39,13 +39,14 @@ pub(crate) fn declare(state: &mut State, declared: Declarations) -> Result<(), R
     let checks: SortedSet<CheckId> = validation.check_ids.into_keys().collect();
     // Register first, and remove old services afterwards. Removing a service also removes its
     // checks, which must not happen to a check that has moved to another service.
+    let replace_existing_checks = false;
     for ready in validation.services.into_values() {
-        register::put_ready(state, ready, false, Origin::File);
+        register::put_ready(state, ready, replace_existing_checks, Origin::File);
     }
     for ready in validation.checks {
         register::put_check(state, ready, Origin::File);
     }
-    drop_others(state, &services, &checks);
+    remove_undeclared(state, &services, &checks);
     // Most declarations are in the catalog already, so read it first and write only what differs.
     state.sync.reads_first = true;
     Ok(())
@@ -74,7 +75,7 @@ fn validate(state: &State, declared: Declarations) -> Validation {
         if !source.is_empty() {
             label = format!("{label} at {source}");
         }
-        if let Err(error) = validation.service(state, definition, &mut ports, &label) {
+        if let Err(error) = validation.add_service(state, definition, &mut ports, &label) {
             validation.refusals.push(error.about(&label));
         }
     }
@@ -82,7 +83,7 @@ fn validate(state: &State, declared: Declarations) -> Validation {
     let all_services_are_known = validation.refusals.is_empty();
     for (position, check) in declared.checks.into_iter().enumerate() {
         let label = label("check", position, &check.name, &check.id);
-        match validation.check(state, check, &label) {
+        match validation.add_check(state, check, &label) {
             Ok(()) => {}
             // Do not report that the check's service is missing if a service definition was
             // invalid. That may be the very service, and its error is already reported.
@@ -106,7 +107,9 @@ fn label(kind: &str, position: usize, name: &str, id: &str) -> String {
 }
 
 impl Validation {
-    fn service(
+    /// Validates a service definition, including its checks and its sidecar, and records the
+    /// result.
+    fn add_service(
         &mut self,
         state: &State,
         definition: ServiceDefinition,
@@ -115,7 +118,7 @@ impl Validation {
     ) -> Result<(), RequestError> {
         for ready in register::ready_service(state, definition, Origin::File, ports)? {
             for check in &ready.checks {
-                self.take_id(&check.id, label)?;
+                self.claim_check_id(&check.id, label)?;
             }
             ports.reserve(ready.service.row.port);
             let id = ready.service.row.id.clone();
@@ -128,29 +131,30 @@ impl Validation {
         Ok(())
     }
 
-    fn check(
+    /// Validates a check that is defined outside any service definition, and records the result.
+    fn add_check(
         &mut self,
         state: &State,
         check: CheckRegistration,
         label: &str,
     ) -> Result<(), RequestError> {
         let service_id = ServiceId::from(check.service_id.as_str());
-        let declared = self.services.get(&service_id).map(|ready| &ready.service);
+        let from_files = self.services.get(&service_id).map(|ready| &ready.service);
         // The check's service must be in the new configuration files, or have been registered
         // through the API. A service that only the old files contained is about to be removed.
-        let from_request = state
+        let from_api = state
             .services
             .get(&service_id)
             .filter(|service| !service.persisted.is_declared);
-        let registered = declared.or(from_request);
-        let ready = register::ready_check(state, check, registered, Origin::File)?;
-        self.take_id(&ready.id, label)?;
+        let service = from_files.or(from_api);
+        let ready = register::ready_check(state, check, service, Origin::File)?;
+        self.claim_check_id(&ready.id, label)?;
         self.checks.push(ready);
         Ok(())
     }
 
     /// Claims a check id. A duplicate is refused, because only one of the two checks would run.
-    fn take_id(&mut self, id: &CheckId, label: &str) -> Result<(), RequestError> {
+    fn claim_check_id(&mut self, id: &CheckId, label: &str) -> Result<(), RequestError> {
         let text = match self.check_ids.insert(id.clone(), label.to_owned()) {
             Some(first) => format!("check ID \"{id}\" is declared twice, first by {first}"),
             None if id.as_str() == SERF_HEALTH => {
@@ -164,29 +168,34 @@ impl Validation {
 
 /// Removes the services and checks that came from configuration files, but are missing from the
 /// current files. `services` and `checks` hold the ids in the current files.
-fn drop_others(state: &mut State, services: &SortedSet<ServiceId>, checks: &SortedSet<CheckId>) {
-    let declared = state
+fn remove_undeclared(
+    state: &mut State,
+    services: &SortedSet<ServiceId>,
+    checks: &SortedSet<CheckId>,
+) {
+    let services_from_files = state
         .services
         .iter()
         .filter(|(_, service)| service.persisted.is_declared);
-    let gone: Vec<ServiceId> = declared
+    let gone_services: Vec<ServiceId> = services_from_files
         .map(|(id, _)| id.clone())
         .filter(|id| !services.contains(id))
         .collect();
-    for id in gone {
+    for id in gone_services {
         // A sidecar is removed with its service, so it may be gone already.
         let _ = register::remove_service(state, &id);
     }
-    let declared = state
+
+    let checks_from_files = state
         .checks
         .by_id()
         .iter()
         .filter(|(_, check)| check.is_declared);
-    let gone: Vec<CheckId> = declared
+    let gone_checks: Vec<CheckId> = checks_from_files
         .map(|(id, _)| id.clone())
         .filter(|id| !checks.contains(id))
         .collect();
-    for id in gone {
+    for id in gone_checks {
         register::drop_check(state, &id);
     }
 }

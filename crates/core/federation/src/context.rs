@@ -1,5 +1,9 @@
 //! One server's settings, and the facts that follow from them and from the replicated state: which
 //! datacenter is the primary, and what this datacenter copies.
+//!
+//! A scope is a set of data that is copied as a unit: the ACL data (`Access`), the configuration
+//! entries (`Entries`), or the keys under a prefix. A stream is the stored record of copying one
+//! scope from another datacenter. A claim announces that a datacenter was promoted to primary.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -44,6 +48,7 @@ pub struct ServerContext<'a> {
 }
 
 impl<'a> ServerContext<'a> {
+    /// Returns the name of this server's datacenter.
     pub fn name(self) -> &'a str {
         &self.settings.datacenter
     }
@@ -90,10 +95,10 @@ impl<'a> ServerContext<'a> {
     /// Returns true if token replication is off. This datacenter then stores a global token only
     /// after a client has used that token here.
     pub fn lacks_tokens(self) -> bool {
-        let stream = self.view.copies().streams().get(&CopyScope::Access);
-        stream.map_or(!self.settings.has_all_tokens, |stream| {
-            stream.settings.lacks_tokens
-        })
+        match self.view.copies().streams().get(&CopyScope::Access) {
+            Some(stream) => stream.settings.lacks_tokens,
+            None => !self.settings.has_all_tokens,
+        }
     }
 
     /// Returns true if token replication is off, or if it was turned on and this datacenter has not
@@ -189,10 +194,14 @@ impl<'a> ServerContext<'a> {
             source: source.clone(),
             lacks_tokens,
         };
-        let keys = self.settings.key_sources.iter();
-        let keys =
-            keys.map(|(prefix, source)| (CopyScope::Keys(prefix.clone()), stream(source, false)));
-        let mut streams = keys.collect_map();
+        let key_streams = self.settings.key_sources.iter().map(|(prefix, source)| {
+            let lacks_tokens = false;
+            (
+                CopyScope::Keys(prefix.clone()),
+                stream(source, lacks_tokens),
+            )
+        });
+        let mut streams = key_streams.collect_map();
         if let Some(Ownership {
             primary,
             was_primary,
@@ -205,7 +214,8 @@ impl<'a> ServerContext<'a> {
             let lacks_tokens = !self.settings.has_all_tokens && !was_primary;
             for scope in self.owned_scopes() {
                 let is_access = scope == CopyScope::Access;
-                if !is_access || *was_primary || !self.has_own_tokens() {
+                let keeps_own_acl_data = is_access && !was_primary && self.has_own_tokens();
+                if !keeps_own_acl_data {
                     streams.insert(scope, stream(primary, is_access && lacks_tokens));
                 }
             }

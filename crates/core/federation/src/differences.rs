@@ -1,4 +1,9 @@
 //! Describes, for operators, the rows in which a copy differs from its source.
+//!
+//! A copy is the data that this datacenter replicates from another one, its source. Each differing
+//! row is recorded as a conflict. An operator must settle it by choosing a version, unless it is
+//! only a revoked token that the primary has yet to delete. A source is foreign if it shares no
+//! history of writes with the copy.
 
 use std::fmt::Display;
 
@@ -64,13 +69,13 @@ pub fn summary_to_settle(view: &View, scope: &CopyScope, shows_names: bool) -> O
         let (kind, name) = kind_and_name(view, id, conflict);
         format!("{kind} {name}")
     });
-    let names = if shows_names {
+    let name_list = if shows_names {
         format!(": {}", abbreviated_list(names))
     } else {
         String::new()
     };
     let source = &stream.settings.source;
-    let rows = if count == 1 {
+    let rows_differ = if count == 1 {
         "row differs"
     } else {
         "rows differ"
@@ -78,19 +83,19 @@ pub fn summary_to_settle(view: &View, scope: &CopyScope, shows_names: bool) -> O
 
     if !stream.is_foreign {
         return Some(format!(
-            "{count} {rows} from {source}{names}. This does not hold up other changes. Settle \
+            "{count} {rows_differ} from {source}{name_list}. This does not hold up other changes. Settle \
              this with `tribune operator copies`"
         ));
     }
     if may_be_promoted_early(view, scope) {
         return Some(format!(
             "{source} was promoted before this one was upgraded, or has lost its data, so only its \
-             revocations are copied. {count} {rows}{names}. See `tribune operator copies`"
+             revocations are copied. {count} {rows_differ}{name_list}. See `tribune operator copies`"
         ));
     }
     Some(format!(
         "{source} has lost its data, or is another cluster, so only its revocations are \
-         copied. {count} {rows}{names}. Restore it from a backup, or see \
+         copied. {count} {rows_differ}{name_list}. Restore it from a backup, or see \
          `tribune operator copies`"
     ))
 }
@@ -123,14 +128,16 @@ fn pending_revocations<'a>(
 /// anonymous token, which would be recorded as a conflict.
 pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
     let copies = view.copies();
+    let is_foreign = copies
+        .streams()
+        .get(scope)
+        .is_some_and(|stream| stream.is_foreign);
+    let was_primary = copies
+        .ownership()
+        .is_some_and(|ownership| ownership.was_primary);
     !matches!(scope, CopyScope::Keys(_))
-        && copies
-            .streams()
-            .get(scope)
-            .is_some_and(|stream| stream.is_foreign)
-        && copies
-            .ownership()
-            .is_some_and(|ownership| ownership.was_primary)
+        && is_foreign
+        && was_primary
         && !copies.has_learned(scope)
         && copies
             .conflict(&RowId::acl(AclKind::Token, ANONYMOUS_ID))
@@ -140,8 +147,7 @@ pub(crate) fn may_be_promoted_early(view: &View, scope: &CopyScope) -> bool {
 /// Returns true if the caller may read the first `NAMES_MAX` rows in `ids`. Those are the rows
 /// whose names appear in a message about the replication status.
 pub fn may_name<'a>(permissions: &Permissions, ids: impl Iterator<Item = &'a RowId>) -> bool {
-    ids.take(NAMES_MAX)
-        .all(|id| need(id, Access::Read).is_none_or(|need| permissions.allows(need)))
+    ids.take(NAMES_MAX).all(|id| may_read(permissions, id))
 }
 
 /// Joins the first `NAMES_MAX` names with commas, and adds "and more" if there are others.
@@ -150,8 +156,8 @@ pub(crate) fn abbreviated_list(names: impl Iterator<Item = impl Display>) -> Str
         .take(NAMES_MAX + 1)
         .map(|name| name.to_string())
         .collect();
-    if let Some(last) = names.get_mut(NAMES_MAX) {
-        "and more".clone_into(last);
+    if let Some(first_extra_name) = names.get_mut(NAMES_MAX) {
+        "and more".clone_into(first_extra_name);
     }
     names.join(", ")
 }
@@ -167,18 +173,22 @@ pub fn list(
     permissions: &Permissions,
     is_wanted: &dyn Fn(&RowId) -> bool,
 ) -> Differences {
-    let mut all = Differences::default();
+    let mut differences = Differences::default();
     for (scope, stream) in view.copies().streams() {
         for (id, conflict) in conflicts_to_settle(view, scope).filter(|(id, _)| is_wanted(id)) {
-            let held = view.copied_row(id).map(|held| held.row);
-            let other = conflict.other.as_ref().map(|other| &other.row);
+            let stored = view.copied_row(id).map(|stored| stored.row);
+            // A conflict saves the version that is not stored here. That is the source's version,
+            // except for `Replaced`, where it is the local version that the source overwrote.
+            let saved = conflict.other.as_ref().map(|saved| &saved.row);
             let (state, copy, source) = match conflict.kind {
-                ConflictKind::OnlyHere => ("only in the copy", held.as_ref(), None),
-                ConflictKind::OnlyThere if stream.is_foreign => ("only in the source", None, other),
-                ConflictKind::OnlyThere => ("deleted in the copy", None, other),
-                ConflictKind::Differs => ("the copy keeps its version", held.as_ref(), other),
-                ConflictKind::Replaced if held.is_none() => ("deleted by the source", other, None),
-                ConflictKind::Replaced => ("replaced by the source", other, held.as_ref()),
+                ConflictKind::OnlyHere => ("only in the copy", stored.as_ref(), None),
+                ConflictKind::OnlyThere if stream.is_foreign => ("only in the source", None, saved),
+                ConflictKind::OnlyThere => ("deleted in the copy", None, saved),
+                ConflictKind::Differs => ("the copy keeps its version", stored.as_ref(), saved),
+                ConflictKind::Replaced if stored.is_none() => {
+                    ("deleted by the source", saved, None)
+                }
+                ConflictKind::Replaced => ("replaced by the source", saved, stored.as_ref()),
             };
             let sides = Sides {
                 id,
@@ -187,13 +197,13 @@ pub fn list(
                 copy,
                 source,
             };
-            add(&mut all, view, permissions, sides);
+            add(&mut differences, view, permissions, sides);
         }
     }
 
     for (scope, stream) in view.copies().streams() {
         for (id, conflict) in pending_revocations(view, scope) {
-            if is_wanted(id) && is_shown(&all, permissions, id) {
+            if is_wanted(id) && can_list(&differences, permissions, id) {
                 let sides = Sides {
                     id,
                     state: REVOCATION_PENDING,
@@ -201,16 +211,20 @@ pub fn list(
                     copy: None,
                     source: conflict.other.as_ref().map(|token| &token.row),
                 };
-                add(&mut all, view, permissions, sides);
+                add(&mut differences, view, permissions, sides);
             }
         }
     }
-    all
+    differences
 }
 
 /// Returns true if the list has space for another row, and the caller may read the row `id`.
-fn is_shown(all: &Differences, permissions: &Permissions, id: &RowId) -> bool {
-    all.rows.len() < ROWS_MAX && need(id, Access::Read).is_none_or(|need| permissions.allows(need))
+fn can_list(differences: &Differences, permissions: &Permissions, id: &RowId) -> bool {
+    differences.rows.len() < ROWS_MAX && may_read(permissions, id)
+}
+
+fn may_read(permissions: &Permissions, id: &RowId) -> bool {
+    need(id, Access::Read).is_none_or(|need| permissions.allows(need))
 }
 
 /// One row as this datacenter has it (`copy`) and as another datacenter has it (`source`), with a
@@ -223,13 +237,18 @@ pub(crate) struct Sides<'a> {
     pub source: Option<&'a CopiedRow>,
 }
 
-/// Counts a row that differs between two datacenters. Also lists the row in `all`, if there is
-/// space and the caller may read it.
-pub(crate) fn add(all: &mut Differences, view: &View, permissions: &Permissions, sides: Sides<'_>) {
-    all.count += 1;
-    if is_shown(all, permissions, sides.id) {
+/// Counts a row that differs between two datacenters. Also lists the row in `differences`, if there
+/// is space and the caller may read it.
+pub(crate) fn add(
+    differences: &mut Differences,
+    view: &View,
+    permissions: &Permissions,
+    sides: Sides<'_>,
+) {
+    differences.count += 1;
+    if can_list(differences, permissions, sides.id) {
         let (kind, name) = name_of(sides.id, sides.copy.or(sides.source));
-        all.rows.push(Difference {
+        differences.rows.push(Difference {
             kind,
             name,
             source: sides.source_name.to_owned(),
@@ -249,17 +268,18 @@ pub(crate) fn need(id: &RowId, access: Access) -> Option<Need<'_>> {
     }
 }
 
+/// Returns the kind of a conflicting row, such as `key`, and its name.
 pub(crate) fn kind_and_name(view: &View, id: &RowId, conflict: &Conflict) -> (String, String) {
-    let held = view.copied_row(id);
-    let other = conflict.other.as_ref();
+    let stored = view.copied_row(id);
+    let saved = conflict.other.as_ref();
     // Prefer the name that the row had in this datacenter, even if replication has since
     // overwritten the row.
-    let shown = if conflict.kind == ConflictKind::Replaced {
-        other.or(held.as_ref())
+    let preferred = if conflict.kind == ConflictKind::Replaced {
+        saved.or(stored.as_ref())
     } else {
-        held.as_ref().or(other)
+        stored.as_ref().or(saved)
     };
-    name_of(id, shown.map(|shown| &shown.row))
+    name_of(id, preferred.map(|versioned| &versioned.row))
 }
 
 fn name_of(id: &RowId, row: Option<&CopiedRow>) -> (String, String) {

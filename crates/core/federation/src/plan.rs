@@ -1,5 +1,13 @@
 //! Turns an answer from a source into the changes that a copy must store. The work grows with the
 //! size of the answer, not with the number of rows in the copy.
+//!
+//! The copy is the rows that this datacenter replicates from another one, its source. A scope says
+//! which rows: the ACL data, the configuration entries, or a key prefix. A lineage records which
+//! writes a datacenter has seen. A conflict is a stored record that a row differs between the two
+//! datacenters, for an operator to settle.
+//!
+//! `CopyPlan::new` pairs each row with its state in the source. For each pair, `Planner` then
+//! follows the source, keeps the local row and records a conflict, or merges the two.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -50,7 +58,7 @@ impl CopyPlan {
         let seen_by_copy = context.view.copies().seen(scope);
         let deleted_method_tokens =
             logins::tokens_of_methods_deleted_there(context, &seen_by_copy, answer);
-        let pairs = pairs(context, scope, &deleted_method_tokens, answer);
+        let source_states = source_states(context, scope, &deleted_method_tokens, answer);
         let comparison = Comparison {
             relation,
             copies: context.view.copies(),
@@ -72,7 +80,7 @@ impl CopyPlan {
             deleted_method_tokens,
             plan: CopyPlan::default(),
         };
-        for (id, source_state) in pairs {
+        for (id, source_state) in source_states {
             planner.compare(&id, source_state)?;
         }
         let mut plan = planner.plan;
@@ -121,23 +129,24 @@ impl CopyPlan {
     /// Drops the planned changes that would overwrite local edits which the source datacenter never
     /// saw. Deletions of tokens, policies and roles are never dropped.
     pub fn spare_own_rows(&mut self, context: ServerContext<'_>) {
-        let renamed = self.rows.iter().filter_map(|change| match change {
+        let merged_ids = self.rows.iter().filter_map(|change| match change {
             RowChange::Merge(row, _) => Some(row.id()),
             _ => None,
         });
-        let renamed = renamed.collect_set();
-        let count = self.rows.len();
+        let merged_ids = merged_ids.collect_set();
+        let count_before = self.rows.len();
         self.rows.retain(|change| match change {
             RowChange::Put(row, _) => {
-                !overwrites_local_row(context, &self.conflicts, &renamed, row)
+                !overwrites_local_row(context, &self.conflicts, &merged_ids, row)
             }
             RowChange::Merge(..) => false,
             RowChange::Delete(id @ RowId::Entry(_)) => {
-                self.conflicts.get(id).is_none_or(Option::is_none)
+                let records_conflict = matches!(self.conflicts.get(id), Some(Some(_)));
+                !records_conflict
             }
             _ => true,
         });
-        self.skips_writes |= self.rows.len() < count;
+        self.skips_writes |= self.rows.len() < count_before;
     }
 
     /// Handles local ACL rows that would be kept, but whose name or secret is taken by an incoming
@@ -166,11 +175,12 @@ impl CopyPlan {
             if !is_kept {
                 continue;
             }
-            let Some(held) = context.view.copied_row(&id) else {
+            let Some(local) = context.view.copied_row(&id) else {
                 continue;
             };
             if displaced.kind() == AclKind::Token {
-                self.conflicts.insert(id, None);
+                let no_conflict = None;
+                self.conflicts.insert(id, no_conflict);
                 continue;
             }
 
@@ -183,7 +193,7 @@ impl CopyPlan {
             let last_confirmation = self.rows.extract_if(.., confirms_row).last();
             let version = match last_confirmation {
                 Some(RowChange::Confirm(_, version)) => version,
-                _ => held.version,
+                _ => local.version,
             };
             self.rows
                 .push(RowChange::Merge(with_kept_name(displaced), version));
@@ -193,11 +203,11 @@ impl CopyPlan {
 
 /// Returns true if storing the replicated `row` would overwrite a local edit that the source
 /// datacenter never saw. Also returns true if `row` would take the name or secret of a local row
-/// that is marked `Replaced` in `conflicts`, or is in `renamed`.
+/// that is marked `Replaced` in `conflicts`, or that is to be merged or renamed (`merged_ids`).
 fn overwrites_local_row(
     context: ServerContext<'_>,
     conflicts: &BTreeMap<RowId, Option<Conflict>>,
-    renamed: &BTreeSet<RowId>,
+    merged_ids: &BTreeSet<RowId>,
     row: &CopiedRow,
 ) -> bool {
     let is_replaced = |id: &RowId| match conflicts.get(id) {
@@ -214,7 +224,7 @@ fn overwrites_local_row(
         return false;
     };
     let displaced_id = RowId::acl(displaced.kind(), &displaced.id);
-    is_replaced(&displaced_id) || renamed.contains(&displaced_id)
+    is_replaced(&displaced_id) || merged_ids.contains(&displaced_id)
 }
 
 /// Renames a policy or role whose name another row has taken. The new name includes the last eight
@@ -267,11 +277,15 @@ fn rows_by_id(answer: &SourceChanges) -> BTreeMap<RowId, &VersionedRow> {
 /// Returns the sort key of a change. Token deletions come first, and each ACL row comes after the
 /// rows that it links to.
 fn rank(change: &RowChange) -> (u8, Option<AclKind>) {
+    const TOKEN_DELETIONS: u8 = 0;
+    const WRITES: u8 = 1;
+    const OTHER_CHANGES: u8 = 2;
+
     match change {
-        RowChange::Delete(RowId::Acl(AclKind::Token, _)) => (0, None),
-        RowChange::Put(CopiedRow::Acl(row), _) => (1, Some(row.kind())),
-        RowChange::Put(..) | RowChange::Merge(..) => (1, None),
-        _ => (2, None),
+        RowChange::Delete(RowId::Acl(AclKind::Token, _)) => (TOKEN_DELETIONS, None),
+        RowChange::Put(CopiedRow::Acl(row), _) => (WRITES, Some(row.kind())),
+        RowChange::Put(..) | RowChange::Merge(..) => (WRITES, None),
+        _ => (OTHER_CHANGES, None),
     }
 }
 
@@ -286,6 +300,8 @@ fn source_relation(
     let copies = context.view.copies();
     let head = &answer.head;
     let was_primary = !matches!(scope, CopyScope::Keys(_)) && context.was_primary();
+    // `is_first` is true if none of the source's writes is recorded as seen here. An older version
+    // of Tribune may still have copied rows without recording that, which `was_copied` detects.
     let is_first = !copies.has_learned(scope) && !was_primary;
     let was_copied = !rolling_upgrade::origins(context.view, scope, source).is_empty();
     let has_never_copied = is_first && !was_copied;
@@ -327,13 +343,14 @@ fn has_same_content(context: ServerContext<'_>, local: &CopiedRow, source_row: &
 /// Returns the rows to compare, each with its state in the datacenter that sent `answer`. If
 /// `answer` lists all rows instead of only the changes, a local row that it does not mention is
 /// returned as `Absent`.
-fn pairs<'a>(
+fn source_states<'a>(
     context: ServerContext<'_>,
     scope: &CopyScope,
     deleted_method_tokens: &BTreeSet<RowId>,
     answer: &'a SourceChanges,
 ) -> BTreeMap<RowId, SourceState<'a>> {
-    let mut pairs = BTreeMap::new();
+    // Each step overrides what the earlier steps have recorded for the same row.
+    let mut states = BTreeMap::new();
     if answer.is_complete {
         let local_ids = context.view.copied_rows(scope).map(|local| local.row.id());
         let conflict_ids = context
@@ -341,7 +358,7 @@ fn pairs<'a>(
             .copies()
             .conflicts(scope)
             .map(|(id, _)| id.clone());
-        pairs.extend(
+        states.extend(
             local_ids
                 .chain(conflict_ids)
                 .map(|id| (id, SourceState::Absent)),
@@ -350,21 +367,21 @@ fn pairs<'a>(
     let only_here = deleted_method_tokens
         .iter()
         .filter(|id| context.view.copies().is_only_here(id));
-    pairs.extend(only_here.map(|id| (id.clone(), SourceState::Absent)));
-    pairs.extend(
+    states.extend(only_here.map(|id| (id.clone(), SourceState::Absent)));
+    states.extend(
         answer
             .deleted
             .iter()
             .map(|(id, write)| (id.clone(), SourceState::Deleted(*write))),
     );
-    pairs.extend(
+    states.extend(
         answer
             .rows
             .iter()
             .map(|row| (row.row.id(), SourceState::Present(row))),
     );
-    pairs.retain(|id, _| scope.has(id));
-    pairs
+    states.retain(|id, _| scope.has(id));
+    states
 }
 
 /// Compares another datacenter's rows with the local ones, one at a time, and collects the changes
@@ -391,7 +408,8 @@ impl Planner<'_> {
             if let SourceState::Present(source_row) = source
                 && !has_hidden_secret(&source_row.row)
             {
-                self.record_conflict(id, false, Some(source_row));
+                let has_copy = false;
+                self.record_conflict(id, has_copy, Some(source_row));
             }
             return Ok(());
         }
@@ -402,11 +420,11 @@ impl Planner<'_> {
 
         // Without token replication, a token is fetched from the primary only when a client uses it
         // in this datacenter.
-        let is_unused =
+        let is_unused_token =
             matches!(id, RowId::Acl(AclKind::Token, _)) && context.lacks_tokens() && copy.is_none();
         // A token that is local to this datacenter is never overwritten by a replicated token with
         // the same accessor.
-        let is_local = matches!(id, RowId::Acl(kind, id)
+        let is_local_token = matches!(id, RowId::Acl(kind, id)
             if copy.is_none() && context.view.acl().get(*kind, id).is_some());
         // A token that arrives for the first time is stored even if it looks expired. Our clock may
         // be ahead, and the primary datacenter will not send the token again.
@@ -414,8 +432,8 @@ impl Planner<'_> {
             && has_expired(context, &source_row.row)
             && !self.comparison.is_new(id, source_row);
 
-        if is_unused || is_local || is_locked(&source_row.row) {
-            self.set_conflict(id, None);
+        if is_unused_token || is_local_token || is_locked(&source_row.row) {
+            self.clear_conflict(id);
         } else if has_expired_here {
             self.decide(id, copy.as_ref(), SourceState::Absent);
         } else if !has_hidden_secret(&source_row.row) {
@@ -423,8 +441,8 @@ impl Planner<'_> {
         } else if !context.lacks_tokens() {
             return Err(CopyError::HiddenSecrets);
         } else if let Some(row) = with_secret(context, &source_row.row) {
-            let with_secret = VersionedRow { row, ..*source_row };
-            self.decide(id, copy.as_ref(), SourceState::Present(&with_secret));
+            let completed_row = VersionedRow { row, ..*source_row };
+            self.decide(id, copy.as_ref(), SourceState::Present(&completed_row));
         } else {
             // The primary datacenter has reused this accessor for a different token, so the token
             // stored here counts as deleted. The new token is fetched when a client uses it.
@@ -475,11 +493,11 @@ impl Planner<'_> {
                         .rows
                         .push(RowChange::Confirm(id.clone(), source_row.version));
                 }
-                return self.set_conflict(id, None);
+                return self.clear_conflict(id);
             }
             // Replication leaves a key alone while a session in this datacenter has locked it. The
             // key is compared with the source datacenter's again once it is unlocked.
-            (Some(copy), _) if is_locked(&copy.row) => return self.set_conflict(id, None),
+            (Some(copy), _) if is_locked(&copy.row) => return self.clear_conflict(id),
             _ if self.is_dispensable(id, copy, source_row) => Verdict::Follow,
             _ => self.comparison.verdict(&RowPair {
                 id,
@@ -509,17 +527,28 @@ impl Planner<'_> {
                 } else if equals_side(merged.as_ref(), copy) {
                     self.keep(id, copy, source_row);
                 } else {
-                    self.record_conflict(id, merged.is_some(), source_row);
-                    let change = match (merged, copy.or(source_row)) {
-                        (Some(row), Some(base)) => {
-                            RowChange::Merge(row, self.branch_off(base, source_row))
-                        }
-                        _ => RowChange::Delete(id.clone()),
-                    };
-                    self.plan.rows.push(change);
+                    self.store_merged(id, copy, source_row, merged);
                 }
             }
         }
+    }
+
+    /// Plans to store a merged row that differs from both the local and the source's version, and
+    /// records the conflict. If `merged` is `None`, nothing is left of the row, so it is deleted.
+    fn store_merged(
+        &mut self,
+        id: &RowId,
+        copy: Option<&VersionedRow>,
+        source_row: Option<&VersionedRow>,
+        merged: Option<CopiedRow>,
+    ) {
+        let has_copy = merged.is_some();
+        self.record_conflict(id, has_copy, source_row);
+        let change = match (merged, copy.or(source_row)) {
+            (Some(row), Some(base)) => RowChange::Merge(row, self.branch_off(base, source_row)),
+            _ => RowChange::Delete(id.clone()),
+        };
+        self.plan.rows.push(change);
     }
 
     /// Returns true if the local state of a row is not worth keeping. The source datacenter's state
@@ -602,6 +631,7 @@ impl Planner<'_> {
         self.set_conflict(id, conflict);
     }
 
+    /// Plans to leave the local row as it is, and to record that it differs from the source's.
     fn keep(&mut self, id: &RowId, copy: Option<&VersionedRow>, source_row: Option<&VersionedRow>) {
         self.record_conflict(id, copy.is_some(), source_row);
         let Some(copy) = copy else { return };
@@ -637,7 +667,8 @@ impl Planner<'_> {
             _ => {
                 let learns_writes = *relation != SourceRelation::Foreign
                     && seen_by_source.epochs_beyond(seen_by_copy).next().is_some();
-                branch == 0 || learns_writes
+                let has_branched = branch != 0;
+                !has_branched || learns_writes
             }
         };
         let branch = if skips_write {
@@ -651,6 +682,8 @@ impl Planner<'_> {
         }
     }
 
+    /// Plans to record that a row differs from the source datacenter's. `has_copy` says whether the
+    /// row exists here once the plan is stored.
     fn record_conflict(&mut self, id: &RowId, has_copy: bool, source_row: Option<&VersionedRow>) {
         if source_row.is_some_and(|source_row| self.comparison.is_new(id, source_row)) {
             self.plan.skips_writes = true;
@@ -658,13 +691,18 @@ impl Planner<'_> {
         self.set_conflict(id, Some(conflict(has_copy, source_row)));
     }
 
+    fn clear_conflict(&mut self, id: &RowId) {
+        self.set_conflict(id, None);
+    }
+
     /// Plans to store or remove the record that a row differs from the source datacenter's. A
     /// record of an overwritten local version (`Replaced`) is never removed here, because an
     /// operator must see it first.
     fn set_conflict(&mut self, id: &RowId, new: Option<Conflict>) {
         let old = self.context.view.copies().conflict(id);
-        let stays = new.is_none() && old.is_some_and(|old| old.kind == ConflictKind::Replaced);
-        if !stays && old != new.as_ref() {
+        let must_keep_old =
+            new.is_none() && old.is_some_and(|old| old.kind == ConflictKind::Replaced);
+        if !must_keep_old && old != new.as_ref() {
             self.plan.conflicts.insert(id.clone(), new);
         }
     }
@@ -710,14 +748,15 @@ pub(crate) fn with_secret(context: ServerContext<'_>, row: &CopiedRow) -> Option
     let CopiedRow::Acl(row) = row else {
         return None;
     };
-    let held = context.view.acl().get(AclKind::Token, &row.id)?;
+    let local = context.view.acl().get(AclKind::Token, &row.id)?;
     let mut row = AclRow::clone(row);
-    let (Details::Token(token), Some(held)) = (&mut row.details, held.token()) else {
+    let (Details::Token(token), Some(local_token)) = (&mut row.details, local.token()) else {
         return None;
     };
-    if token.created_ms != held.created_ms && row.id != ANONYMOUS_ID {
+    // Another creation time means that the accessor has been reused for a different token.
+    if token.created_ms != local_token.created_ms && row.id != ANONYMOUS_ID {
         return None;
     }
-    token.secret = held.secret.clone();
+    token.secret = local_token.secret.clone();
     Some(CopiedRow::Acl(Arc::new(row)))
 }

@@ -40,6 +40,7 @@ pub struct CertificateFacts {
 }
 
 impl<'a> CaContext<'a> {
+    /// Returns the replicated record of what still depends on each CA root.
     pub fn ledger(self) -> &'a CaLedger {
         self.view.connect().ledger()
     }
@@ -58,7 +59,7 @@ impl<'a> CaContext<'a> {
 
     pub(crate) fn is_issued_by(self, pem: &str, root: &PublicCaRoot) -> bool {
         match (self.reader.read(pem), self.reader.read(&root.root_cert)) {
-            (Some(certificate), Some(root)) => certificate.issuer == root.subject,
+            (Some(facts), Some(root_facts)) => facts.issuer == root_facts.subject,
             _ => false,
         }
     }

@@ -125,27 +125,35 @@ impl fmt::Display for NoLeaderCause {
 /// The message starts with the remedy, because log collectors may truncate long lines.
 impl fmt::Display for MissingVoters {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let MissingVoters {
-            own: own_name,
-            silent,
-            gossiping,
-            unwritable,
-            empty,
-            voters,
-        } = self;
-        let names = silent.iter().map(|(name, _)| name).chain(unwritable);
-        let names: Vec<&str> = names.map(String::as_str).collect();
-        let lost = empty.join(", ");
+        self.write_remedy(out)?;
+        self.write_details(out)
+    }
+}
+
+impl MissingVoters {
+    /// Returns true if so many voters have lost their data that the others are not a majority.
+    fn is_quorum_lost(&self) -> bool {
+        self.empty.len() * 2 >= self.voters
+    }
+
+    /// Writes what the operator should do.
+    fn write_remedy(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let own_name = &self.own;
         let recover = format!("stop {own_name} and run `tribune recover` there");
-        let is_quorum_lost = empty.len() * 2 >= *voters;
-        if is_quorum_lost {
-            write!(out, "too many servers lost their data ({lost}): {recover}")?;
-        } else if gossiping.is_empty() {
-            let names = names.join(", ");
+        if self.is_quorum_lost() {
+            let lost = self.empty.join(", ");
+            write!(out, "too many servers lost their data ({lost}): {recover}")
+        } else if self.gossiping.is_empty() {
+            let silent_names = self.silent.iter().map(|(name, _)| name);
+            let to_restart: Vec<&str> = silent_names
+                .chain(&self.unwritable)
+                .map(String::as_str)
+                .collect();
+            let names = to_restart.join(", ");
             write!(
                 out,
                 "start {names} again or, if the data there is lost, {recover}"
-            )?;
+            )
         } else {
             // The servers that still gossip may have elected a leader, so a recovery is not
             // suggested: it would split the cluster.
@@ -153,9 +161,20 @@ impl fmt::Display for MissingVoters {
                 out,
                 "gossip still finds {} alive: if that lasts, check TLS and the firewall at the \
                  server port, and see the log of {own_name} for the error",
-                gossiping.join(", ")
-            )?;
+                self.gossiping.join(", ")
+            )
         }
+    }
+
+    /// Writes which voters are unavailable, and why.
+    fn write_details(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let MissingVoters {
+            silent,
+            unwritable,
+            empty,
+            voters,
+            ..
+        } = self;
         if !silent.is_empty() {
             write!(out, ". {} of {voters} servers do not answer", silent.len())?;
             for (position, (name, address)) in silent.iter().enumerate() {
@@ -171,7 +190,8 @@ impl fmt::Display for MissingVoters {
                 ". {names} cannot write the data directory: see the log there"
             )?;
         }
-        if !empty.is_empty() && !is_quorum_lost {
+        if !empty.is_empty() && !self.is_quorum_lost() {
+            let lost = empty.join(", ");
             write!(out, ". {lost} lost the data, and will rejoin")?;
         }
         Ok(())

@@ -65,6 +65,7 @@ pub struct Health {
     /// True if the load balancer cannot refresh its routes, instances or mesh certificate, so they
     /// may be out of date.
     pub is_outdated: bool,
+    /// The number of routes that answer 503 instead of serving requests.
     pub closed_routes: usize,
     /// The number of warnings about service tags that could not be used. Each means that a route
     /// answers 503, or that a route or an instance is excluded from routing.
@@ -102,13 +103,13 @@ impl UrlReport {
 
     /// True if no instance works, so that requests go to instances that were ejected after failing.
     pub fn uses_last_resort(&self) -> bool {
-        self.instances().all(|instance| !instance.out.is_empty())
+        self.instances().all(|instance| !is_in_rotation(instance))
             && self.instances().any(is_ejected)
     }
 
     /// True if the instance gets requests, either normally or as a last resort.
     pub fn is_used(&self, instance: &BalancedInstance) -> bool {
-        if instance.out.is_empty() {
+        if is_in_rotation(instance) {
             return true;
         }
         is_ejected(instance) && self.uses_last_resort()
@@ -117,6 +118,11 @@ impl UrlReport {
     pub fn instances(&self) -> impl Iterator<Item = &BalancedInstance> {
         self.backends.iter().flat_map(|backend| &backend.instances)
     }
+}
+
+/// True if the instance gets requests normally. Otherwise `out` holds the reason why it does not.
+fn is_in_rotation(instance: &BalancedInstance) -> bool {
+    instance.out.is_empty()
 }
 
 /// True if the instance has failed, and gets no requests for a while.

@@ -1,4 +1,5 @@
-//! The options of the log, and the errors from opening it and appending to it.
+//! The options of the write-ahead log, and the errors from opening it and appending to it. The log
+//! is stored as a series of files, which are called segments.
 
 use crate::ballast::BALLAST_BYTES;
 use crate::disk::DiskError;

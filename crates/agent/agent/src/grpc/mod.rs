@@ -1,8 +1,8 @@
-//! The gRPC ports: xDS for Envoy and gRPC, and the two HTTP routes with which Tribune's own proxy
-//! can take Envoy's place.
+//! The agent's gRPC ports. They serve xDS, the protocol that configures Envoy and gRPC clients, and
+//! the two HTTP routes with which Tribune's own proxy can take Envoy's place.
 //!
-//! Invariant: a port that cannot be opened does not stop the agent. Configurations that never use
-//! these ports have them on by default, and may share a machine.
+//! Invariant: a port that cannot be opened does not stop the agent. These ports are on by default
+//! even for agents that never use them, and several such agents may share a machine.
 
 mod connection;
 mod requests;
@@ -39,9 +39,12 @@ impl GrpcServer {
         let mut tasks = JoinSet::new();
         loop {
             tokio::select! {
+                // Remove the tasks of closed connections from the set.
                 Some(_) = tasks.join_next() => {}
                 accepted = listener.accept() => match accepted {
-                    Ok(client) => drop(tasks.spawn(self.0.clone().serve(client))),
+                    Ok(client) => {
+                        tasks.spawn(self.0.clone().serve(client));
+                    }
                     Err(error) if is_client_gone(&error) => {}
                     Err(error) => {
                         tracing::warn!(%error, "cannot accept gRPC connections; will retry");

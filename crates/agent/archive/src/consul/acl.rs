@@ -18,8 +18,10 @@ use crate::error::invalid;
 
 /// The key of the `Index` record that shows that the first management token has been created.
 pub(super) const BOOTSTRAP: &str = "acl-token-bootstrap";
-const TIMES: [&str; 2] = ["CreateTime", "ExpirationTime"];
+/// The fields that hold a point in time.
+const TIME_FIELDS: [&str; 2] = ["CreateTime", "ExpirationTime"];
 
+/// Returns the byte that precedes each record of this kind in an archive.
 pub(super) fn code(kind: AclKind) -> u8 {
     match kind {
         AclKind::Token => 17,
@@ -34,9 +36,10 @@ pub(super) fn code(kind: AclKind) -> u8 {
 /// with embedded rules, a format from before Consul 1.4.
 pub(super) fn read(kind: AclKind, decoder: &mut Decoder<'_>) -> io::Result<Option<Row>> {
     let mut fields = Map::new();
-    for _ in 0..decoder.map()? {
+    let field_count = decoder.map()?;
+    for _ in 0..field_count {
         let name = String::from_utf8_lossy(&decoder.bytes()?).into_owned();
-        let value = if TIMES.contains(&name.as_str()) {
+        let value = if TIME_FIELDS.contains(&name.as_str()) {
             time(&decoder.bytes()?)?.to_string().into()
         } else {
             decoder.value()?
@@ -61,14 +64,15 @@ pub(super) fn read(kind: AclKind, decoder: &mut Decoder<'_>) -> io::Result<Optio
     Ok(Some(Row::Acl(Arc::new(row))))
 }
 
+/// Appends one ACL record to `out`: its type byte, and then its fields as a MessagePack map.
 pub(super) fn write(out: &mut Vec<u8>, row: &AclRow) -> io::Result<()> {
     // The JSON API spells the field `name` in lower case, but archives spell it `Name`. Replacing
     // text is safe here: inside a string value, the quotes of the pattern would be escaped.
-    let text = Value::from(row)
+    let json = Value::from(row)
         .to_string()
         .replace("Variables\":{\"name\"", "Variables\":{\"Name\"")
         .replace("BindVars\":{\"name\"", "BindVars\":{\"Name\"");
-    let fields: Map<String, Value> = serde_json::from_str(&text)?;
+    let fields: Map<String, Value> = serde_json::from_str(&json)?;
     out.push(code(row.kind()));
     rmp::encode::write_map_len(out, fields.len().try_into().map_err(invalid)?)?;
     for (name, value) in fields {
@@ -80,7 +84,7 @@ pub(super) fn write(out: &mut Vec<u8>, row: &AclRow) -> io::Result<()> {
                 let ttl: GoDuration = from_value(value, Unknown::Ignore).map_err(invalid)?;
                 put(out, &ttl.0.into())?;
             }
-            name if TIMES.contains(&name) => put_time(out, text)?,
+            name if TIME_FIELDS.contains(&name) => put_time(out, text)?,
             _ => put(out, &value)?,
         }
     }

@@ -1,4 +1,13 @@
 //! The configuration keys for the node, its addresses, and the agents that it joins.
+//!
+//! A row is `field "key" Type "default" marks : "documentation";`. The struct field is optional: a
+//! key without one has no effect, unless it is marked `used`. The marks are:
+//! - `flag("name")`: the command-line flag that sets the key.
+//! - `dev("value")`: the default under `-dev`.
+//! - `reload`: a reload applies a new value, without a restart.
+//! - `used`: code reads the key by name.
+//! - `guards`: a security setting that the agent enforces.
+//! - `idle("reason")`: a security setting that the agent can safely ignore.
 
 use super::row::{KeyType, Row, keys, settings};
 use super::values;

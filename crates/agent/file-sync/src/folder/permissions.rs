@@ -14,7 +14,15 @@ use tribune_os::posix::geteuid;
 use crate::owner::Owner;
 
 const SET_GROUP_ID: u32 = 0o2000;
+/// The read, write and execute bits of the owner, the group and others.
+const ACCESS_BITS: u32 = 0o777;
+/// The access bits together with the set-user-ID, set-group-ID and sticky bits.
+const MODE_BITS: u32 = 0o7777;
+const OWNER_ALL: u32 = 0o700;
+const GROUP_READ: u32 = 0o040;
+const OTHERS_READ: u32 = 0o004;
 
+/// The configured mode and owner of files.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Permissions {
     pub(crate) mode: Option<u32>,
@@ -23,6 +31,7 @@ pub struct Permissions {
     pub(crate) owner: Owner,
 }
 
+/// The mode and owner that a file actually has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct FileAccess {
     mode: u32,
@@ -34,18 +43,19 @@ impl FileAccess {
     pub fn of(file: &File) -> io::Result<FileAccess> {
         let found = file.metadata()?;
         Ok(FileAccess {
-            mode: found.mode() & 0o777,
+            mode: found.mode() & ACCESS_BITS,
             user: found.uid(),
             group: found.gid(),
         })
     }
 
     pub fn is_private(self) -> bool {
-        self.mode & 0o004 == 0
+        self.mode & OTHERS_READ == 0
     }
 }
 
 impl Permissions {
+    /// Returns these permissions without the configured mode and owner. Only `default_mode` stays.
     pub(super) fn defaults(self) -> Permissions {
         Permissions {
             default_mode: self.default_mode,
@@ -55,7 +65,8 @@ impl Permissions {
 
     /// Returns true if a file has the configured mode, user and group, as far as they are set.
     pub(super) fn fit(self, found: &Metadata) -> bool {
-        self.mode.is_none_or(|mode| mode == found.mode() & 0o7777)
+        self.mode
+            .is_none_or(|mode| mode == found.mode() & MODE_BITS)
             && self.owner.user.is_none_or(|user| user == found.uid())
             && self.owner.group.is_none_or(|group| group == found.gid())
     }
@@ -64,7 +75,7 @@ impl Permissions {
     pub(super) fn fit_directory(self, found: &Metadata, parent: &Metadata) -> bool {
         let inherited = Inheritance::below(parent);
         self.directory_mode()
-            .is_none_or(|mode| mode | inherited.mode == found.mode() & 0o7777)
+            .is_none_or(|mode| (mode | inherited.mode) == (found.mode() & MODE_BITS))
             && self.owner.user.unwrap_or(geteuid().as_raw()) == found.uid()
             && self.owner.group.unwrap_or(inherited.group) == found.gid()
     }
@@ -72,18 +83,19 @@ impl Permissions {
     /// Derives the mode of directories from that of the files, so that whoever may read the files
     /// may also enter their directories.
     pub(super) fn directory_mode(self) -> Option<u32> {
-        self.mode
-            .or(self.default_mode)
-            .map(|bits| 0o700 | bits | (bits & 0o44) >> 2)
+        let file_mode = self.mode.or(self.default_mode)?;
+        // Each execute bit is two places to the right of its read bit.
+        let execute_bits = (file_mode & (GROUP_READ | OTHERS_READ)) >> 2;
+        Some(OWNER_ALL | file_mode | execute_bits)
     }
 
     pub(super) fn set_on_directory(self, directory: &File) -> io::Result<()> {
-        let current = directory.metadata()?.mode() & 0o7777;
+        let current = directory.metadata()?.mode() & MODE_BITS;
         // Skip an unneeded chmod: it would clear the set-group-ID bit if this user is not a member
         // of the directory's group.
         let mode = self
             .directory_mode()
-            .map(|mode| mode | current & SET_GROUP_ID)
+            .map(|mode| mode | (current & SET_GROUP_ID))
             .filter(|mode| *mode != current);
         self.set(directory, mode)
     }
@@ -103,13 +115,9 @@ impl Permissions {
         if let Some(FileAccess { mode, user, group }) = before {
             // Ignore a failure, because only root may change the owner of a file.
             let _ = fchown(file, Some(user), None);
-            let group_has_extra_access = (mode >> 3) & !mode & 0o7 != 0;
-            let group_changed = fchown(file, None, Some(group));
-            if group_changed.is_err()
-                && group_has_extra_access
-                && self.mode.is_none()
-                && self.owner.group.is_none()
-            {
+            let has_lost_group = fchown(file, None, Some(group)).is_err();
+            let is_configured = self.mode.is_some() || self.owner.group.is_some();
+            if has_lost_group && group_has_extra_access(mode) && !is_configured {
                 return Err(io::Error::other(format!(
                     "it would lose its group {group}: add this user to it, or set a mode"
                 )));
@@ -132,4 +140,11 @@ impl Permissions {
         }
         Ok(())
     }
+}
+
+/// Returns true if `mode` allows the file's group something that it does not allow others.
+fn group_has_extra_access(mode: u32) -> bool {
+    let group_bits = (mode >> 3) & 0o7;
+    let others_bits = mode & 0o7;
+    group_bits & !others_bits != 0
 }

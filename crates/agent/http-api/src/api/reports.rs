@@ -26,6 +26,7 @@ const LISTENER_PAUSE_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub struct Reports {
     state: Mutex<State>,
+    /// Wakes the task that sends the report to the leader.
     pub changed: Notify,
 }
 
@@ -38,14 +39,18 @@ struct State {
     programs: SortedMap<(String, String), (SyncStatus, Instant)>,
     /// The clients that watch keys, with the time at which each was last seen.
     listeners: SortedMap<ListenerKey, (Listening, Instant)>,
+    /// The estimated size of `listeners`, which `LISTENERS_BYTES_MAX` limits.
     listeners_bytes: usize,
 }
 
+/// Identifies a client by its address and by what it watches.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ListenerKey {
     pub key: Key,
     pub address: IpAddr,
+    /// True if `key` is a prefix, and the client watches all keys under it.
     pub recurse: bool,
+    /// True if the client streams changes from `/v1/feed`, and false if it uses a blocking query.
     pub feed: bool,
 }
 
@@ -53,6 +58,26 @@ pub struct ListenerKey {
 /// reports the client as watching that key.
 #[derive(Clone, Debug, Default)]
 pub struct Listening(Arc<()>);
+
+impl State {
+    /// Forgets the processes and the clients that have not been heard from recently.
+    fn forget_expired(&mut self, now: Instant) {
+        self.programs.retain(|_, (_, expires_at)| now < *expires_at);
+        self.listeners.retain(|_, (listening, seen_at)| {
+            // A request holds a clone of `listening` while it watches the key. A second reference
+            // therefore means that the client is still watching.
+            if Arc::strong_count(&listening.0) > 1 {
+                *seen_at = now;
+            }
+            now < *seen_at + LISTENER_PAUSE_MAX
+        });
+        self.listeners_bytes = self.listeners.keys().map(estimated_bytes).sum();
+    }
+}
+
+fn estimated_bytes(listener: &ListenerKey) -> usize {
+    LISTENER_BYTES + listener.key.as_bytes().len()
+}
 
 impl Reports {
     fn state(&self) -> MutexGuard<'_, State> {
@@ -103,12 +128,12 @@ impl Reports {
             *seen_at = now;
             return Some(listening.clone());
         }
-        let bytes = state.listeners_bytes + LISTENER_BYTES + listener.key.as_bytes().len();
-        if bytes > LISTENERS_BYTES_MAX {
+        let total_bytes = state.listeners_bytes + estimated_bytes(&listener);
+        if total_bytes > LISTENERS_BYTES_MAX {
             return None;
         }
         let is_first_listener = state.listeners_bytes == 0;
-        state.listeners_bytes = bytes;
+        state.listeners_bytes = total_bytes;
         if is_first_listener {
             self.changed.notify_one();
         }
@@ -124,21 +149,7 @@ impl Reports {
     /// are forgotten first.
     pub fn report(&self, node: &str) -> NodeReport {
         let mut state = self.state();
-        let now = Instant::now();
-        state.programs.retain(|_, (_, until)| now < *until);
-        state.listeners.retain(|_, (listening, seen_at)| {
-            // A request holds a clone of `listening` while it watches the key. A second reference
-            // therefore means that the client is still watching.
-            if Arc::strong_count(&listening.0) > 1 {
-                *seen_at = now;
-            }
-            now < *seen_at + LISTENER_PAUSE_MAX
-        });
-        let keys = state
-            .listeners
-            .keys()
-            .map(|listener| listener.key.as_bytes().len());
-        state.listeners_bytes = keys.map(|bytes| LISTENER_BYTES + bytes).sum();
+        state.forget_expired(Instant::now());
 
         let programs = state.programs.values().map(|(status, _)| status);
         let listeners = state.listeners.keys().map(|listener| Listener {

@@ -30,6 +30,11 @@ use tribune_state::{Index, Key, Refusal, query};
 use crate::kv::audited_keys::ChangedKeys;
 use crate::kv::held;
 
+/// A placeholder for the index at which a snapshot was saved. Reading the archive replaces it.
+const INDEX_UNKNOWN: Index = Index(0);
+
+/// Sends a snapshot archive of the cluster's data.
+///
 /// Source: Consul 2.1 documentation, "Snapshots API"; transcripts/status/paths.txt.
 pub async fn save(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let read = Options::parse(&call, &api.config)?.read;
@@ -50,17 +55,17 @@ pub async fn save(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 ///
 /// Source: transcripts/status/basic.txt.
 pub async fn restore(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    restore_rows(api, call, RestoreScope::All(Index(0))).await
+    restore_rows(api, call, RestoreScope::All(INDEX_UNKNOWN)).await
 }
 
 /// Restores only the keys under a prefix. This has its own path instead of a parameter, because an
 /// agent that ignored the parameter would replace all data.
 pub async fn restore_keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let prefix = prefix(&call)?;
+    let prefix = required_prefix(&call)?;
     restore_rows(api, call, RestoreScope::Keys(prefix)).await
 }
 
-fn prefix(call: &Call) -> Result<Key, HttpError> {
+fn required_prefix(call: &Call) -> Result<Key, HttpError> {
     let prefix = call
         .params
         .find("prefix")
@@ -71,16 +76,16 @@ fn prefix(call: &Call) -> Result<Key, HttpError> {
 
 /// Restores only the ACL data, such as tokens and policies. Consul has no such route.
 pub async fn restore_acl(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    restore_rows(api, call, RestoreScope::Acl(Index(0))).await
+    restore_rows(api, call, RestoreScope::Acl(INDEX_UNKNOWN)).await
 }
 
 /// Reports what a restore would do, without performing it. `prefix` or `only=acl` limits its scope.
 pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let scope = match (call.params.find("only"), call.params.has("prefix")) {
-        (None, false) => RestoreScope::All(Index(0)),
-        (None, true) => RestoreScope::Keys(prefix(&call)?),
-        (Some("acl"), false) => RestoreScope::Acl(Index(0)),
+        (None, false) => RestoreScope::All(INDEX_UNKNOWN),
+        (None, true) => RestoreScope::Keys(required_prefix(&call)?),
+        (Some("acl"), false) => RestoreScope::Acl(INDEX_UNKNOWN),
         _ => {
             return Err(HttpError::bad(
                 "`only` must be acl, and cannot be combined with `prefix`",
@@ -88,9 +93,10 @@ pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         }
     };
     let (checked, _permit) = read_archive(&api, call.body, scope.clone()).await??;
-    let mut held = Vec::new();
+    let mut locked_keys = Vec::new();
     if let RestoreScope::Keys(prefix) = scope {
-        held = held::names(&held::rows(&api, &prefix, Read::of(&call.caller)).await);
+        locked_keys = held::names(&held::rows(&api, &prefix, Read::of(&call.caller)).await);
+        // Check whether the servers would now allow a bulk write (a push) under the prefix.
         let push = query::kv_trial(DryRunRequest::Push { prefix, cas: None });
         let trial = api.cluster.read(push, Read::of(&call.caller)).await;
         if let Ok(Err(Refusal::Conflict(message))) = trial.as_deref() {
@@ -101,7 +107,7 @@ pub async fn dry_run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let mut report = checked
         .dry_run(&*api.cluster, &api.security.access, &call.caller)
         .await?;
-    report.held = held;
+    report.held = locked_keys;
     let reply = Reply::json(&report, api.layout(&call.params));
     Ok(with_optional_warning(reply, warning))
 }
@@ -117,8 +123,10 @@ fn with_optional_warning(reply: Reply, warning: Option<String>) -> Reply {
 /// operator then probably meant to restore it there.
 async fn origin_warning(api: &Api, report: &RestoreReport) -> Option<String> {
     let name = report.other_datacenter.as_ref()?;
-    let all = api.membership.datacenters().await;
-    let origin = all.iter().find(|datacenter| datacenter.is_named(name))?;
+    let datacenters = api.membership.datacenters().await;
+    let origin = datacenters
+        .iter()
+        .find(|datacenter| datacenter.is_named(name))?;
     let here = &api.config.node.datacenter;
     if !origin.servers.iter().any(|server| server.is_alive) {
         return None;
@@ -150,14 +158,13 @@ async fn read_archive(
     let mut body = SyncIoBridge::new(StreamReader::new(body.into_parts()));
     let datacenter = api.config.node.datacenter.clone();
     let read = move || {
-        Ok((
-            CheckedArchive::read(&mut body, scope, &directory, &datacenter)?,
-            permit,
-        ))
+        let checked = CheckedArchive::read(&mut body, scope, &directory, &datacenter)?;
+        Ok((checked, permit))
     };
     Ok(spawn_blocking(read).await.map_err(io::Error::from)?)
 }
 
+/// Replaces the data in `scope` with that of the snapshot archive in the request body.
 async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     // The write has no client address, so that per-client rate limits cannot interrupt the restore.
@@ -165,13 +172,21 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
         client: None,
         ..options::write_of_keys(&call, &api.config)?
     };
-    let (replaced, shown_prefix) = match &scope {
-        RestoreScope::Keys(prefix) => (Some(prefix.clone()), Some(prefix.to_string())),
-        RestoreScope::All(_) => (Some(Key::from("")), None),
-        _ => (None, None),
+    let is_keys_only = matches!(scope, RestoreScope::Keys(_));
+    // The keys under this prefix are replaced. The empty prefix covers all keys.
+    let replaced_prefix = match &scope {
+        RestoreScope::Keys(prefix) => Some(prefix.clone()),
+        RestoreScope::All(_) => Some(Key::from("")),
+        RestoreScope::Acl(_) => None,
     };
+    let logged_prefix = match &scope {
+        RestoreScope::Keys(prefix) => Some(prefix.to_string()),
+        _ => None,
+    };
+    // After a full restore, the cluster's indexes continue above this one.
     let above = call.params.find("above").map_or(Ok(0), str::parse);
     let above = above.map_err(|_| HttpError::bad("the parameter above must be an index"))?;
+    // A migration from Consul sets `standby`, the mode in which a cluster accepts only restores.
     let needs_standby = call.params.is_on("standby");
 
     let read = read_archive(&api, call.body, scope).await?;
@@ -188,25 +203,29 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
         note.reason = format!("restore of the backup with index {}", checked.report.index);
     }
 
-    let saves = shown_prefix.is_none() && !call.params.is_off("save");
-    let keys = match &replaced {
+    let saves_backup_first = !is_keys_only && !call.params.is_off("save");
+    let audited_keys = match &replaced_prefix {
         Some(prefix) => Some(ChangedKeys::before(&api, &call.notes, &call.caller, prefix).await),
         None => None,
     };
     let report = checked
-        .restore(&*api.cluster, &api.security.access, &write, saves)
+        .restore(
+            &*api.cluster,
+            &api.security.access,
+            &write,
+            saves_backup_first,
+        )
         .await;
-    if let Some(keys) = keys {
-        keys.name(&api).await;
+    if let Some(audited_keys) = audited_keys {
+        audited_keys.name(&api).await;
     }
     let mut report = report.map_err(|error| restore_error(&error, needs_standby))?;
 
-    if shown_prefix.is_some()
-        && let Some(prefix) = replaced
-    {
+    if is_keys_only && let Some(prefix) = replaced_prefix {
+        // Report the keys that were left alone because they are locked.
         report.held = held::names(&held::rows(&api, &prefix, Read::of(&call.caller)).await);
     }
-    if shown_prefix.is_none() && api.membership.is_remote {
+    if !is_keys_only && api.membership.is_remote {
         let announce = ServerCall::SendEvent {
             name: resync::EVENT.into(),
             payload: Vec::new(),
@@ -214,19 +233,13 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
         // Tell the agents of the restored datacenter to register their services again. A failure
         // can be ignored, because they also do so at their next full sync.
         let _ = api.cluster.call(announce, call.caller.clone()).await;
-    } else if shown_prefix.is_none() {
+    } else if !is_keys_only {
         resync::announce(&api.membership.lan, api.local.clone()).await;
     }
 
     let client = call.transfer.client;
-    tracing::info!(%client, index = report.index, prefix = shown_prefix, "restored a snapshot");
-    for (what, left) in &report.left_out {
-        tracing::warn!(
-            count = left.count,
-            "{what} of the snapshot are left out: {}",
-            left.reason
-        );
-    }
+    tracing::info!(%client, index = report.index, prefix = logged_prefix, "restored a snapshot");
+    log_left_out(&report);
     if report.is_in_standby {
         tracing::warn!(%client, "a snapshot was restored, but {STANDBY_WARNING}");
         let earlier = warning.map(|text| format!("{text}; ")).unwrap_or_default();
@@ -239,6 +252,17 @@ async fn restore_rows(api: Arc<Api>, call: Call, scope: RestoreScope) -> Result<
         Reply::done()
     };
     Ok(with_optional_warning(reply, warning))
+}
+
+/// Logs a warning for each kind of row in the snapshot that was not restored.
+fn log_left_out(report: &RestoreReport) {
+    for (what, left_out) in &report.left_out {
+        tracing::warn!(
+            count = left_out.count,
+            "{what} of the snapshot are left out: {}",
+            left_out.reason
+        );
+    }
 }
 
 /// The HTTP status for a snapshot that is refused during a migration from Consul, if retrying
@@ -271,14 +295,14 @@ pub async fn schedule(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .await?;
     let status = found.as_deref().map(|schedule| {
         let (node, name) = schedule.last.clone().unwrap_or_default();
-        let seconds = schedule
-            .last
-            .as_ref()
-            .map(|_| (schedule.since_ms / 1000).cast_signed());
+        let has_succeeded = schedule.last.is_some();
+        let last_success_s = has_succeeded.then(|| (schedule.since_ms / 1000).cast_signed());
         let interval = std::time::Duration::from_millis(schedule.interval_ms);
         BackupStatus {
             interval: GoDuration::from(interval).to_string(),
-            last_success: seconds.map(GoTime::from_unix_secs).unwrap_or_default(),
+            last_success: last_success_s
+                .map(GoTime::from_unix_secs)
+                .unwrap_or_default(),
             node,
             name,
             is_late: schedule.is_late(wall_ms()),

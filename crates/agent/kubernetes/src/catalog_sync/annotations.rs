@@ -58,6 +58,7 @@ impl<'a> ServiceAnnotations<'a> {
                 is_valid: true,
             };
         };
+        // Text that is not a number counts as 0, which is out of range and therefore invalid.
         let given: u64 = text.parse().unwrap_or(0);
         let value = u16::try_from(given).unwrap_or(u16::MAX).max(1);
         Weight {
@@ -85,6 +86,7 @@ impl<'a> ServiceAnnotations<'a> {
         meta
     }
 
+    /// Returns a remark for each annotation whose name is not known.
     pub fn unknown(&self) -> impl Iterator<Item = Remark> {
         let names = self.0.iter().map(|(name, _)| name);
         names
@@ -105,6 +107,7 @@ pub(super) struct Weight {
     /// The number in the `service-weight` annotation, clamped to the range 1 to 65535. It is 1 if
     /// the annotation is missing or cannot be parsed.
     pub value: u16,
+    /// False if the annotation is set, but is not a number from 1 to 65535.
     pub is_valid: bool,
 }
 

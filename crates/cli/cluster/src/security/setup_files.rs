@@ -1,4 +1,5 @@
-//! The contents of the files that `setup` writes.
+//! The contents of the files that the `setup` command writes for a secured cluster: the
+//! configuration of servers and of client agents, and the first ACL tokens.
 
 use std::net::IpAddr;
 
@@ -15,6 +16,7 @@ pub(super) const CERTIFICATE: &str = "secrets/server.pem";
 pub(super) const KEY: &str = "secrets/server-key.pem";
 pub(super) const FIRST_TOKENS: &str = "secrets/first-tokens.json";
 
+/// The id of the built-in policy that allows everything.
 const MANAGEMENT_POLICY: &str = "00000000-0000-0000-0000-000000000001";
 
 /// The settings that the `setup` command saves, so that it can later be run again for the same
@@ -27,6 +29,7 @@ pub(super) struct ClusterPlan {
     pub servers: Vec<String>,
     pub gossip_key: String,
     pub dns_token: Uuid,
+    /// The token with which a new client agent gets its certificate.
     pub new_node_token: Uuid,
     /// The servers' `agent_recovery` token. Older versions of Tribune did not save this field, so a
     /// random token is generated if it is missing.
@@ -66,15 +69,15 @@ impl ClusterPlan {
         }
         // A secondary datacenter replicates its ACL tokens from the primary. A primary datacenter
         // that is being created reads its first tokens from a file.
-        let mut token_source = String::new();
-        let mut replication = String::new();
+        let mut extra_acl_line = String::new();
+        let mut extra_token_line = String::new();
         if let Some(primary) = &self.primary {
             text += &format!("primary_datacenter = {:?}\n", primary.datacenter);
             text += &format!("retry_join_wan = {:?}\n", primary.servers);
-            token_source = "\n  enable_token_replication = true".to_owned();
-            replication = format!("\n    replication = \"{}\"", primary.replication_token);
+            extra_acl_line = "\n  enable_token_replication = true".to_owned();
+            extra_token_line = format!("\n    replication = \"{}\"", primary.replication_token);
         } else if is_first_run {
-            token_source = format!("\n  initial_file = {FIRST_TOKENS:?}");
+            extra_acl_line = format!("\n  initial_file = {FIRST_TOKENS:?}");
         }
         let ClusterPlan {
             dns_token,
@@ -103,10 +106,10 @@ auto_encrypt {{
 acl {{
   enabled = true
   default_policy = "deny"
-  enable_token_persistence = true{token_source}
+  enable_token_persistence = true{extra_acl_line}
   tokens {{
     dns = "{dns_token}"
-    agent_recovery = "{recovery_token}"{replication}
+    agent_recovery = "{recovery_token}"{extra_token_line}
   }}
 }}
 "#
@@ -118,7 +121,7 @@ acl {{
         // In a secondary datacenter, a client agent's own ACL token is valid only in that
         // datacenter. So DNS gets a separate, global token, with which it can query the other
         // datacenters.
-        let dns = if self.primary.is_some() {
+        let dns_token_line = if self.primary.is_some() {
             format!("\n  tokens {{ dns = \"{}\" }}", self.dns_token)
         } else {
             String::new()
@@ -143,7 +146,7 @@ auto_encrypt {{
 acl {{
   enabled = true
   default_policy = "deny"
-  enable_token_persistence = true{dns}
+  enable_token_persistence = true{dns_token_line}
 }}
 "#
             )
@@ -198,18 +201,18 @@ acl {{
 /// not higher than that. If only one server remains, the setting is removed. With a value of 1,
 /// that server would start a new cluster after losing its data, even while other servers still run
 /// the real one.
-pub(super) fn with_lower_bootstrap_expect(config: &str, servers: usize) -> Option<String> {
+pub(super) fn with_lower_bootstrap_expect(config: &str, server_count: usize) -> Option<String> {
     let mut lines: Vec<_> = config.split_inclusive('\n').map(str::to_owned).collect();
     let (line, expected) = lines.iter_mut().find_map(|line| {
         let expected = bootstrap_expect_in(line)?;
         Some((line, expected))
     })?;
-    if expected <= servers {
+    if expected <= server_count {
         return None;
     }
-    *line = match servers {
+    *line = match server_count {
         1 => String::new(),
-        _ => line.replacen(&expected.to_string(), &servers.to_string(), 1),
+        _ => line.replacen(&expected.to_string(), &server_count.to_string(), 1),
     };
     Some(lines.concat())
 }

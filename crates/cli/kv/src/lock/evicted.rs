@@ -28,6 +28,9 @@ const EVICTION_WAIT_MAX: Duration = Duration::from_secs(15);
 /// next holder by this long.
 const SESSION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// A read that waits for an index above this one returns at once.
+const NO_INDEX: u64 = 0;
+
 /// The state of the key `.lock`, as one read has returned it.
 struct Sighting {
     create_index: u64,
@@ -52,6 +55,7 @@ impl Sighting {
 /// programs that they protect may still be running.
 #[derive(Default)]
 pub(super) struct EvictedHolders {
+    /// The result of the latest read. `None` if the key was missing, or has not been read yet.
     last_sighting: Option<Sighting>,
     /// For each session that has lost the lock, the time after which we assume that its program has
     /// stopped.
@@ -62,11 +66,12 @@ impl EvictedHolders {
     /// Watches the lock's key for deletions until this future is dropped. Errors are ignored here,
     /// because the requests that acquire the lock at the same time report them.
     pub async fn follow(&mut self, request: &LockRequest) -> Infallible {
-        let mut index = 0;
+        let mut index = NO_INDEX;
         loop {
-            index = self.read(request, index).await.unwrap_or(0);
-            let is_waiting = index > 0 && self.last_sighting.is_some();
-            if !is_waiting {
+            index = self.read(request, index).await.unwrap_or(NO_INDEX);
+            let key_exists = self.last_sighting.is_some();
+            let can_block = index != NO_INDEX && key_exists;
+            if !can_block {
                 // Poll instead of blocking, because the index of a missing key may rise with every
                 // write to another key.
                 sleep(RETRY_PAUSE).await;
@@ -81,7 +86,7 @@ impl EvictedHolders {
             // Read the lock's key once more. We may have got the lock because that key was deleted,
             // before `follow` noticed the deletion and recorded whom to wait for.
             while self
-                .read(request, 0)
+                .read(request, NO_INDEX)
                 .await
                 .is_err_and(|error| error.is_transient())
             {
@@ -110,6 +115,8 @@ impl EvictedHolders {
         Ok(answer.meta.index)
     }
 
+    /// Records the result of a read. If the key is gone or has another `create_index`, it has been
+    /// deleted since the previous read, so the holders from that read count as evicted.
     fn note(&mut self, now: Instant, sighting: Option<Sighting>) {
         self.deadlines.retain(|_, deadline| now < *deadline);
         let create_index = sighting.as_ref().map(|sighting| sighting.create_index);

@@ -1,4 +1,7 @@
 //! `run`: starts a program with keys as environment variables, and restarts it when they change.
+//! It also sends the agent a status for each prefix, which says what version of the keys the
+//! program runs with, or why it could not be given the latest one.
+//!
 //! Invariant: if the keys cannot be converted to variables, the running program is left alone.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -94,14 +97,49 @@ enum RunError {
     TooLarge,
 }
 
+/// The running child program.
+struct Program {
+    child: Child,
+    /// The child together with every process that it has started.
+    processes: Processes,
+}
+
+/// How the command ends.
+struct Ending {
+    result: Result<(), Failure>,
+    /// True if the child program could not be started, or has failed without being told to stop.
+    has_failed: bool,
+}
+
+impl Ending {
+    /// An ending that is not caused by a failure of the child program.
+    fn without_program_failure(result: Result<(), Failure>) -> Ending {
+        Ending {
+            result,
+            has_failed: false,
+        }
+    }
+}
+
+/// What the command does after it has handled a change of the keys.
+enum AfterUpdate {
+    Continue,
+    /// Exit, because a signal asked for that during the restart of the child program.
+    Exit,
+}
+
+/// Keeps the child program running with the latest values of the keys.
 struct Runner<'a> {
     flags: &'a Parsed,
+    /// Watches the keys under the prefixes.
     inputs: Inputs,
     /// The status to report for each prefix.
     statuses: Vec<SyncStatus>,
-    signal: Option<Signal>,
-    stop_time: Duration,
-    program: Option<(Child, Processes)>,
+    /// The signal that announces a change to the child program. `None` means to restart it instead.
+    change_signal: Option<Signal>,
+    /// The time from SIGTERM to SIGKILL when the child program is stopped.
+    stop_timeout: Duration,
+    program: Option<Program>,
     /// The environment variables computed from the keys when the child program was last started, or
     /// last sent the `-signal` that announces a change.
     variables: Files,
@@ -134,11 +172,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         _ => return Err(Failure::with_usage("Specify -prefix and a program")),
     };
     let signal = flags.text("signal").map(signal_named).transpose();
-    let signal = signal.map_err(|why| Failure::with_usage(why.to_string()))?;
+    let change_signal = signal.map_err(|why| Failure::with_usage(why.to_string()))?;
     let interval = flags
         .duration("interval")?
         .unwrap_or(Duration::from_secs(1));
-    let stop_time = flags
+    let stop_timeout = flags
         .duration("timeout")?
         .unwrap_or(Duration::from_secs(30));
     let client = console.client(flags)?;
@@ -155,8 +193,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         flags,
         inputs,
         statuses,
-        signal,
-        stop_time,
+        change_signal,
+        stop_timeout,
         program: None,
         variables: Files::new(),
         held: HashMap::new(),
@@ -165,7 +203,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     runtime()?.block_on(async {
         let reporter = Reporter::start(&client);
-        let (result, has_failed) = runner.supervise(console, &reporter, interval).await;
+        let Ending { result, has_failed } = runner.supervise(console, &reporter, interval).await;
         reporter.set(runner.reported());
         reporter.end(has_failed).await;
         if let Some(interrupt) = runner.interrupt.take() {
@@ -176,6 +214,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 }
 
 impl Runner<'_> {
+    /// Returns the statuses to send to the agent. With `-once`, there are none.
     fn reported(&self) -> Vec<SyncStatus> {
         if self.flags.bool("once") {
             Vec::new()
@@ -185,17 +224,16 @@ impl Runner<'_> {
     }
 
     /// Runs the child program, and restarts it when the keys change, until `run` has to exit.
-    /// Returns the result of `run`, and whether the child has failed on its own instead of being
-    /// told to stop.
+    /// At least `interval` passes between two restarts.
     async fn supervise(
         &mut self,
         console: &mut Console,
         reporter: &Reporter,
         interval: Duration,
-    ) -> (Result<(), Failure>, bool) {
+    ) -> Ending {
         let mut signals = match Signals::listen() {
             Ok(signals) => signals,
-            Err(failure) => return (Err(failure), false),
+            Err(failure) => return Ending::without_program_failure(Err(failure)),
         };
         let mut next_update_at = Instant::now();
         let mut is_ending = false;
@@ -211,40 +249,40 @@ impl Runner<'_> {
             let has_program = program.is_some();
             let keeps_first_values = has_program && flags.bool("once");
             let follows_keys = !is_ending && !keeps_first_values;
-            let changed = async {
+            let program_exited = async { program.as_mut()?.child.wait().await.ok() };
+            let keys_changed = async {
                 sleep_until(next_update_at).await;
                 inputs.changed().await;
             };
             tokio::select! {
                 biased;
                 signal = next_signal(&mut signals, has_program) => {
-                    let Some((_, processes)) = &self.program else {
-                        return (Err(Failure::code(1)), false);
+                    let Some(program) = &self.program else {
+                        return Ending::without_program_failure(Err(Failure::code(1)));
                     };
-                    // SIGINT and SIGQUIT usually come from the keyboard. Do not forward them if the
-                    // terminal has already sent them to the child program.
-                    let is_from_keyboard = [Signal::INT, Signal::QUIT].contains(&signal);
-                    if !(is_from_keyboard && processes.shares_interrupts()) {
-                        processes.send(signal);
-                    }
+                    forward_signal(&program.processes, signal);
                     is_ending |= ENDING_SIGNALS.contains(&signal);
                 }
-                Some(status) = async { program.as_mut()?.0.wait().await.ok() } => {
-                    let processes = self.program.as_ref().map(|(_, processes)| processes);
-                    is_ending |= processes.is_some_and(|all| all.was_interrupted(status));
-                    self.interrupt = processes.and_then(|all| all.interrupt(status));
+                // This branch is disabled while no program runs.
+                Some(status) = program_exited => {
+                    let processes = self.program.as_ref().map(|program| &program.processes);
+                    is_ending |= processes.is_some_and(|group| group.was_interrupted(status));
+                    self.interrupt = processes.and_then(|group| group.interrupt(status));
                     self.stop().await;
-                    self.fail(&format!("the program has exited ({status})"), true);
-                    return (exit(status), !is_ending && !status.success());
+                    self.record_fatal_failure(&format!("the program has exited ({status})"));
+                    let has_failed = !is_ending && !status.success();
+                    return Ending { result: exit(status), has_failed };
                 }
-                () = sleep_until(next_update_at), if *is_on_trial => self.confirm(),
-                () = changed, if follows_keys => {
+                // The program has survived its first `interval`, so its values count as applied.
+                () = sleep_until(next_update_at), if *is_on_trial => self.record_applied(),
+                () = keys_changed, if follows_keys => {
                     match self.update(console, &mut signals).await {
-                        Ok(true) => {}
-                        Ok(false) => return (Ok(()), false),
+                        Ok(AfterUpdate::Continue) => {}
+                        Ok(AfterUpdate::Exit) => return Ending::without_program_failure(Ok(())),
                         Err(why) => {
-                            self.fail(&why.to_string(), true);
-                            return (Err(Failure::text(format!("Error! {why}"))), true);
+                            self.record_fatal_failure(&why.to_string());
+                            let result = Err(Failure::text(format!("Error! {why}")));
+                            return Ending { result, has_failed: true };
                         }
                     }
                     if self.program.is_some() {
@@ -256,14 +294,14 @@ impl Runner<'_> {
     }
 
     /// Reacts to changed keys by restarting the child program with new variables, or by sending it
-    /// the signal from `-signal`. Returns false if this process was itself told to exit during the
-    /// restart.
+    /// the signal from `-signal`.
     async fn update(
         &mut self,
         console: &mut Console,
         signals: &mut Signals,
-    ) -> Result<bool, RunError> {
-        if let Some(error) = self.inputs.error(&BTreeSet::new()).cloned() {
+    ) -> Result<AfterUpdate, RunError> {
+        let no_services = BTreeSet::new();
+        if let Some(error) = self.inputs.error(&no_services).cloned() {
             if error.is_refusal && self.program.is_none() {
                 return Err(RunError::Refused(error.text));
             }
@@ -272,31 +310,32 @@ impl Runner<'_> {
                 status.failed = error.version();
                 status.error = shortened(&error.text);
             }
-            return Ok(true);
+            return Ok(AfterUpdate::Continue);
         }
         if !self.inputs.is_complete() {
-            return Ok(true);
+            return Ok(AfterUpdate::Continue);
         }
         let Some(held) = self.keys_to_hold(console) else {
-            return Ok(true);
+            return Ok(AfterUpdate::Continue);
         };
         let variables = match self.variables_from_keys(console) {
             Ok(variables) => variables,
             Err(why) if self.program.is_none() => return Err(why),
             Err(why) => {
                 console.error(&format!("Error! {why}. The program keeps its variables"));
-                self.fail(&why.to_string(), false);
-                return Ok(true);
+                self.record_failure(&why.to_string());
+                return Ok(AfterUpdate::Continue);
             }
         };
-        match (&self.program, self.signal) {
+        match (&self.program, self.change_signal) {
             (Some(_), _) if variables == self.variables => {}
-            (Some((_, processes)), Some(signal)) => processes.send(signal),
+            (Some(program), Some(signal)) => program.processes.send(signal),
             _ => {
                 self.stop().await;
+                // Look at the signals that arrived meanwhile, without waiting for more.
                 while let Ok(signal) = timeout(Duration::ZERO, signals.next()).await {
                     if ENDING_SIGNALS.contains(&signal) {
-                        return Ok(false);
+                        return Ok(AfterUpdate::Exit);
                     }
                 }
                 self.is_on_trial = true;
@@ -311,33 +350,33 @@ impl Runner<'_> {
         self.variables = variables;
         self.held = held;
         if !self.is_on_trial {
-            self.confirm();
+            self.record_applied();
         }
-        Ok(true)
+        Ok(AfterUpdate::Continue)
     }
 
     /// Checks that no key behind the program's current variables has gone missing without a
     /// confirmed deletion. Returns the newly read keys to store in `self.held`, or `None` if one
     /// has gone missing, which suggests that the cluster has lost data.
     fn keys_to_hold(&mut self, console: &mut Console) -> Option<HashMap<String, HeldKeys>> {
-        let all = self.inputs.keys.iter().map(|(prefix, keys)| {
+        let by_prefix = self.inputs.keys.iter().map(|(prefix, keys)| {
             let before = self.held.get(prefix).cloned().unwrap_or_default();
             Ok((prefix.clone(), before.replaced_by(keys.held())?))
         });
-        let all: Result<_, LostKey> = all.collect();
-        if let Err(why @ LostKey::Lost(_)) = &all {
+        let held: Result<_, LostKey> = by_prefix.collect();
+        if let Err(why @ LostKey::Lost(_)) = &held {
             let why = format!(
                 "{why}. The program keeps its variables until then, or until you restart it"
             );
             console.error(&format!("Error! {why}"));
-            self.fail(&why, false);
+            self.record_failure(&why);
         }
-        all.ok()
+        held.ok()
     }
 
     /// Records that the child program is running with the latest values of the keys, in the
     /// statuses that are sent to the agent.
-    fn confirm(&mut self) {
+    fn record_applied(&mut self) {
         self.is_on_trial = false;
         for status in &mut self.statuses {
             status.applied = self
@@ -352,9 +391,8 @@ impl Runner<'_> {
     }
 
     /// Records that the latest values of the keys could not be given to the child program, or made
-    /// it fail. The agent is sent `why` as the error. If the child has exited (`has_ended`), the
-    /// version of the keys that it was running with is cleared too.
-    fn fail(&mut self, why: &str, has_ended: bool) {
+    /// it fail. The agent is sent `why` as the error.
+    fn record_failure(&mut self, why: &str) {
         for status in &mut self.statuses {
             status.failed = self
                 .inputs
@@ -362,22 +400,28 @@ impl Runner<'_> {
                 .get(&status.prefix)
                 .map(|keys| keys.version.clone());
             status.error = shortened(why);
-            if has_ended {
-                status.applied = None;
-            }
         }
     }
 
+    /// Records a failure after which no child program runs, so that no version counts as applied.
+    fn record_fatal_failure(&mut self, why: &str) {
+        self.record_failure(why);
+        for status in &mut self.statuses {
+            status.applied = None;
+        }
+    }
+
+    /// Converts the keys to environment variables. A later prefix overrides an earlier one.
     fn variables_from_keys(&self, console: &mut Console) -> Result<Files, RunError> {
         let mut variables = Files::new();
         for SyncStatus { prefix, .. } in &self.statuses {
-            let mut keys = BTreeMap::new();
+            let mut key_by_variable = BTreeMap::new();
             let Some(input) = self.inputs.keys.get(prefix) else {
                 continue;
             };
-            for (rest, value) in &input.values {
-                let name = variable_name(rest);
-                let key = format!("{prefix}{rest}");
+            for (relative_key, value) in &input.values {
+                let name = variable_name(relative_key);
+                let key = format!("{prefix}{relative_key}");
                 let loads_code = name == "PATH" || is_linker_variable(&name);
                 if loads_code && !self.flags.list("allow").contains(&name) {
                     console.error(&format!("The key {key:?} is ignored without -allow={name}"));
@@ -388,7 +432,7 @@ impl Runner<'_> {
                 if value.contains(&0) || variable_bytes > VARIABLE_BYTES_MAX {
                     return Err(RunError::InvalidValue(key));
                 }
-                if let Some(other) = keys.insert(name.clone(), key.clone()) {
+                if let Some(other) = key_by_variable.insert(name.clone(), key.clone()) {
                     return Err(RunError::SameVariable { other, key, name });
                 }
                 variables.insert(name, value.slice_ref(without_file_marks(value)));
@@ -410,7 +454,11 @@ impl Runner<'_> {
 
     /// Stops the program and every process that it has started.
     async fn stop(&mut self) {
-        let Some((mut child, processes)) = self.program.take() else {
+        let Some(Program {
+            mut child,
+            processes,
+        }) = self.program.take()
+        else {
             return;
         };
         processes.send(Signal::TERM);
@@ -418,7 +466,7 @@ impl Runner<'_> {
             let _ = child.wait().await;
             processes.ended().await;
         };
-        if timeout(self.stop_time, ended).await.is_err() {
+        if timeout(self.stop_timeout, ended).await.is_err() {
             processes.send(Signal::KILL);
             let _ = child.wait().await;
             let _ = timeout(KILL_TIME_MAX, processes.ended()).await;
@@ -436,6 +484,16 @@ async fn next_signal(signals: &mut Signals, has_program: bool) -> Signal {
     }
 }
 
+/// Passes a signal on to the child program. SIGINT and SIGQUIT usually come from the keyboard, so
+/// they are skipped if the terminal has already sent them to the program.
+fn forward_signal(processes: &Processes, signal: Signal) {
+    let is_from_keyboard = [Signal::INT, Signal::QUIT].contains(&signal);
+    let has_arrived_already = is_from_keyboard && processes.shares_interrupts();
+    if !has_arrived_already {
+        processes.send(signal);
+    }
+}
+
 /// Removes a byte-order mark and a final line break. A value that was pushed from a file may have
 /// them, but a variable should not.
 fn without_file_marks(value: &[u8]) -> &[u8] {
@@ -450,14 +508,15 @@ fn variable_name(key: &str) -> String {
         .to_ascii_uppercase()
 }
 
-fn start(words: &[String], variables: &Files) -> io::Result<(Child, Processes)> {
+fn start(words: &[String], variables: &Files) -> io::Result<Program> {
     let mut command = tokio::process::Command::new(&words[0]);
     command.args(&words[1..]).envs(
         variables
             .iter()
             .map(|(name, value)| (name, OsStr::from_bytes(value))),
     );
-    Processes::spawn(&mut command, io::stdin().is_terminal())
+    let (child, processes) = Processes::spawn(&mut command, io::stdin().is_terminal())?;
+    Ok(Program { child, processes })
 }
 
 fn exit(status: ExitStatus) -> Result<(), Failure> {

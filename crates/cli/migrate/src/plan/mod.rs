@@ -1,6 +1,10 @@
 //! `migrate plan`: says whether a Consul datacenter can move, and writes the configuration of the
 //! new servers.
 //!
+//! The command reads the running cluster (the survey) and Consul's configuration files, and
+//! restores a snapshot into a temporary server (the rehearsal). Each step adds findings, which are
+//! printed at the end. The gap is the time during which writes will fail in the real move.
+//!
 //! Invariant: it changes nothing in Consul.
 
 mod certificates;
@@ -85,41 +89,42 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let mut survey = runtime.block_on(Survey::read(&routes))?;
     runtime.block_on(survey.read_gossip_keys(&routes.entry))?;
     let datacenter = &survey.entry.config.datacenter;
-    let servers = survey.raft.servers.len();
-    let clients = survey.clients().count();
+    let server_count = survey.raft.servers.len();
+    let client_count = survey.clients().count();
     console.line(&format!(
-        "Datacenter {datacenter}: {servers} servers, {clients} client agents"
+        "Datacenter {datacenter}: {server_count} servers, {client_count} client agents"
     ));
 
-    let mut found = findings::of_cluster(&survey);
+    let mut all_findings = findings::of_cluster(&survey);
     if let Some(finding) = findings::of_keyring(&survey) {
-        found.push(finding);
+        all_findings.push(finding);
     }
-    found.extend(findings::of_files(old.as_ref()));
+    all_findings.extend(findings::of_files(old.as_ref()));
     let mut keeps_security = true;
     if let Some(old) = &old {
-        found.extend(certificates::of_clients(old));
-        let compared = runtime.block_on(compare_security(&routes, &survey, old));
-        keeps_security = compared
+        all_findings.extend(certificates::of_clients(old));
+        let security_findings = runtime.block_on(compare_security(&routes, &survey, old));
+        keeps_security = security_findings
             .iter()
             .all(|finding| finding.severity != Severity::Change);
-        found.extend(compared);
+        all_findings.extend(security_findings);
     }
 
-    let source = survey
+    // Take the snapshot from the leader if it is known, or else from the agent at `-http-addr`.
+    let snapshot_source = survey
         .leader
         .as_ref()
         .map_or(&routes.entry, |leader| &leader.client);
     let mut has_invalid_keys = false;
-    match runtime.block_on(rehearsal::rehearse(source, &directory, datacenter)) {
+    match runtime.block_on(rehearsal::rehearse(snapshot_source, &directory, datacenter)) {
         Ok(rehearsal) => {
             show_rehearsal(console, &rehearsal);
-            found.extend(findings::of_restore(&rehearsal.report));
-            found.extend(findings::of_gap(&rehearsal.usage, rehearsal.gap()));
-            found.extend(findings::of_data(&rehearsal.usage, &survey));
+            all_findings.extend(findings::of_restore(&rehearsal.report));
+            all_findings.extend(findings::of_gap(&rehearsal.usage, rehearsal.gap()));
+            all_findings.extend(findings::of_data(&rehearsal.usage, &survey));
             has_invalid_keys = !rehearsal.usage.invalid_keys.is_empty();
         }
-        Err(failure) => found.push(Finding::change(failure.text.unwrap_or_default())),
+        Err(failure) => all_findings.push(Finding::change(failure.text.unwrap_or_default())),
     }
 
     // Unless `-force` is given, write no configuration files if their security settings would
@@ -142,29 +147,53 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
                 .map(|token| token.secret()),
             has_invalid_keys,
         };
-        let files = new_config::files(&old, &survey, &layout)?;
-        found.extend(new_config::findings(&old));
-        let written = match new_config::write(&directory, &files, flags.bool("force")) {
-            Ok(paths) => paths,
-            Err(failure) => {
-                console.print(&findings::text(&found));
-                return Err(failure);
-            }
-        };
-        // All new servers have the same certificates, so checking one file is enough.
-        if let Some(path) = written.iter().find(|path| path.ends_with(".json"))
-            && let Some(finding) = certificates::of_server(path)
-        {
-            found.push(finding);
-        }
-        console.line(&format!(
-            "Wrote these files, which contain secrets: {}",
-            listed(written)
-        ));
+        write_files(
+            console,
+            flags,
+            &directory,
+            &old,
+            &survey,
+            &layout,
+            &mut all_findings,
+        )?;
     }
-    conclude(console, &found)
+    conclude(console, &all_findings)
 }
 
+/// Writes the configuration files of the new servers, and adds the findings about them to
+/// `all_findings`. If writing fails, the findings so far are printed.
+fn write_files(
+    console: &mut Console,
+    flags: &Parsed,
+    directory: &Directory,
+    old: &OldConfig,
+    survey: &Survey,
+    layout: &Layout<'_>,
+    all_findings: &mut Vec<Finding>,
+) -> Result<(), Failure> {
+    let files = new_config::files(old, survey, layout)?;
+    all_findings.extend(new_config::findings(old));
+    let written = match new_config::write(directory, &files, flags.bool("force")) {
+        Ok(paths) => paths,
+        Err(failure) => {
+            console.print(&findings::text(all_findings));
+            return Err(failure);
+        }
+    };
+    // All new servers have the same certificates, so checking one file is enough.
+    if let Some(path) = written.iter().find(|path| path.ends_with(".json"))
+        && let Some(finding) = certificates::of_server(path)
+    {
+        all_findings.push(finding);
+    }
+    console.line(&format!(
+        "Wrote these files, which contain secrets: {}",
+        listed(written)
+    ));
+    Ok(())
+}
+
+/// Compares the security settings of Consul's running servers with those planned for the new ones.
 async fn compare_security(routes: &Routes, survey: &Survey, old: &OldConfig) -> Vec<Finding> {
     let running = security::read(routes, &survey.servers()).await;
     // All new servers get the same settings, so one label stands for them in the messages.
@@ -176,6 +205,7 @@ async fn compare_security(routes: &Routes, survey: &Survey, old: &OldConfig) -> 
     security::compare(&running, &planned, security::ADVICE_FOR_PLAN)
 }
 
+/// Reads the name and the address of each new server from the `-server` flags.
 fn new_servers(flags: &Parsed) -> Result<BTreeMap<String, IpAddr>, Failure> {
     let mut servers = BTreeMap::new();
     for (name, address) in flags.map("server") {
@@ -215,9 +245,14 @@ fn show_rehearsal(console: &mut Console, rehearsal: &Rehearsal) {
     ));
 }
 
-fn conclude(console: &mut Console, found: &[Finding]) -> Result<(), Failure> {
-    console.print(&findings::text(found));
-    let has = |severity| found.iter().any(|finding| finding.severity == severity);
+/// Prints the findings, and whether the datacenter can move.
+fn conclude(console: &mut Console, all_findings: &[Finding]) -> Result<(), Failure> {
+    console.print(&findings::text(all_findings));
+    let has = |severity| {
+        all_findings
+            .iter()
+            .any(|finding| finding.severity == severity)
+    };
     if has(Severity::Change) {
         console.print("\nThis datacenter cannot move yet.\n");
         return Err(Failure::code(MUST_CHANGE));

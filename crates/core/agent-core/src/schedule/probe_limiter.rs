@@ -1,5 +1,6 @@
-//! Limits how many probes run at a time. Slow probes and programs have limits of their own, so that
-//! a target that hangs does not delay quick probes.
+//! Limits how many probes run at a time. A probe is one run of a health check. Slow probes and
+//! programs have limits of their own, so that a target that hangs does not delay quick probes.
+//!
 //! Invariant: a probe counts from its start until its result arrives, even if its check is removed
 //! meanwhile.
 
@@ -32,7 +33,7 @@ impl ProbesMax {
         programs: 64,
     };
 
-    fn of(&self, class: ProbeClass) -> usize {
+    fn for_class(&self, class: ProbeClass) -> usize {
         let limit = if class.is_slow {
             self.slow
         } else if class.is_program {
@@ -63,12 +64,13 @@ pub(crate) type Registration = (CheckId, u64);
 pub(crate) struct ProbeLimiter {
     limits: ProbesMax,
     running: SortedMap<Registration, ProbeClass>,
-    classes: SortedMap<ProbeClass, LaneState>,
+    classes: SortedMap<ProbeClass, ClassState>,
 }
 
+/// The number of running probes of one class, and the queue of those that wait.
 #[derive(Debug, Default)]
-struct LaneState {
-    running: usize,
+struct ClassState {
+    running_count: usize,
     waiting: VecDeque<Registration>,
 }
 
@@ -84,12 +86,12 @@ impl ProbeLimiter {
     /// Asks to start a probe. If the concurrency limit for probes of this `class` is not reached,
     /// counts the probe as running and returns true. Otherwise queues the probe and returns false.
     pub fn enter(&mut self, registration: Registration, class: ProbeClass) -> bool {
-        let LaneState { running, waiting } = self.classes.entry(class).or_default();
-        if *running >= self.limits.of(class) {
-            waiting.push_back(registration);
+        let state = self.classes.entry(class).or_default();
+        if state.running_count >= self.limits.for_class(class) {
+            state.waiting.push_back(registration);
             return false;
         }
-        *running += 1;
+        state.running_count += 1;
         self.running.insert(registration, class);
         true
     }
@@ -100,7 +102,7 @@ impl ProbeLimiter {
             return false;
         };
         if let Some(state) = self.classes.get_mut(&class) {
-            state.running -= 1;
+            state.running_count -= 1;
         }
         true
     }
@@ -110,7 +112,7 @@ impl ProbeLimiter {
     /// `enter`.
     pub fn next(&mut self) -> Option<Registration> {
         for (class, state) in &mut self.classes {
-            let has_room = state.running < self.limits.of(*class);
+            let has_room = state.running_count < self.limits.for_class(*class);
             if has_room && !state.waiting.is_empty() {
                 return state.waiting.pop_front();
             }

@@ -1,6 +1,7 @@
-//! The envelope around the messages of a pool. Any program can send to the gossip port, and stray
-//! messages could merge two pools. An optional label says which pool a message is for, and an
-//! optional shared key encrypts and authenticates it. Checksums and compression are read here too.
+//! The envelope around the messages of a pool, which is a set of agents that gossip together. Any
+//! program can send to the gossip port, and stray messages could merge two pools. An optional label
+//! says which pool a message is for, and an optional shared key encrypts and authenticates it.
+//! Checksums and compression are read here too.
 //!
 //! Invariant: a message from another pool, or from a sender without the key, is refused entirely.
 
@@ -74,22 +75,26 @@ impl GossipKey {
             sealing.is_ok(),
             "a message is shorter than the limit of AES-GCM, 64 GiB"
         );
+        // Insert the version byte and the nonce at the front.
         sealed.splice(..0, [UNPADDED].into_iter().chain(nonce));
         sealed
     }
 
+    /// Decrypts and authenticates a message in the format that `seal` produces.
     fn open(&self, sealed: &[u8], associated_data: &[u8]) -> Result<Vec<u8>, WireError> {
         let (&version, rest) = sealed.split_first().ok_or(WireError::Truncated)?;
-        let (nonce, rest) = rest.split_first_chunk().ok_or(WireError::Truncated)?;
-        let mut plain = rest.to_vec();
+        let (nonce, ciphertext) = rest.split_first_chunk().ok_or(WireError::Truncated)?;
+        let mut plain = ciphertext.to_vec();
         let nonce = Nonce::assume_unique_for_key(*nonce);
         let opened = self
             .cipher
             .open_in_place(nonce, Aad::from(associated_data), &mut plain);
         let mut len = opened.map_err(|_| WireError::OtherKey)?.len();
         if version == PADDED {
-            let padding = plain.get(..len).and_then(|plain| plain.last());
-            len = len.saturating_sub(padding.copied().unwrap_or_default().into());
+            // The last byte says how many bytes of padding there are.
+            let last_byte = plain.get(..len).and_then(|padded| padded.last());
+            let padding_bytes = last_byte.copied().unwrap_or_default();
+            len = len.saturating_sub(padding_bytes.into());
         }
         plain.truncate(len);
         Ok(plain)
@@ -129,6 +134,7 @@ impl Envelope {
             Some(key) => key.seal(plain, nonce, &self.label),
             None => plain,
         };
+        // Insert the label at the front.
         packet.splice(..0, self.label_header());
         packet
     }
@@ -169,8 +175,9 @@ impl Envelope {
         let mut head = vec![tag::ENCRYPTED];
         head.extend(len.to_be_bytes());
         out.extend_from_slice(&head);
-        head.extend_from_slice(&self.label);
-        out.extend(key.seal(plain, nonce, &head));
+        let mut associated_data = head;
+        associated_data.extend_from_slice(&self.label);
+        out.extend(key.seal(plain, nonce, &associated_data));
         out
     }
 
@@ -190,8 +197,11 @@ impl Envelope {
         };
         let plain = match body.first() {
             Some(&tag::ENCRYPTED) => {
-                let (head, sealed) = body.split_at_checked(5).ok_or(WireError::Truncated)?;
-                Cow::Owned(self.decrypt(sealed, &[head, &self.label].concat())?)
+                let (head, sealed) = body
+                    .split_at_checked(STREAM_HEAD_BYTES)
+                    .ok_or(WireError::Truncated)?;
+                let associated_data = [head, &self.label].concat();
+                Cow::Owned(self.decrypt(sealed, &associated_data)?)
             }
             // Error replies are accepted in plain text, because a node without a key cannot
             // encrypt the reply that says so.
@@ -214,6 +224,7 @@ impl Envelope {
         Err(last_error)
     }
 
+    /// Encodes the label as a type byte, a length and the text. An empty label yields no bytes.
     fn label_header(&self) -> Vec<u8> {
         match u8::try_from(self.label.len()) {
             Ok(len @ 1..) => [&[tag::LABEL, len], &self.label[..]].concat(),
@@ -221,6 +232,7 @@ impl Envelope {
         }
     }
 
+    /// Removes the label from the front of a message, and checks that it is the label of this pool.
     fn strip_label<'a>(&self, bytes: &'a [u8]) -> Result<&'a [u8], WireError> {
         let (label, rest) = match bytes {
             [tag::LABEL, len, rest @ ..] => rest
@@ -249,6 +261,7 @@ fn verify_checksum(bytes: &[u8]) -> Result<&[u8], WireError> {
     }
 }
 
+/// Decompresses a message if it is marked as compressed. Any other message is returned as it is.
 fn decompress(plain: Cow<'_, [u8]>, bytes_max: usize) -> Result<Cow<'_, [u8]>, WireError> {
     let [tag::COMPRESSED, record @ ..] = &plain[..] else {
         return Ok(plain);
@@ -267,7 +280,12 @@ fn decompress(plain: Cow<'_, [u8]>, bytes_max: usize) -> Result<Cow<'_, [u8]>, W
         return Err(WireError::Malformed("unknown compression"));
     }
     let bytes_max = bytes_max.min(PACKET_BYTES_MAX + packed.len() * COMPRESSION_RATIO_MAX);
-    let mut decoder = Decoder::new(BitOrder::Lsb, 8);
+    decode_lzw(packed, bytes_max).map(Cow::Owned)
+}
+
+/// Decodes LZW data in chunks, and fails as soon as the output exceeds `bytes_max`.
+fn decode_lzw(mut packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, WireError> {
+    let mut decoder = Decoder::new(BitOrder::Lsb, LZW_LITERAL_BITS);
     let mut out = Vec::new();
     let mut chunk = [0; 4096];
     loop {
@@ -279,7 +297,7 @@ fn decompress(plain: Cow<'_, [u8]>, bytes_max: usize) -> Result<Cow<'_, [u8]>, W
         }
         match progress.status {
             Ok(LzwStatus::Ok) => {}
-            Ok(LzwStatus::Done) => return Ok(Cow::Owned(out)),
+            Ok(LzwStatus::Done) => return Ok(out),
             Ok(LzwStatus::NoProgress) => return Err(WireError::Truncated),
             Err(_) => return Err(WireError::Malformed("damaged compression")),
         }
@@ -292,7 +310,11 @@ const PADDED: u8 = 0;
 const UNPADDED: u8 = 1;
 /// The bytes that encryption adds to a message: the version, the nonce and the authentication tag.
 const ENCRYPTION_BYTES: usize = 1 + 12 + 16;
+/// The bytes in front of an encrypted TCP message: a type byte, and the length as a `u32`.
+const STREAM_HEAD_BYTES: usize = 1 + 4;
+/// The number that identifies LZW, the only compression algorithm.
 const LZW: u8 = 0;
+const LZW_LITERAL_BITS: u8 = 8;
 /// The highest compression ratio that is accepted. The state of a large pool shrinks only a few
 /// times, and a higher limit would let a short message use a lot of memory.
 const COMPRESSION_RATIO_MAX: usize = 32;

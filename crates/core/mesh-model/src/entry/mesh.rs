@@ -1,4 +1,7 @@
 //! The configuration entry `mesh`, which holds the TLS and HTTP settings for all proxies.
+//!
+//! Each field is followed by its JSON key. `[NoEffect]` marks a field that is stored, but that no
+//! proxy applies. `[Always]` marks one that is encoded even if it is false or empty.
 
 use super::{KindOf, StringMap};
 use crate::codec::{Keyword, keywords, objects};

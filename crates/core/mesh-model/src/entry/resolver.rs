@@ -1,4 +1,7 @@
 //! `service-resolver`: which instances get the traffic of a service, and how one is chosen.
+//!
+//! Each field is followed by its JSON key. `[NoEffect]` marks a field that is stored, but that no
+//! proxy applies. `[OnlyEnvoy]` marks one that Envoy applies, and the built-in proxy does not.
 
 use std::collections::BTreeMap;
 
@@ -111,12 +114,12 @@ keywords! {
 impl ServiceResolver {
     /// Returns true if the resolver sets nothing but its name and `Meta`, and so has no effect.
     pub fn is_default(&self) -> bool {
-        let bare = ServiceResolver {
+        let without_settings = ServiceResolver {
             name: self.name.clone(),
             meta: self.meta.clone(),
             ..ServiceResolver::default()
         };
-        *self == bare
+        *self == without_settings
     }
 }
 

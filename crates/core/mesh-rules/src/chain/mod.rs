@@ -1,6 +1,9 @@
 //! The discovery chain of a service: its router, then splitters, and then resolvers, which select
 //! the instances that get the traffic.
 //!
+//! A router picks a route by the content of a request, and a splitter divides the traffic by
+//! percentages. Each split ends in a target: a service, or a subset of it, in one datacenter.
+//!
 //! Source: Consul 2.1 documentation, "Discovery chain"; recordings discovery_chain/, config_entry/.
 
 mod compiler;
@@ -75,6 +78,7 @@ pub struct ChainTarget {
     pub service: String,
     pub subset: String,
     pub datacenter: String,
+    /// The name of the peer cluster that has the service. Empty if it is not in a peer cluster.
     pub peer: String,
     pub connect_timeout: GoDuration,
     /// The resolver of the target's service, which is empty if the service has no such entry.
@@ -137,6 +141,8 @@ impl Chain {
 }
 
 impl ChainTarget {
+    /// Returns the key of this target in `Chain::targets`. Its namespace and its partition are both
+    /// `default`.
     fn id(&self) -> String {
         match &*self.peer {
             "" => format!("{}.default.default.{}", self.name(), self.datacenter),
@@ -173,8 +179,8 @@ impl ChainTarget {
 
 /// Returns the protocol that the proxies of a service expect from their callers.
 pub fn protocol_of(entries: &EntryTables, service: &str) -> Protocol {
-    let of_service = entries.find_or_empty::<ServiceDefaults>(service).protocol;
-    of_service
+    let service_protocol = entries.find_or_empty::<ServiceDefaults>(service).protocol;
+    service_protocol
         .or(entries.proxy_defaults().protocol())
         .to_lowercase()
         .known()

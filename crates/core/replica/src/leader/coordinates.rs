@@ -25,6 +25,7 @@ const NAMES_BYTES_MAX: usize = 512;
 /// The latest coordinate update of each node since the last batch was written.
 #[derive(Debug, Default)]
 pub(crate) struct Coordinates {
+    /// The updates by the node's name in lower case, and its network segment.
     pending: SortedMap<(NodeName, String), CoordinateRow>,
     written_at: Duration,
 }

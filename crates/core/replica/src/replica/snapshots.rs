@@ -1,5 +1,9 @@
 //! Snapshots of the state. The log cannot grow for ever, so a snapshot takes the place of its
 //! beginning. A follower that needs entries from before then continues with the leader's snapshot.
+//!
+//! This module does no I/O: it returns effects, and is told their results. Writing a snapshot goes
+//! through `order` and then `saved`. Taking over the leader's snapshot goes through `offered`,
+//! `fetched` and then `install`.
 
 use std::time::Duration;
 
@@ -20,6 +24,7 @@ use crate::message::SnapshotOffer;
 /// The snapshots that are being written and fetched.
 #[derive(Debug)]
 pub(super) struct Snapshots {
+    /// Decides when a snapshot is due, and how much of the log may then be dropped.
     pub compaction: Compaction,
     /// The snapshot that is being written.
     ordered: Option<SnapshotSource>,
@@ -113,19 +118,20 @@ pub(super) fn offered(
     effects: &mut Vec<Effect>,
 ) {
     let SnapshotOffer {
-        raft: offer,
+        raft: message,
         lock_delays,
     } = offer;
     log.apply.lock_delays.add(now, lock_delays);
-    if log.consensus.has_snapshot(&offer) {
-        log.consensus.receive(from, offer);
-    } else if log.snapshots.offer.is_none() {
+    let is_fetching = log.snapshots.offer.is_some();
+    if log.consensus.has_snapshot(&message) {
+        log.consensus.receive(from, message);
+    } else if !is_fetching {
         effects.push(Effect::FetchSnapshot {
             from,
-            index: offer.index,
-            term: offer.log_term,
+            index: message.index,
+            term: message.log_term,
         });
-        log.snapshots.offer = Some((from, offer));
+        log.snapshots.offer = Some((from, message));
     }
 }
 
@@ -150,10 +156,10 @@ pub(super) fn install(log: &mut ReplicatedLog, effects: &mut Vec<Effect>) -> Res
     }
     let fetched = log.snapshots.fetched.take();
     let offer = log.snapshots.offer.take();
-    let (Some(restored), Some((from, offer))) = (fetched, offer) else {
+    let (Some(restored), Some((from, message))) = (fetched, offer) else {
         return Ok(());
     };
-    if !log.consensus.has_snapshot(&offer) {
+    if !log.consensus.has_snapshot(&message) {
         let RestoredState {
             store,
             term,
@@ -168,6 +174,7 @@ pub(super) fn install(log: &mut ReplicatedLog, effects: &mut Vec<Effect>) -> Res
             members,
         })?;
         log.snapshots = Snapshots::new(Compaction::new(index, snapshot_bytes));
+        // Replace the applied state, but carry the lock delays over.
         let lock_delays = std::mem::take(&mut log.apply.lock_delays);
         log.apply = Apply::new(store);
         log.apply.lock_delays = lock_delays;
@@ -175,6 +182,6 @@ pub(super) fn install(log: &mut ReplicatedLog, effects: &mut Vec<Effect>) -> Res
         let events = vec![Event::Reset];
         effects.push(Effect::Publish(StateUpdate { view, events }));
     }
-    log.consensus.receive(from, offer);
+    log.consensus.receive(from, message);
     Ok(())
 }

@@ -1,6 +1,10 @@
 //! The waiting blocking queries. Thousands may wait, and running all of them again after each write
-//! would be too slow. So they are indexed by topic, and a write's events select the few whose
-//! answer may differ. Published changes gather here until they are announced.
+//! would be too slow. So they are indexed by topic, which is the data that an answer depends on,
+//! and a write's events select the few whose answer may differ.
+//!
+//! A change is first published, which makes it visible to reads, and later announced, which wakes
+//! the queries. `published` queues the change. To announce it, a caller runs `take_unannounced`,
+//! then `affected`, then `take_due` for each affected group, and finally `announced`.
 //!
 //! Identical queries of one token form a group and share one answer.
 //! A waiting query does not keep a view of the state alive. The type `W` is a query's waker.
@@ -17,19 +21,21 @@ use crate::requests::answer_cache::query_bytes;
 /// form a group. Groups are indexed by topic, which is the data that their answer depends on.
 #[derive(Debug)]
 pub struct Waiters<W> {
+    /// The groups by their number.
     groups: BTreeMap<u64, Group<W>>,
     /// Maps a query to the number of the group in which identical queries wait together. The key
     /// includes the token's accessor id, because two tokens with equal permissions can lose them at
     /// different times.
-    by_query: BTreeMap<((Query, Permissions), String), u64>,
+    by_query: BTreeMap<GroupKey, u64>,
+    /// The numbers of the groups that depend on each topic.
     by_topic: BTreeMap<Topic, BTreeSet<u64>>,
     /// For each prefix length, the number of distinct queries that wait on a key prefix of that
     /// length. When a key changes, only its prefixes of these lengths are looked up.
     prefix_lengths: BTreeMap<usize, usize>,
-    /// The last id that was assigned. Waiting queries and the entries of `groups` share this
+    /// The last number that was assigned. Waiting queries and the entries of `groups` share this
     /// counter.
     last_number: u64,
-    waiting: usize,
+    waiting_count: usize,
     /// The total size of the waiting queries. Identical queries with the same ACL token count once.
     query_bytes: usize,
     /// The changes that reads can already see, but for which the waiting queries have not been
@@ -52,8 +58,13 @@ pub const WAITING_BYTES_MAX: usize = 64 << 20;
 /// That check blocks the replica, so a longer list is simply assumed to affect some query.
 const CHECKED_EVENTS_MAX: usize = 256;
 
+/// A query with the caller's permissions, and the accessor id of the caller's token.
+type GroupKey = ((Query, Permissions), String);
+
+/// Identical queries that wait with the same token.
 #[derive(Debug)]
 struct Group<W> {
+    /// The group's share of `Waiters::query_bytes`.
     bytes: usize,
     query: Query,
     permissions: Permissions,
@@ -61,7 +72,15 @@ struct Group<W> {
     /// The log position of the state that was used to compute `topics`, the data that `query`
     /// depends on.
     topics_at: LogIndex,
-    waiting: BTreeMap<u64, (Index, W)>,
+    /// The waiting queries by their number.
+    waiting: BTreeMap<u64, Waiter<W>>,
+}
+
+#[derive(Debug)]
+struct Waiter<W> {
+    /// The query waits until the index of its answer is above this one.
+    after_index: Index,
+    waker: W,
 }
 
 /// A group of identical blocking queries whose answer may have changed. It holds a copy of the
@@ -90,7 +109,7 @@ impl<W> Default for Waiters<W> {
             by_topic: BTreeMap::new(),
             prefix_lengths: BTreeMap::new(),
             last_number: 0,
-            waiting: 0,
+            waiting_count: 0,
             query_bytes: 0,
             unannounced: None,
             is_announcing: false,
@@ -101,7 +120,7 @@ impl<W> Default for Waiters<W> {
 impl<W> Waiters<W> {
     /// The number of waiting queries.
     pub fn count(&self) -> usize {
-        self.waiting
+        self.waiting_count
     }
 
     /// The total size of the waiting queries, in bytes. Identical queries with the same ACL token
@@ -122,7 +141,7 @@ impl<W> Waiters<W> {
         index: Index,
         waiter: W,
     ) -> Option<Ticket> {
-        if self.waiting >= WAITING_MAX {
+        if self.waiting_count >= WAITING_MAX {
             return None;
         }
         let group = match self.by_query.get(&with_accessor(key.clone())) {
@@ -131,11 +150,14 @@ impl<W> Waiters<W> {
         };
         self.last_number += 1;
         let number = self.last_number;
-        self.groups
-            .get_mut(&group)?
-            .waiting
-            .insert(number, (index, waiter));
-        self.waiting += 1;
+        self.groups.get_mut(&group)?.waiting.insert(
+            number,
+            Waiter {
+                after_index: index,
+                waker: waiter,
+            },
+        );
+        self.waiting_count += 1;
         Some(Ticket {
             group,
             waiter: number,
@@ -145,12 +167,12 @@ impl<W> Waiters<W> {
     /// Removes a waiting query and returns its waker. Returns `None` if it was already woken.
     pub fn leave(&mut self, ticket: Ticket) -> Option<W> {
         let group = self.groups.get_mut(&ticket.group)?;
-        let (_, waiter) = group.waiting.remove(&ticket.waiter)?;
-        self.waiting -= 1;
+        let waiter = group.waiting.remove(&ticket.waiter)?;
+        self.waiting_count -= 1;
         if group.waiting.is_empty() {
             self.drop_group(ticket.group);
         }
-        Some(waiter)
+        Some(waiter.waker)
     }
 
     /// Removes all waiting queries.
@@ -158,28 +180,32 @@ impl<W> Waiters<W> {
         let groups: Vec<u64> = self.groups.keys().copied().collect();
         groups
             .into_iter()
-            .flat_map(|number| self.take(number))
+            .flat_map(|number| self.take_wakers(number))
             .collect()
     }
 
     /// Removes all queries of a group.
     pub fn take_group(&mut self, group: &AffectedGroup) -> Vec<W> {
-        self.take(group.group)
+        self.take_wakers(group.group)
     }
 
-    fn take(&mut self, number: u64) -> Vec<W> {
-        let waiting = self.groups.get_mut(&number).map(|group| &mut group.waiting);
-        let waiting = waiting.map(std::mem::take).unwrap_or_default();
-        self.waiting -= waiting.len();
+    /// Removes the group with this number, and returns the wakers of its queries.
+    fn take_wakers(&mut self, number: u64) -> Vec<W> {
+        let Some(group) = self.groups.get_mut(&number) else {
+            return Vec::new();
+        };
+        let waiting = std::mem::take(&mut group.waiting);
+        self.waiting_count -= waiting.len();
         self.drop_group(number);
-        waiting.into_values().map(|(_, waiter)| waiter).collect()
+        waiting.into_values().map(|waiter| waiter.waker).collect()
     }
 
     /// Queues a state change, so that the blocking queries that it affects can be woken later.
     /// Returns true if this made the queue non-empty. The caller must then schedule a call of
     /// [`Waiters::take_unannounced`].
     pub fn published(&mut self, published: StateUpdate) -> bool {
-        if published.events.is_empty() || self.waiting == 0 || self.ignores(&published.events) {
+        if published.events.is_empty() || self.waiting_count == 0 || self.ignores(&published.events)
+        {
             // There is nobody to wake. No waiting query is affected, and a query that registers
             // later will already see this change.
             return false;
@@ -191,6 +217,7 @@ impl<W> Waiters<W> {
         unannounced.view = published.view;
         unannounced.events.extend(published.events);
         if unannounced.events.len() > EVENTS_MAX {
+            // Replace the long list with one event that affects every query.
             unannounced.events = vec![Event::Reset];
         }
         false
@@ -211,10 +238,9 @@ impl<W> Waiters<W> {
     /// True if no query waits for these events, so that no thread needs to wake for them.
     fn ignores(&self, events: &[Event]) -> bool {
         let concerns_all = |event: &Event| matches!(event, Event::Reset | Event::Acl { .. });
-        if self.is_announcing
-            || self.unannounced.is_some()
-            || events.len() > CHECKED_EVENTS_MAX
-            || events.iter().any(concerns_all)
+        // Announcing earlier changes may give a group new topics, which these events could touch.
+        let topics_may_change = self.is_announcing || self.unannounced.is_some();
+        if topics_may_change || events.len() > CHECKED_EVENTS_MAX || events.iter().any(concerns_all)
         {
             return false;
         }
@@ -251,10 +277,10 @@ impl<W> Waiters<W> {
         };
         let due: Vec<W> = group
             .waiting
-            .extract_if(.., |_, (wanted, _)| index > *wanted)
-            .map(|(_, (_, waiter))| waiter)
+            .extract_if(.., |_, waiter| index > waiter.after_index)
+            .map(|(_, waiter)| waiter.waker)
             .collect();
-        self.waiting -= due.len();
+        self.waiting_count -= due.len();
         if group.waiting.is_empty() {
             self.drop_group(affected.group);
             return due;
@@ -274,6 +300,7 @@ impl<W> Waiters<W> {
         due
     }
 
+    /// Returns the numbers of the groups whose answer may have changed because of `events`.
     fn affected_numbers(&self, events: &[Event]) -> BTreeSet<u64> {
         if events.contains(&Event::Reset) {
             return self.groups.keys().copied().collect();
@@ -283,24 +310,27 @@ impl<W> Waiters<W> {
         found
     }
 
-    /// For each piece of data that `events` have changed, calls `visit` with the ids of the query
-    /// groups that wait on that data.
+    /// For each piece of data that `events` have changed, calls `visit` with the numbers of the
+    /// query groups that wait on that data.
     fn visit_groups(&self, events: &[Event], mut visit: impl FnMut(&BTreeSet<u64>)) {
-        let mut touch = |topic: Topic| {
+        let mut visit_topic = |topic: Topic| {
             if let Some(groups) = self.by_topic.get(&topic) {
                 visit(groups);
             }
         };
         for event in events {
-            watch::touched(event, &mut touch);
+            watch::touched(event, &mut visit_topic);
             if let Event::Kv { key, .. } = event {
                 for (length, _) in self.prefix_lengths.range(..=key.as_bytes().len()) {
-                    touch(Topic::KvPrefix(tribune_state::Key(key.0.slice(..*length))));
+                    let prefix = tribune_state::Key(key.0.slice(..*length));
+                    visit_topic(Topic::KvPrefix(prefix));
                 }
             }
         }
     }
 
+    /// Creates an empty group, and returns its number. Returns `None` if the waiting queries would
+    /// exceed their size limit.
     fn add_group(&mut self, view: &View, key: (Query, Permissions)) -> Option<u64> {
         let bytes = query_bytes(&key);
         if self.query_bytes + bytes > WAITING_BYTES_MAX {
@@ -360,12 +390,12 @@ impl<W> Waiters<W> {
                 }
             }
             if let Topic::KvPrefix(prefix) = topic {
-                self.remove_length(prefix.as_bytes().len());
+                self.remove_prefix_length(prefix.as_bytes().len());
             }
         }
     }
 
-    fn remove_length(&mut self, length: usize) {
+    fn remove_prefix_length(&mut self, length: usize) {
         if let Some(count) = self.prefix_lengths.get_mut(&length) {
             *count -= 1;
             if *count == 0 {
@@ -375,8 +405,9 @@ impl<W> Waiters<W> {
     }
 }
 
-fn with_accessor(key: (Query, Permissions)) -> ((Query, Permissions), String) {
-    let accessor = key.1.accessor().to_owned();
+fn with_accessor(key: (Query, Permissions)) -> GroupKey {
+    let (_, permissions) = &key;
+    let accessor = permissions.accessor().to_owned();
     (key, accessor)
 }
 

@@ -71,15 +71,13 @@ impl Rewrite {
     /// # Errors
     /// Fails if the new path is too long, or an instance could read a segment of it as `..`.
     pub fn apply(&self, sent: &str) -> Result<Option<Rewritten>, UnsafePath> {
-        let Some(new) = self.apply_unchecked(&canonical(sent)) else {
+        let unchecked = self
+            .apply_unchecked(&canonical(sent))
+            .map_err(|TooLong| UnsafePath::TooLong)?;
+        let Some(Rewritten { path, header }) = unchecked else {
             return Ok(None);
         };
-        let Rewritten { path, header } = new.map_err(|TooLong| UnsafePath::TooLong)?;
-        let path = escaped(if path.starts_with('/') {
-            path
-        } else {
-            format!("/{path}")
-        });
+        let path = escaped(with_leading_slash(path));
         if climbs(&path) {
             Err(UnsafePath::Climbs)
         } else {
@@ -89,46 +87,35 @@ impl Rewrite {
 
     /// Rewrites the path `old`, which the caller has already normalized with `canonical`. The
     /// result is neither percent-encoded nor checked for `..`.
-    fn apply_unchecked(&self, old: &str) -> Option<Result<Rewritten, TooLong>> {
-        let replaced = |path| Rewritten {
+    fn apply_unchecked(&self, old: &str) -> Result<Option<Rewritten>, TooLong> {
+        let without_header = |path| Rewritten { path, header: None };
+        let with_old_path_header = |path| Rewritten {
             path,
             header: Some(("x-replaced-path", old.to_owned())),
         };
-        match self {
-            Rewrite::StripPrefix(prefixes) => {
-                let mut prefixes = prefixes.iter().map(|prefix| comparable(prefix));
-                let prefix = prefixes.find(|prefix| old.starts_with(&**prefix))?;
-                strip_prefix_bytes(old, prefix.len()).map(Ok)
-            }
-            Rewrite::StripRegex(patterns) => {
-                let prefix_bytes = patterns
-                    .iter()
-                    .find_map(|pattern| pattern.prefix_bytes(old))?;
-                strip_prefix_bytes(old, prefix_bytes).map(Ok)
-            }
+        Ok(match self {
+            Rewrite::StripPrefix(prefixes) => prefixes
+                .iter()
+                .map(|prefix| comparable(prefix))
+                .find(|prefix| old.starts_with(&**prefix))
+                .and_then(|prefix| strip_prefix_bytes(old, prefix.len())),
+            Rewrite::StripRegex(patterns) => patterns
+                .iter()
+                .find_map(|pattern| pattern.prefix_bytes(old))
+                .and_then(|prefix_bytes| strip_prefix_bytes(old, prefix_bytes)),
             Rewrite::AddPrefix(prefix) => {
-                let path = [prefix.trim_end_matches('/'), old].concat();
-                Some(Ok(Rewritten { path, header: None }))
+                Some(without_header([prefix.trim_end_matches('/'), old].concat()))
             }
             Rewrite::ReplacePrefix {
                 prefix,
                 replacement,
-            } => {
-                let path = match old.strip_prefix(comparable(prefix).trim_end_matches('/'))? {
-                    "" => replacement.clone(),
-                    rest if rest.starts_with('/') => {
-                        [replacement.trim_end_matches('/'), rest].concat()
-                    }
-                    _ => return None,
-                };
-                Some(Ok(Rewritten { path, header: None }))
-            }
-            Rewrite::ReplacePath(path) => Some(Ok(replaced(path.clone()))),
+            } => replace_prefix(old, prefix, replacement).map(without_header),
+            Rewrite::ReplacePath(path) => Some(with_old_path_header(path.clone())),
             Rewrite::ReplaceRegex {
                 pattern,
                 replacement,
-            } => Some(pattern.replace(old, replacement).transpose()?.map(replaced)),
-        }
+            } => pattern.replace(old, replacement)?.map(with_old_path_header),
+        })
     }
 }
 
@@ -152,6 +139,26 @@ impl fmt::Display for Rewrite {
                 write!(out, "replace {pattern} with {replacement}")
             }
         }
+    }
+}
+
+/// Replaces `prefix` at the start of a path. Returns `None` unless it matches whole segments.
+fn replace_prefix(path: &str, prefix: &str, replacement: &str) -> Option<String> {
+    let rest = path.strip_prefix(comparable(prefix).trim_end_matches('/'))?;
+    if rest.is_empty() {
+        Some(replacement.to_owned())
+    } else if rest.starts_with('/') {
+        Some([replacement.trim_end_matches('/'), rest].concat())
+    } else {
+        None
+    }
+}
+
+fn with_leading_slash(path: String) -> String {
+    if path.starts_with('/') {
+        path
+    } else {
+        format!("/{path}")
     }
 }
 

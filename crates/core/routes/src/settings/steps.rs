@@ -1,5 +1,6 @@
-//! Reads the steps of a route or of a named middleware. Whatever the order of the keys, the steps
-//! run in this order: address lists, the redirect, limits, authentication, rewrites, and headers.
+//! Reads the steps of a route or of a named middleware from the configuration. A step is one thing
+//! that is done to a request or its response. Whatever the order of the keys, the steps run in this
+//! order: address lists, the redirect, limits, authentication, rewrites, and headers.
 
 use std::time::Duration;
 
@@ -12,22 +13,27 @@ use crate::model::{
     LimitKey, RateLimit, Redirect, RedirectStatus, RedirectTarget, Rewrite, Step, User, is_token,
 };
 
+/// Takes the place of a key in an error that concerns a block as a whole.
+const WHOLE_BLOCK: &str = "";
+
 /// The name of a header, in lower case.
 struct HeaderName(String);
 
+/// Reads the block `middlewares`, and returns the steps of each middleware by its name.
 pub(super) fn read_named(
     top: &mut Block<'_>,
     https_port: Option<u16>,
 ) -> Result<SortedMap<String, Vec<Step>>, SettingsError> {
     let mut named = SortedMap::new();
-    let Some(mut all) = top.block("middlewares")? else {
+    let Some(mut middlewares) = top.block("middlewares")? else {
         return Ok(named);
     };
-    for name in all.keys() {
-        let mut block = all
+    for name in middlewares.keys() {
+        let mut block = middlewares
             .block(name)?
-            .ok_or_else(|| all.error(name, "must be a block"))?;
-        named.insert(name.to_owned(), read(&mut block, None, https_port)?);
+            .ok_or_else(|| middlewares.error(name, "must be a block"))?;
+        let route_path = None;
+        named.insert(name.to_owned(), read(&mut block, route_path, https_port)?);
         block.finish()?;
     }
     Ok(named)
@@ -86,10 +92,10 @@ pub(super) fn read(
 
     steps.extend(rewrites(block, path)?.into_iter().map(Step::Rewrite));
     if let Some(inner) = block.block("request_headers")? {
-        steps.push(Step::RequestHeaders(edits(inner)?));
+        steps.push(Step::RequestHeaders(header_edits(inner)?));
     }
     if let Some(inner) = block.block("response_headers")? {
-        steps.push(Step::ResponseHeaders(edits(inner)?));
+        steps.push(Step::ResponseHeaders(header_edits(inner)?));
     }
     Ok(steps)
 }
@@ -116,7 +122,8 @@ fn basic_auth(mut block: Block<'_>) -> Result<Step, SettingsError> {
         removes_header: block.flag("remove_header")?,
         user_header: block.optional("user_header")?.map(|HeaderName(name)| name),
     };
-    let no_users = block.error("", "needs users or users_file");
+    // Build the error now, because `finish` consumes the block.
+    let no_users = block.error(WHOLE_BLOCK, "needs users or users_file");
     block.finish()?;
     if auth.users.is_empty() && auth.users_file.is_none() {
         Err(no_users)
@@ -144,7 +151,12 @@ fn forward_auth(mut block: Block<'_>) -> Result<Step, SettingsError> {
                 path,
             }
         }
-        _ => return Err(block.error("", "needs either url, or service with an optional path")),
+        _ => {
+            return Err(block.error(
+                WHOLE_BLOCK,
+                "needs either url, or service with an optional path",
+            ));
+        }
     };
     let names = |list: Vec<HeaderName>| list.into_iter().map(|HeaderName(name)| name).collect();
     let auth = ForwardAuth {
@@ -160,13 +172,13 @@ fn forward_auth(mut block: Block<'_>) -> Result<Step, SettingsError> {
 
 fn rewrites(block: &mut Block<'_>, path: Option<&str>) -> Result<Vec<Rewrite>, SettingsError> {
     let mut rewrites = Vec::new();
-    let mut stripped = match block.value("strip_prefix") {
+    let mut prefixes_to_strip = match block.value("strip_prefix") {
         None | Some(Value::Bool(false)) => Vec::new(),
         Some(Value::Bool(true)) => vec![route_prefix(block, "strip_prefix", path)?],
         Some(_) => block.list("strip_prefix")?,
     };
     if let Some(replacement) = block.text("replace_prefix")? {
-        if !stripped.is_empty() {
+        if !prefixes_to_strip.is_empty() {
             return Err(block.error("replace_prefix", "cannot be combined with strip_prefix"));
         }
         let prefix = route_prefix(block, "replace_prefix", path)?;
@@ -177,9 +189,9 @@ fn rewrites(block: &mut Block<'_>, path: Option<&str>) -> Result<Vec<Rewrite>, S
     }
     // Trailing slashes are trimmed from a route's path, so the path `/` yields an empty prefix.
     // Stripping an empty prefix would do nothing, so skip it.
-    stripped.retain(|prefix| !prefix.is_empty());
-    if !stripped.is_empty() {
-        rewrites.push(Rewrite::StripPrefix(stripped));
+    prefixes_to_strip.retain(|prefix| !prefix.is_empty());
+    if !prefixes_to_strip.is_empty() {
+        rewrites.push(Rewrite::StripPrefix(prefixes_to_strip));
     }
 
     if let Some(mut inner) = block.block("rewrite")? {
@@ -209,21 +221,27 @@ fn route_prefix(block: &Block<'_>, key: &str, path: Option<&str>) -> Result<Stri
     }
 }
 
-fn edits(mut block: Block<'_>) -> Result<Vec<HeaderEdit>, SettingsError> {
+fn header_edits(mut block: Block<'_>) -> Result<Vec<HeaderEdit>, SettingsError> {
     let mut edits = Vec::new();
     for name in block.list::<String>("remove")? {
-        edits.push(edit(&block, "remove", HeaderAction::Remove, &name, "")?);
+        edits.push(header_edit(
+            &block,
+            "remove",
+            HeaderAction::Remove,
+            &name,
+            "",
+        )?);
     }
     for (key, action) in [("set", HeaderAction::Set), ("add", HeaderAction::Add)] {
         for (name, value) in block.pairs(key)? {
-            edits.push(edit(&block, key, action, name, &value)?);
+            edits.push(header_edit(&block, key, action, name, &value)?);
         }
     }
     block.finish()?;
     Ok(edits)
 }
 
-fn edit(
+fn header_edit(
     block: &Block<'_>,
     key: &str,
     action: HeaderAction,

@@ -13,8 +13,9 @@ pub(super) struct Reader<'a> {
     pub settings: &'a TagSettings,
     warnings: RefCell<Vec<Warning>>,
     patterns: RefCell<BTreeSet<Pattern>>,
+    /// How often `pattern` was called, including for repeated and invalid expressions.
     pattern_count: Cell<usize>,
-    room: PatternBudget<'a>,
+    budget: PatternBudget<'a>,
     /// The memory of the expressions that had to be compiled for this instance.
     compiled_bytes: Cell<usize>,
 }
@@ -28,21 +29,27 @@ pub struct PatternBudget<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub fn new(service: &'a str, settings: &'a TagSettings, room: PatternBudget<'a>) -> Reader<'a> {
+    pub fn new(
+        service: &'a str,
+        settings: &'a TagSettings,
+        budget: PatternBudget<'a>,
+    ) -> Reader<'a> {
         Reader {
             service,
             settings,
             warnings: RefCell::default(),
             patterns: RefCell::default(),
             pattern_count: Cell::new(0),
-            room,
+            budget,
             compiled_bytes: Cell::new(0),
         }
     }
 
+    /// Records a warning about `subject`. `effect` says what the problem means for the route.
     pub fn warn(&self, subject: &str, problem: Problem, effect: Effect) {
         let mut warnings = self.warnings.borrow_mut();
-        if effect == Effect::Served && warnings.len() >= TAG_WARNINGS_MAX {
+        let is_route_served = effect == Effect::Served;
+        if is_route_served && warnings.len() >= TAG_WARNINGS_MAX {
             return;
         }
         let service = self.service.to_owned();
@@ -54,6 +61,8 @@ impl<'a> Reader<'a> {
         });
     }
 
+    /// Compiles the regular expression `text`, or reuses an earlier compilation of it. `option` is
+    /// the name under which an error is reported.
     pub fn pattern(&self, option: &str, text: &str) -> Result<Pattern, Problem> {
         if self.pattern_count.get() == TAG_PATTERNS_MAX {
             return Err(Problem::TooMany {
@@ -65,7 +74,7 @@ impl<'a> Reader<'a> {
         self.check_budget()?;
 
         let mut patterns = self.patterns.borrow_mut();
-        let pattern = match patterns.get(text).or_else(|| self.room.known.get(text)) {
+        let pattern = match patterns.get(text).or_else(|| self.budget.known.get(text)) {
             Some(known) => known.clone(),
             None => {
                 let new = Pattern::new(text).map_err(|error| invalid(option, error.to_string()))?;
@@ -91,7 +100,7 @@ impl<'a> Reader<'a> {
     }
 
     fn check_budget(&self) -> Result<(), Problem> {
-        if self.compiled_bytes.get() > self.room.bytes_max {
+        if self.compiled_bytes.get() > self.budget.bytes_max {
             return Err(Problem::OverBudget);
         }
         Ok(())
@@ -132,6 +141,6 @@ pub const ROUTING_TAG_BYTES_MAX: usize = 8 * 1024;
 /// tags.
 pub const TAG_PATTERNS_MAX: usize = 64;
 /// Limits the warnings for one instance, since one tag can have thousands of unknown words. Beyond
-/// this limit, only a route that is left out gets a warning.
+/// this limit, only a problem that keeps a route or an instance from serving gets a warning.
 const TAG_WARNINGS_MAX: usize = 1024;
 const QUOTED_CHARS_MAX: usize = 200;

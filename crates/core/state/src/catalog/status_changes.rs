@@ -31,6 +31,7 @@ impl StatusChanges {
         };
         let mut changes = old.changes;
         if old.status != *status {
+            // Make room at the front, and overwrite the oldest time.
             changes.changed_s.rotate_right(1);
             changes.changed_s[0] = now_s;
         }
@@ -43,9 +44,10 @@ impl StatusChanges {
     }
 
     pub fn is_flapping(self, now_s: u32) -> bool {
+        let period_start_s = now_s.saturating_sub(FLAPPING_PERIOD_S);
         self.changed_s
             .iter()
-            .all(|changed_s| *changed_s > now_s.saturating_sub(FLAPPING_PERIOD_S))
+            .all(|changed_s| *changed_s > period_start_s)
     }
 }
 

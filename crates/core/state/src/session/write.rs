@@ -60,12 +60,13 @@ fn begin(writer: &mut Writer<'_>, create: &SessionCreate) -> Result<(), Refusal>
     if tables.catalog.node(&create.node).is_none() {
         return Err(Refusal::MissingNode);
     }
-    for check in create.all_checks() {
-        let found = tables.catalog.check(&create.node, check);
-        let found = found.ok_or_else(|| Refusal::MissingCheck(check.to_string()))?;
-        if found.status == CheckStatus::Critical {
+    for check_id in create.all_checks() {
+        let Some(check) = tables.catalog.check(&create.node, check_id) else {
+            return Err(Refusal::MissingCheck(check_id.to_string()));
+        };
+        if check.status == CheckStatus::Critical {
             return Err(Refusal::CheckNotPassing(
-                check.to_string(),
+                check_id.to_string(),
                 "critical".to_owned(),
             ));
         }
@@ -88,7 +89,8 @@ fn end(writer: &mut Writer<'_>, id: SessionId) {
         return;
     };
     writer.tables.sessions.index = writer.index;
-    let released = kv::release_all(writer, id, row.behavior == Behavior::Delete);
+    let deletes_keys = row.behavior == Behavior::Delete;
+    let released = kv::release_all(writer, id, deletes_keys);
     writer.events.push(ended(&row, released));
     crate::prepared_query::remove_of_session(writer, id);
 }

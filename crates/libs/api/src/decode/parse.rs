@@ -3,11 +3,20 @@
 //! clients see Go's error texts, and errors in configuration files need positions.
 //! Invariant: any bytes give a value or an error, within a limited depth of recursion.
 
+use std::ops::Range;
+
 use serde_json::{Number, Value};
 
 /// The maximum depth of nesting, which is more than real bodies need. It stays below serde_json's
 /// limit of 127 levels, because decoded values are later stored as JSON within other values.
 pub const DEPTH_MAX: usize = 100;
+
+const BACKSPACE: u8 = 0x08;
+const FORM_FEED: u8 = 0x0c;
+
+/// JSON escapes a character above U+FFFF as a pair: a high surrogate, and then a low one.
+const HIGH_SURROGATES: Range<u32> = 0xd800..0xdc00;
+const LOW_SURROGATES: Range<u32> = 0xdc00..0xe000;
 
 /// A JSON syntax error. The messages are Go's.
 ///
@@ -65,7 +74,8 @@ pub fn parse_into<T: Tree>(
     if parser.peek().is_none() {
         return Err((ParseError::Empty, parser.at));
     }
-    match parser.value(0) {
+    let depth = 0;
+    match parser.value(depth) {
         Ok(node) => Ok((node, parser.at)),
         // The parser has already passed the unexpected character.
         Err(error @ ParseError::Unexpected { .. }) => Err((error, parser.at - 1)),
@@ -172,6 +182,7 @@ impl<T: Tree> Parser<'_, T> {
         Ok(self.tree.scalar(position, value))
     }
 
+    /// Parses the rest of `word`, whose first letter has been read, and returns `value`.
     fn literal(&mut self, word: &str, value: Value) -> Result<Value, ParseError> {
         for wanted in word.bytes().skip(1) {
             let found = self.next()?;
@@ -186,7 +197,8 @@ impl<T: Tree> Parser<'_, T> {
         Ok(value)
     }
 
-    /// Parses the rest of an object or array whose opening bracket has been read.
+    /// Parses the rest of an object or array whose opening bracket has been read. `part` parses one
+    /// item, and `context` is for the error message if neither a comma nor `close` follows it.
     fn list<P>(
         &mut self,
         close: u8,
@@ -247,21 +259,20 @@ impl<T: Tree> Parser<'_, T> {
     /// Consumes the bytes up to the next quote, backslash or control character.
     fn plain_bytes(&mut self) -> &[u8] {
         let start = self.at;
-        let mut rest = self.text.get(start..).unwrap_or_default();
-        while let [byte, after @ ..] = rest
+        while let Some(byte) = self.peek()
             && !matches!(byte, b'"' | b'\\' | 0..=0x1f)
         {
-            rest = after;
             self.at += 1;
         }
         self.text.get(start..self.at).unwrap_or_default()
     }
 
+    /// Parses an escape whose backslash has been read, and appends its character to `bytes`.
     fn escape(&mut self, bytes: &mut Vec<u8>) -> Result<(), ParseError> {
         let plain = match self.next()? {
             byte @ (b'"' | b'\\' | b'/') => byte,
-            b'b' => 8,
-            b'f' => 12,
+            b'b' => BACKSPACE,
+            b'f' => FORM_FEED,
             b'n' => b'\n',
             b'r' => b'\r',
             b't' => b'\t',
@@ -278,19 +289,18 @@ impl<T: Tree> Parser<'_, T> {
 
     fn unicode_escape(&mut self) -> Result<char, ParseError> {
         let first = self.four_hex_digits()?;
-        if !(0xd800..0xdc00).contains(&first) {
+        if !HIGH_SURROGATES.contains(&first) {
             return Ok(char::from_u32(first).unwrap_or(char::REPLACEMENT_CHARACTER));
         }
         // A high surrogate is valid only directly before a low one.
-        let resume = self.at;
+        let after_first = self.at;
         if self.text.get(self.at..self.at + 2) == Some(b"\\u") {
             self.at += 2;
             let second = self.four_hex_digits()?;
-            if (0xdc00..0xe000).contains(&second) {
-                let code = 0x10000 + ((first - 0xd800) << 10) + (second - 0xdc00);
-                return Ok(char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER));
+            if LOW_SURROGATES.contains(&second) {
+                return Ok(join_surrogates(first, second));
             }
-            self.at = resume;
+            self.at = after_first;
         }
         Ok(char::REPLACEMENT_CHARACTER)
     }
@@ -335,6 +345,7 @@ impl<T: Tree> Parser<'_, T> {
             .ok_or_else(|| ParseError::NumberRange(shown(&text)))
     }
 
+    /// Consumes one or more digits. `context` is for the error message if there is none.
     fn digits(&mut self, context: &str) -> Result<(), ParseError> {
         let found = self.next()?;
         if !found.is_ascii_digit() {
@@ -345,6 +356,14 @@ impl<T: Tree> Parser<'_, T> {
         }
         Ok(())
     }
+}
+
+/// Returns the character that a surrogate pair stands for. Each half supplies ten bits.
+fn join_surrogates(high: u32, low: u32) -> char {
+    let high_bits = high - HIGH_SURROGATES.start;
+    let low_bits = low - LOW_SURROGATES.start;
+    let code = 0x10000 + (high_bits << 10) + low_bits;
+    char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER)
 }
 
 fn to_number(text: &str) -> Option<Number> {
@@ -364,6 +383,7 @@ fn unexpected(found: u8, context: &str) -> ParseError {
     }
 }
 
+/// Quotes a byte for an error message, as Go does.
 fn quote(found: u8) -> String {
     match found {
         b'\'' | b'\n' | b'\r' | b'\t' => format!("'{}'", char::from(found).escape_default()),

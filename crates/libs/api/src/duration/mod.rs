@@ -63,8 +63,8 @@ pub struct ParseDurationError(String);
 /// # Errors
 /// If the text has another form, a unit is missing or unknown, or the value does not fit 64 bits.
 pub fn parse(text: &str) -> Result<i64, ParseDurationError> {
-    let invalid = || ParseDurationError(format!("invalid duration {}", go_quote(text)));
-    let (negative, unsigned) = match text.strip_prefix('-') {
+    let invalid = || invalid_duration(text);
+    let (is_negative, unsigned) = match text.strip_prefix('-') {
         Some(unsigned) => (true, unsigned),
         None => (false, text.strip_prefix('+').unwrap_or(text)),
     };
@@ -84,8 +84,9 @@ pub fn parse(text: &str) -> Result<i64, ParseDurationError> {
             .ok_or_else(invalid)?;
         rest = after;
     }
-    if negative {
-        // Only a negative value can have the magnitude 2^63: i64::MIN.
+    if is_negative {
+        // Subtract from zero instead of negating, because `total` may be 2^63, which fits an `i64`
+        // only as a negative value.
         return Ok(0i64.wrapping_sub_unsigned(total));
     }
     i64::try_from(total).map_err(|_| invalid())
@@ -119,7 +120,7 @@ pub fn format(nanos: i64) -> String {
 /// Parses one term, such as `1.5h`, at the start of `term`. Returns its nanoseconds and the
 /// remaining input. Errors quote `text`, which is the whole duration.
 fn parse_term<'a>(term: &'a str, text: &str) -> Result<(u64, &'a str), ParseDurationError> {
-    let invalid = || ParseDurationError(format!("invalid duration {}", go_quote(text)));
+    let invalid = || invalid_duration(text);
     let (whole_digits, after_whole) = split_while(term, |byte| byte.is_ascii_digit());
     let whole = match whole_digits {
         "" => 0,
@@ -146,7 +147,7 @@ fn parse_term<'a>(term: &'a str, text: &str) -> Result<(u64, &'a str), ParseDura
             go_quote(text)
         )));
     }
-    let unit_nanos = unit_nanos(unit).ok_or_else(|| {
+    let unit_nanos = nanos_per_unit(unit).ok_or_else(|| {
         let unit = go_quote(unit);
         let text = go_quote(text);
         ParseDurationError(format!("unknown unit {unit} in duration {text}"))
@@ -159,6 +160,11 @@ fn parse_term<'a>(term: &'a str, text: &str) -> Result<(u64, &'a str), ParseDura
     Ok((nanos, rest))
 }
 
+fn invalid_duration(text: &str) -> ParseDurationError {
+    ParseDurationError(format!("invalid duration {}", go_quote(text)))
+}
+
+/// Splits `text` before the first byte that is not `wanted`.
 fn split_while(text: &str, wanted: impl Fn(u8) -> bool) -> (&str, &str) {
     let end = text
         .bytes()
@@ -186,11 +192,11 @@ fn fraction_nanos(digits: &str, unit_nanos: u64) -> u64 {
         clippy::cast_sign_loss,
         reason = "a fraction below one of at most an hour: between 0 and 3.6e12"
     )]
-    let whole = nanos as u64;
-    whole
+    let truncated = nanos as u64;
+    truncated
 }
 
-fn unit_nanos(unit: &str) -> Option<u64> {
+fn nanos_per_unit(unit: &str) -> Option<u64> {
     Some(match unit {
         "ns" => 1,
         // Microseconds are written with an ASCII `u`, the micro sign, or the Greek letter mu.
@@ -209,8 +215,8 @@ fn decimal(value: u64, unit: u64) -> String {
     if fraction == 0 {
         return (value / unit).to_string();
     }
-    let width = unit.ilog10() as usize;
-    let padded = format!("{fraction:0width$}");
+    let decimal_places = unit.ilog10() as usize;
+    let padded = format!("{fraction:0decimal_places$}");
     format!("{}.{}", value / unit, padded.trim_end_matches('0'))
 }
 

@@ -1,7 +1,8 @@
 //! The ids of users and groups.
 //!
 //! The program for Linux is linked statically, so it cannot load the modules of a directory service
-//! and reads the system's files itself. On a Mac those files list only the system's own accounts.
+//! and reads the system's files itself. On a Mac those files list only the system's own accounts,
+//! so the `portable` module asks the C library. `cfg(linux_forms)` selects the code for Linux.
 //!
 //! Source: the manual pages passwd(5), group(5), getpwnam_r(3) and getgrnam_r(3).
 
@@ -59,6 +60,9 @@ mod portable {
     /// members.
     const ENTRY_BYTES_MAX: usize = 1 << 20;
 
+    /// The signature of `getpwnam_r` and `getgrnam_r`. The arguments are the name, the entry to
+    /// fill in, a buffer for the entry's strings, its length, and where to store a pointer to the
+    /// result.
     type Lookup<Entry> = unsafe extern "C" fn(
         *const c_char,
         *mut Entry,
@@ -83,13 +87,13 @@ mod portable {
         // SAFETY: Each pointer is valid for its length. Afterwards `found` is null, or points to
         // `entry`, which is then filled in.
         unsafe {
-            let start = strings.as_mut_ptr();
-            let len = strings.len();
+            let strings_start = strings.as_mut_ptr();
+            let strings_len = strings.len();
             lookup(
                 name.as_ptr(),
                 entry.as_mut_ptr(),
-                start,
-                len,
+                strings_start,
+                strings_len,
                 &raw mut found,
             );
             found.as_ref().map(id_of)

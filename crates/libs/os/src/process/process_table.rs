@@ -45,12 +45,12 @@ pub(super) fn ancestors(table: &Table, entry: Entry) -> impl Iterator<Item = i32
 /// All processes below this one, in the order of their ids.
 #[cfg(linux_forms)]
 pub(super) fn descendants() -> Vec<Pid> {
-    let all = all();
+    let table = all();
     let own_id = getpid().as_raw_pid();
-    let below = all
+    let descendants = table
         .iter()
-        .filter(|(_, entry)| ancestors(&all, **entry).any(|id| id == own_id));
-    let ids: BTreeSet<i32> = below.map(|(id, _)| *id).collect();
+        .filter(|(_, entry)| ancestors(&table, **entry).any(|id| id == own_id));
+    let ids: BTreeSet<i32> = descendants.map(|(id, _)| *id).collect();
     ids.into_iter().filter_map(Pid::from_raw).collect()
 }
 
@@ -66,8 +66,11 @@ pub(super) fn ids() -> Vec<i32> {
     if !is_readable() {
         return Vec::new();
     }
-    let files = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let Ok(files) = fs::read_dir("/proc") else {
+        return Vec::new();
+    };
     files
+        .filter_map(Result::ok)
         .filter_map(|file| file.file_name().to_str()?.parse().ok())
         .collect()
 }
@@ -81,20 +84,28 @@ pub(super) fn entry(id: i32) -> Option<Entry> {
 /// Parses the file `/proc/ID/stat`. Returns `None` for a zombie.
 #[cfg(not(target_os = "macos"))]
 fn parse_stat(stat: &str) -> Option<Entry> {
+    // The positions of the fields, numbered as in proc(5).
+    const STATE: usize = 3;
+    const PARENT: usize = 4;
+    const GROUP: usize = 5;
+    const SESSION: usize = 6;
+    const THREAD_COUNT: usize = 20;
+
     // The program's name is in parentheses and may contain any bytes, so only the last `)` ends it.
-    let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split(' ').collect();
-    // The fields are numbered as in proc(5), where the state is the third.
-    let field = |position: usize| fields.get(position - 3).copied();
+    let (_, after_name) = stat.rsplit_once(") ")?;
+    let fields_from_state: Vec<&str> = after_name.split(' ').collect();
+    let field = |position: usize| fields_from_state.get(position - STATE).copied();
     let number = |position: usize| field(position)?.parse::<i32>().ok();
     // A process whose first thread has exited looks like a zombie while its other threads run.
-    let thread_count = number(20)?;
-    if matches!(field(3)?, "Z" | "X") && thread_count <= 1 {
+    let thread_count = number(THREAD_COUNT)?;
+    let looks_like_zombie = matches!(field(STATE)?, "Z" | "X");
+    if looks_like_zombie && thread_count <= 1 {
         return None;
     }
     Some(Entry {
-        parent: number(4)?,
-        group: number(5)?,
-        session: number(6)?,
+        parent: number(PARENT)?,
+        group: number(GROUP)?,
+        session: number(SESSION)?,
     })
 }
 

@@ -1,4 +1,5 @@
-//! The methods `Session.*`. The agent has filled in the defaults of a new session.
+//! The RPC methods `Session.*`, with which Consul's agents create, renew, destroy and read
+//! sessions. The calling agent has already filled in the defaults of a new session.
 
 use std::sync::Arc;
 
@@ -119,7 +120,7 @@ async fn renew(context: Context, request: ReadRequest) -> Result<Reply, RpcError
     let row = extend(&context.api, &request.id, &context.caller).await?;
     let index = row.as_ref().map_or(0, |row| row.modify_index.0);
     let meta = Meta::new(index, context.api.cluster.contact(), Consistency::Default);
-    Reply::with_encoded(meta.into(), &sessions(row.as_slice())?)
+    Reply::with_encoded(meta.into(), &encode_sessions(row.as_slice())?)
 }
 
 async fn get(context: Context, request: ReadRequest) -> Result<Reply, RpcError> {
@@ -137,9 +138,12 @@ async fn list(context: Context, (): ()) -> Result<Reply, RpcError> {
 
 async fn read(context: &Context, selection: SessionQuery) -> Result<Reply, RpcError> {
     let rows = context.read(query::sessions(selection)).await?;
-    context.shared_reply(&rows, |rows| sessions(rows)).await
+    context
+        .shared_reply(&rows, |rows| encode_sessions(rows))
+        .await
 }
 
-fn sessions(rows: &[Arc<SessionRow>]) -> Result<Bytes, CodecError> {
+/// Encodes sessions as the field `Sessions` of a reply.
+fn encode_sessions(rows: &[Arc<SessionRow>]) -> Result<Bytes, CodecError> {
     list_field("Sessions", rows.iter().map(|row| convert::session(row)))
 }

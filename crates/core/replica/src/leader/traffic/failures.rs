@@ -11,14 +11,17 @@ use tribune_state::connect::{BAD_CALLS_MIN, Failing, FailureCause};
 use super::ClockReading;
 use super::series::Counts;
 
+/// The share of recent calls that must fail for an outage, if enough recent calls have failed.
 const ERRORS_PERCENT_MIN: u64 = 5;
+/// The share of recent calls that must fail for an outage, if enough calls have failed in a row.
+const STREAK_ERRORS_PERCENT_MIN: u64 = 50;
 /// Errors that are further apart than this are treated as unrelated.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The latest errors in the calls from one service to another.
 #[derive(Debug, Default)]
 pub(super) struct Failures {
-    last_error: Duration,
+    last_error_at: Duration,
     /// The calls since the last successful one, as counted by the proxies of the calling and the
     /// called service. If both proxies report the same failed call, `Counts::errors` counts it as
     /// one error.
@@ -29,7 +32,9 @@ pub(super) struct Failures {
 /// A period during which the calls from one service to another count as failing.
 #[derive(Debug)]
 struct Outage {
+    /// Since when and why the calls fail.
     failing: Failing,
+    /// When the outage ends, unless more errors extend it.
     until: Duration,
 }
 
@@ -50,38 +55,36 @@ impl Failures {
         if self.is_over(at.now) {
             self.streak = Counts::default();
         }
-        let earlier_in_a_row = self.streak.errors();
+        let streak_errors_before = self.streak.errors();
         let shows_success = self.extend_streak(observation.counts);
         let errors = observation.counts.errors();
         if errors == 0 {
             if shows_success && let Some(outage) = &mut self.outage {
-                outage.until = outage
-                    .until
-                    .min(self.last_error + observation.repeats_within);
+                let next_report_due_at = self.last_error_at + observation.repeats_within;
+                outage.until = outage.until.min(next_report_due_at);
             }
             return;
         }
-        let pause = at.now.saturating_sub(self.last_error);
-        self.last_error = at.now;
+        let since_last_error = at.now.saturating_sub(self.last_error_at);
+        self.last_error_at = at.now;
         if !self.is_outage(recent) {
             return;
         }
 
         // If the calling service makes only rare calls, keep the outage open for twice the time
         // between its errors. Otherwise it would seem to recover between two failed calls.
-        let in_a_row = self.streak.errors();
-        let is_rare = errors < BAD_CALLS_MIN && in_a_row > errors;
-        let wait = if is_rare {
-            (2 * pause).min(PAUSE_MAX)
+        let streak_errors = self.streak.errors();
+        let calls_are_rare = errors < BAD_CALLS_MIN && streak_errors > errors;
+        let keep_open_for = if calls_are_rare {
+            (2 * since_last_error).min(PAUSE_MAX)
         } else {
             Duration::ZERO
         };
-        let mut until = at.now + wait.max(observation.repeats_within);
+        let mut until = at.now + keep_open_for.max(observation.repeats_within);
         // The proxies of the caller and of the called service may both report the same failed call.
         // The second report adds no new error, and must not make the outage end sooner.
-        if in_a_row == earlier_in_a_row
-            && let Some(outage) = &self.outage
-        {
+        let is_repeated_report = streak_errors == streak_errors_before;
+        if is_repeated_report && let Some(outage) = &self.outage {
             until = until.max(outage.until);
         }
         let since_ms = self
@@ -110,6 +113,7 @@ impl Failures {
             return true;
         }
         self.streak.add(reported);
+        // If the sum contains a success, the errors were not consecutive, so the run starts anew.
         if reported.errors() > 0 && has_success(self.streak) {
             self.streak = reported;
         }
@@ -119,9 +123,10 @@ impl Failures {
     fn is_outage(&self, recent: Counts) -> bool {
         let calls = recent.requests().max(recent.sent);
         let errors = recent.errors();
-        let has_share = |percent| errors.saturating_mul(100) >= calls.saturating_mul(percent);
-        let has_many_recent_errors = errors >= BAD_CALLS_MIN && has_share(ERRORS_PERCENT_MIN);
-        let has_long_streak = self.streak.errors() >= BAD_CALLS_MIN && has_share(50);
+        let fails_at_least = |percent| errors.saturating_mul(100) >= calls.saturating_mul(percent);
+        let has_many_recent_errors = errors >= BAD_CALLS_MIN && fails_at_least(ERRORS_PERCENT_MIN);
+        let has_long_streak =
+            self.streak.errors() >= BAD_CALLS_MIN && fails_at_least(STREAK_ERRORS_PERCENT_MIN);
         has_many_recent_errors || has_long_streak
     }
 
@@ -136,6 +141,6 @@ impl Failures {
 
     /// True if the last failed call is so long ago that the recorded errors can be forgotten.
     pub fn is_over(&self, now: Duration) -> bool {
-        now > self.last_error + PAUSE_MAX
+        now > self.last_error_at + PAUSE_MAX
     }
 }

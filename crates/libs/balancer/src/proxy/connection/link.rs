@@ -1,4 +1,7 @@
 //! The state that a client's HTTP/1 connection shares with its requests, bypassing hyper.
+//!
+//! Requests queue interim (1xx) responses here, which the connection writes to the socket itself.
+//! The connection records here whether it is still writing, and whether the client has closed.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,13 +14,17 @@ use hyper::{HeaderMap, StatusCode};
 pub struct Http1Link {
     /// The encoded interim (1xx) responses that wait to be sent.
     interim: Mutex<Vec<u8>>,
+    /// True if `interim` is not empty. It saves taking the lock in the common case.
     has_interim: AtomicBool,
     /// True while hyper has response data that the socket has not accepted yet.
     pub(super) is_writing: AtomicBool,
     /// True from the arrival of a request's head until hyper has taken the whole response.
     is_answering: AtomicBool,
+    /// True once the client has closed its sending side.
     pub(super) has_ended: AtomicBool,
+    /// True if the client has closed its sending side, and its response has stalled since.
     pub(super) has_half_closed: AtomicBool,
+    /// True if the socket must close with a TCP reset, so that the client notices a truncated body.
     pub(super) needs_reset: AtomicBool,
 }
 
@@ -27,16 +34,16 @@ impl Http1Link {
     /// Source: RFC 9110, section 15.2.
     pub fn add_interim(&self, status: StatusCode, headers: &HeaderMap) {
         let reason = status.canonical_reason().unwrap_or_default();
-        let mut answer = format!("HTTP/1.1 {} {reason}\r\n", status.as_str()).into_bytes();
+        let mut encoded = format!("HTTP/1.1 {} {reason}\r\n", status.as_str()).into_bytes();
         for (name, value) in headers {
-            answer.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
+            encoded.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
         }
-        answer.extend(b"\r\n");
+        encoded.extend(b"\r\n");
         let mut waiting = self.interim.lock().unwrap_or_else(PoisonError::into_inner);
         // Interim responses are only hints, and an instance could send them endlessly, so those
         // beyond the limit are dropped.
-        if waiting.len() + answer.len() <= INTERIM_BYTES_MAX {
-            waiting.extend(answer);
+        if waiting.len() + encoded.len() <= INTERIM_BYTES_MAX {
+            waiting.extend(encoded);
             self.has_interim.store(true, Relaxed);
         }
     }
@@ -77,7 +84,8 @@ impl Http1Link {
             return Bytes::new();
         }
         self.has_interim.store(false, Relaxed);
-        std::mem::take(&mut *self.interim.lock().unwrap_or_else(PoisonError::into_inner)).into()
+        let mut waiting = self.interim.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::take(&mut *waiting).into()
     }
 
     pub(super) fn is_busy(&self) -> bool {

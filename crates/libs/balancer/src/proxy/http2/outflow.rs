@@ -8,7 +8,8 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use h2::{Reason, SendStream};
-use hyper::body::Body;
+use hyper::HeaderMap;
+use hyper::body::{Body, Frame};
 use hyper::header::CONTENT_LENGTH;
 use tokio::task::yield_now;
 
@@ -28,16 +29,26 @@ pub async fn send_body<B, F>(
     F: Future<Output = ()>,
 {
     if let Err(error) = send_frames(stream, peer, body, on_pause).await {
-        let cause = error
+        let reset = error
             .downcast_ref::<h2::Error>()
             .filter(|cause| cause.is_reset());
         // `NO_ERROR` would tell the receiver that the body is complete, and `REFUSED_STREAM` that
         // the request was never processed, so these two reasons are not passed on.
-        let reason = cause
+        let reason = reset
             .and_then(h2::Error::reason)
             .filter(|reason| ![Reason::NO_ERROR, Reason::REFUSED_STREAM].contains(reason));
         stream.send_reset(reason.unwrap_or(Reason::INTERNAL_ERROR));
     }
+}
+
+/// What happens next while a body is being sent.
+enum BodyEvent {
+    /// The body has produced data, trailers or an error.
+    Frame(Result<Frame<Bytes>, BoxError>),
+    /// The body has no more frames.
+    End,
+    /// The receiver has reset the stream.
+    Reset,
 }
 
 /// Sends the data and the trailers of a body. A reset by the receiver does not count as an error.
@@ -51,32 +62,35 @@ where
     B: Body<Data = Bytes, Error = BoxError> + Unpin,
     F: Future<Output = ()>,
 {
-    let mut frames = 0_u32;
+    let mut frame_count = 0_u32;
     loop {
-        frames = frames.wrapping_add(1);
-        if frames.is_multiple_of(FRAMES_PER_TURN) {
+        frame_count = frame_count.wrapping_add(1);
+        if frame_count.is_multiple_of(FRAMES_PER_TURN) {
             yield_now().await;
         }
-        let next = poll_fn(|context| match stream.poll_reset(context) {
-            Poll::Ready(_) => Poll::Ready(None),
-            Poll::Pending => Pin::new(&mut *body).poll_frame(context).map(Some),
+        let next_event = poll_fn(|context| {
+            if stream.poll_reset(context).is_ready() {
+                return Poll::Ready(BodyEvent::Reset);
+            }
+            let polled = Pin::new(&mut *body).poll_frame(context);
+            polled.map(|frame| frame.map_or(BodyEvent::End, BodyEvent::Frame))
         });
-        let mut data = match next.await {
-            None => return Ok(()),
-            Some(None) => return Ok(stream.send_data(Bytes::new(), true)?),
-            Some(Some(frame)) => match frame?.into_data() {
-                Ok(data) => data,
-                Err(last) => {
-                    let mut trailers = last.into_trailers().unwrap_or_default();
-                    trailers.remove(CONTENT_LENGTH);
-                    prepare_for_http2(&mut trailers);
-                    if !peer.accepts(list_bytes(&trailers)) {
-                        return Err("the trailers are longer than their reader accepts".into());
-                    }
-                    return Ok(stream.send_trailers(trailers)?);
-                }
-            },
+        let frame = match next_event.await {
+            BodyEvent::Frame(frame) => frame?,
+            BodyEvent::End => {
+                let is_last = true;
+                return Ok(stream.send_data(Bytes::new(), is_last)?);
+            }
+            BodyEvent::Reset => return Ok(()),
         };
+        let mut data = match frame.into_data() {
+            Ok(data) => data,
+            Err(trailers_frame) => {
+                let trailers = trailers_frame.into_trailers().unwrap_or_default();
+                return send_trailers(stream, peer, trailers);
+            }
+        };
+        // Send the data in parts, as flow control allows.
         while !data.is_empty() {
             tokio::select! {
                 biased;
@@ -95,6 +109,20 @@ where
             }
         }
     }
+}
+
+/// Sends the trailers, which end the stream.
+fn send_trailers(
+    stream: &mut SendStream<Bytes>,
+    peer: &Peer,
+    mut trailers: HeaderMap,
+) -> Result<(), BoxError> {
+    trailers.remove(CONTENT_LENGTH);
+    prepare_for_http2(&mut trailers);
+    if !peer.accepts(list_bytes(&trailers)) {
+        return Err("the trailers are longer than their reader accepts".into());
+    }
+    Ok(stream.send_trailers(trailers)?)
 }
 
 /// Waits until at least some of `bytes` can be sent. Returns false if the receiver has closed the

@@ -3,16 +3,20 @@
 use super::{DefaultRoutes, InterfaceAddress};
 use crate::files::read_lossy;
 
+/// Finds the interface of the default IPv4 route that leads to a gateway, and that of any default
+/// route. For the latter, IPv4 is preferred to IPv6.
 pub fn default_routes(_: &[InterfaceAddress]) -> DefaultRoutes {
-    let file = |path: &str| read_lossy(path).unwrap_or_default();
-    let routes = file("/proc/net/route");
-    let other = default_ipv4(&routes, 0).or_else(|| default_ipv6(&file("/proc/net/ipv6_route")));
+    let read = |path: &str| read_lossy(path).unwrap_or_default();
+    let ipv4_routes = read("/proc/net/route");
+    let any_default = default_ipv4(&ipv4_routes, NO_FLAGS)
+        .or_else(|| default_ipv6(&read("/proc/net/ipv6_route")));
     DefaultRoutes {
-        to_gateway: default_ipv4(&routes, GATEWAY),
-        other,
+        to_gateway: default_ipv4(&ipv4_routes, GATEWAY),
+        other: any_default,
     }
 }
 
+const NO_FLAGS: u32 = 0;
 /// The flag of a route that rejects packets.
 const REJECT: u32 = 0x200;
 /// The flag of a route that leads to a gateway.
@@ -23,7 +27,8 @@ const GATEWAY: u32 = 0x2;
 fn default_ipv4(routes: &str, required_flags: u32) -> Option<String> {
     for line in routes.lines() {
         let columns: Vec<&str> = line.split_whitespace().collect();
-        // The destination and the mask of a default route are both zero.
+        // The second column is the destination, and the eighth is the mask. Both are zero for a
+        // default route.
         if let [name, "00000000", _, flags, _, _, _, "00000000", ..] = columns.as_slice()
             && is_usable(flags, required_flags)
         {
@@ -38,10 +43,11 @@ fn default_ipv4(routes: &str, required_flags: u32) -> Option<String> {
 fn default_ipv6(routes: &str) -> Option<String> {
     for line in routes.lines() {
         let columns: Vec<&str> = line.split_whitespace().collect();
-        // The destination and the prefix length of a default route are both zero.
+        // The second column is the prefix length. It is zero for a default route, as is the
+        // destination.
         if let [destination, "00", _, _, _, _, _, _, flags, name] = columns.as_slice()
             && destination.trim_start_matches('0').is_empty()
-            && is_usable(flags, 0)
+            && is_usable(flags, NO_FLAGS)
         {
             return Some((*name).to_owned());
         }
@@ -54,7 +60,9 @@ fn is_usable(flags: &str, required_flags: u32) -> bool {
     let Ok(flags) = u32::from_str_radix(flags, 16) else {
         return false;
     };
-    flags & (REJECT | required_flags) == required_flags
+    let rejects = flags & REJECT != 0;
+    let has_required_flags = flags & required_flags == required_flags;
+    has_required_flags && !rejects
 }
 
 #[cfg(test)]
