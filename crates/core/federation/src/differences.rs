@@ -69,13 +69,13 @@ pub fn summary_to_settle(view: &View, scope: &CopyScope, shows_names: bool) -> O
         let (kind, name) = kind_and_name(view, id, conflict);
         format!("{kind} {name}")
     });
-    let name_list = if shows_names {
+    let listed = if shows_names {
         format!(": {}", abbreviated_list(names))
     } else {
         String::new()
     };
     let source = &stream.settings.source;
-    let rows_differ = if count == 1 {
+    let differ = if count == 1 {
         "row differs"
     } else {
         "rows differ"
@@ -83,19 +83,19 @@ pub fn summary_to_settle(view: &View, scope: &CopyScope, shows_names: bool) -> O
 
     if !stream.is_foreign {
         return Some(format!(
-            "{count} {rows_differ} from {source}{name_list}. This does not hold up other changes. Settle \
+            "{count} {differ} from {source}{listed}. This does not hold up other changes. Settle \
              this with `tribune operator copies`"
         ));
     }
     if may_be_promoted_early(view, scope) {
         return Some(format!(
             "{source} was promoted before this one was upgraded, or has lost its data, so only its \
-             revocations are copied. {count} {rows_differ}{name_list}. See `tribune operator copies`"
+             revocations are copied. {count} {differ}{listed}. See `tribune operator copies`"
         ));
     }
     Some(format!(
         "{source} has lost its data, or is another cluster, so only its revocations are \
-         copied. {count} {rows_differ}{name_list}. Restore it from a backup, or see \
+         copied. {count} {differ}{listed}. Restore it from a backup, or see \
          `tribune operator copies`"
     ))
 }
