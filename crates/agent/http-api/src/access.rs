@@ -45,17 +45,10 @@ const ROUTES_WITH_BRIEF_DENIAL: [&str; 4] = [
 pub fn caller(params: &Params, headers: &HeaderMap) -> Caller {
     const TOKEN: HeaderName = HeaderName::from_static("x-consul-token");
     let header = |name| headers.get(name).map_or(&[][..], HeaderValue::as_bytes);
-    let mut words = header(AUTHORIZATION)
-        .split(|byte| *byte == b' ')
-        .filter(|word| !word.is_empty());
-    let bearer = words
-        .next()
-        .filter(|scheme| scheme.eq_ignore_ascii_case(b"bearer"))
-        .and(words.next());
     let candidates = [
         params.get("token").as_bytes(),
         header(TOKEN),
-        bearer.unwrap_or_default(),
+        bearer_token(header(AUTHORIZATION)).unwrap_or_default(),
     ];
     let secret = candidates
         .into_iter()
@@ -63,6 +56,18 @@ pub fn caller(params: &Params, headers: &HeaderMap) -> Caller {
         .unwrap_or_default();
     let secret = secret.get(..SECRET_BYTES_MAX).unwrap_or(secret);
     Caller::from(&*String::from_utf8_lossy(secret))
+}
+
+/// Returns the token in an `Authorization` header of the form `Bearer TOKEN`.
+fn bearer_token(authorization: &[u8]) -> Option<&[u8]> {
+    let mut words = authorization
+        .split(|byte| *byte == b' ')
+        .filter(|word| !word.is_empty());
+    let scheme = words.next()?;
+    if !scheme.eq_ignore_ascii_case(b"bearer") {
+        return None;
+    }
+    words.next()
 }
 
 /// Resolves the permissions of a caller, for access to the agent's own data.
@@ -152,7 +157,7 @@ pub async fn run(
         }
         permission => Box::pin(check(api, permission, &call)).await,
     };
-    let notes = call.notes.clone();
+    let audit_notes = call.notes.clone();
     let answer = match checked {
         Ok(()) => route.run(api, action, call).await,
         Err(error) => Err(error),
@@ -164,11 +169,8 @@ pub async fn run(
     let Some(denial) = error.denial.take() else {
         return Err(error);
     };
-    notes.denied();
-    error.has_meta = is_read
-        && !["/v1/kv/", "/v1/agent/"]
-            .iter()
-            .any(|path| route.pattern.starts_with(path));
+    audit_notes.denied();
+    error.has_meta = is_read && denial_has_meta(route);
     tracing::debug!(route = route.pattern, %denial, "access control refused a request");
     let Denial::Missing(missing) = denial else {
         // Consul's event route reports an unknown token with status 500.
@@ -179,12 +181,19 @@ pub async fn run(
         return Err(error);
     };
     if ROUTES_WITH_BRIEF_DENIAL.contains(&route.pattern) {
+        // This kind of denial is borrowed only for its text, the bare "Permission denied".
         error.text = Denial::ServersOnly.to_string().into();
     }
     if !has_token {
         return Err(error);
     }
     Ok(with_reason(error.into(), &missing))
+}
+
+/// Returns true if a denied read on this route still gets the metadata headers of a read, such as
+/// `X-Consul-KnownLeader`.
+fn denial_has_meta(route: &Route) -> bool {
+    !route.pattern.starts_with("/v1/kv/") && !route.pattern.starts_with("/v1/agent/")
 }
 
 /// If a server has denied a transaction, adds the header `X-Tribune-Acl-Reason` to the reply, which
@@ -204,10 +213,11 @@ pub async fn with_txn_reason(
     let Ok(permissions) = permissions(api, caller).await else {
         return reply;
     };
-    let mut denials = op_denials(&CatalogTables::default(), &permissions, ops).into_iter();
-    match denials
-        .find(|(op_index, denial)| outcome.errors.contains(&(*op_index, denial.to_string())))
-    {
+    // Find the first denial that this agent predicts and that the server has also reported.
+    let confirmed = op_denials(&CatalogTables::default(), &permissions, ops)
+        .into_iter()
+        .find(|(op_index, denial)| outcome.errors.contains(&(*op_index, denial.to_string())));
+    match confirmed {
         Some((_, Denial::Missing(missing))) => with_reason(reply, &missing),
         _ => reply,
     }
@@ -238,12 +248,11 @@ fn ascii(text: &str) -> String {
 
 /// Checks on this agent that the caller has the permission that a route demands.
 async fn check(api: &Api, permission: Permission, call: &Call) -> Result<(), HttpError> {
-    let Err(denial) = decide(
-        api,
-        permission,
-        call,
-        &permissions(api, &call.caller).await?,
-    ) else {
+    let first_decision = {
+        let cached = permissions(api, &call.caller).await?;
+        decide(api, permission, call, &cached)
+    };
+    let Err(denial) = first_decision else {
         return Ok(());
     };
     // The permission may have been granted after this agent cached the token, so ask the leader.
@@ -258,6 +267,8 @@ async fn check(api: &Api, permission: Permission, call: &Call) -> Result<(), Htt
     Err(denial.into())
 }
 
+/// Decides whether the caller's `permissions` meet the route's demand, `permission`. `call.rest` is
+/// the part of the path after the route's pattern, such as a key or a name.
 fn decide(
     api: &Api,
     permission: Permission,
@@ -277,8 +288,11 @@ fn decide(
         Permission::Named([Resource::Key], access) => {
             permissions.require(Resource::Key.need(access, &*key))
         }
-        Permission::Named(all @ [first, ..], access)
-            if !all.iter().any(|kind| permissions.allows_any(*kind, access)) =>
+        // The name is not known here, so refuse only a token that has no such access to any name.
+        Permission::Named(resources @ [first, ..], access)
+            if !resources
+                .iter()
+                .any(|kind| permissions.allows_any(*kind, access)) =>
         {
             Err(permissions.denial(first.need(access, "")))
         }

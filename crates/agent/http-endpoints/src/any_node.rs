@@ -20,6 +20,7 @@ use tribune_state::acl::{Access, Permissions, Resource};
 use tribune_state::catalog::{
     CatalogCommand, CheckRow, CheckStatus, Deregister, NodeRow, Register,
 };
+use tribune_state::ids::ServiceId;
 use tribune_state::session::EndCause;
 use tribune_state::{Command, NodeName, Outcome, query};
 
@@ -38,13 +39,15 @@ pub async fn drain(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
 pub async fn deregister(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let node = call.name_or(messages::MISSING_NODE_NAME).ok();
-    let cause = || Some(EndCause::Nodes(vec![node?.into()]));
-    let ending = EndingSessions::before(&api, &call.notes, &call.caller, cause).await;
+    // Deregistering may end sessions of the node. The audit log names the keys deleted with them.
+    let cause = || node.map(|node| EndCause::Nodes(vec![node.into()]));
+    let ending_sessions = EndingSessions::before(&api, &call.notes, &call.caller, cause).await;
     let reply = run(&api, &call, NodeWork::Deregister).await;
-    ending.name_keys(&api).await;
+    ending_sessions.name_keys(&api).await;
     reply
 }
 
+/// Returns the recent results of the node's health checks.
 pub async fn runs(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     run(&api, &call, NodeWork::Runs).await
 }
@@ -73,8 +76,9 @@ async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError>
         .values()
         .find(|member| is_target(&member.name))
         .cloned();
+    let is_own_node = is_target(&api.config.node.name);
     let answer = match member.as_ref().map(|member| member.status) {
-        _ if is_target(&api.config.node.name) => relay::carry_out(api, &request).await,
+        _ if is_own_node => relay::carry_out(api, &request).await,
         Some(MemberStatus::Alive) if member.as_ref().is_some_and(is_consul) => {
             let text = format!(
                 "the node {:?} runs Consul's agent, which takes no requests from other nodes: use \
@@ -93,6 +97,7 @@ async fn run(api: &Api, call: &Call, work: NodeWork) -> Result<Reply, HttpError>
             );
             return Err(HttpError::new(StatusCode::BAD_GATEWAY, text));
         }
+        // No running agent can carry out the request.
         _ => return apply_in_catalog(api, call, request).await,
     };
 
@@ -138,7 +143,8 @@ async fn build_request(
         return Err(HttpError::bad("the parameter service-id is missing"));
     }
 
-    let absent = |what| HttpError::new(StatusCode::NOT_FOUND, format!("the catalog has no {what}"));
+    let not_found =
+        |what| HttpError::new(StatusCode::NOT_FOUND, format!("the catalog has no {what}"));
     let read = if work.is_write() {
         Read::of(&call.caller)
     } else {
@@ -147,11 +153,11 @@ async fn build_request(
     let found = api.cluster.read(query::node(name.clone()), read).await?;
     let (node, services) = found
         .as_ref()
-        .ok_or_else(|| absent(format!("node {:?}", name.as_str())))?;
+        .ok_or_else(|| not_found(format!("node {:?}", name.as_str())))?;
     let instance = match id {
         Some(id) => {
             let Some(row) = services.iter().find(|row| row.id.as_str() == id) else {
-                return Err(absent(format!(
+                return Err(not_found(format!(
                     "instance {id:?} there that the token may read"
                 )));
             };
@@ -182,36 +188,9 @@ async fn apply_in_catalog(
     } = request;
     let service_id = instance.map(|(_, id)| id);
 
-    // `row` is the check to add or remove. It is `None` when the instance itself is removed.
-    let (row, enable) = match (&work, &service_id) {
-        (NodeWork::Maintain { enable, reason }, _) => {
-            let maintenance = maintenance_check(service_id.as_ref(), reason.to_owned());
-            let row = CheckRow {
-                id: maintenance.check_id.into(),
-                name: maintenance.name.as_str().into(),
-                status: CheckStatus::Critical,
-                notes: maintenance.notes.as_str().into(),
-                service_id: service_id.clone().unwrap_or_default(),
-                ..CheckRow::default()
-            };
-            (Some(row), *enable)
-        }
-        (NodeWork::Drain { enable }, Some(id)) => {
-            let row = CheckRow {
-                id: format!("{}{id}", messages::SERVICE_DRAIN_CHECK).into(),
-                name: relay::DRAIN_NAME.into(),
-                status: CheckStatus::Warning,
-                notes: relay::DRAIN_NOTES.into(),
-                service_id: id.clone(),
-                ..CheckRow::default()
-            };
-            (Some(row), *enable)
-        }
-        (NodeWork::Deregister, Some(_)) => (None, false),
-        _ => {
-            let text = format!("the node {:?} has no agent", node.as_str());
-            return Err(HttpError::new(StatusCode::NOT_FOUND, text));
-        }
+    let Some(edit) = CatalogEdit::of(&work, service_id) else {
+        let text = format!("the node {:?} has no agent", node.as_str());
+        return Err(HttpError::new(StatusCode::NOT_FOUND, text));
     };
 
     let read = Read::of(&call.caller);
@@ -219,47 +198,25 @@ async fn apply_in_catalog(
         .cluster
         .read(query::node_info(node.clone()), read)
         .await?;
-    let is_in_catalog = infos.iter().any(|info| match &row {
-        Some(row) => info.checks.iter().any(|check| check.id == row.id),
-        None => info
-            .services
-            .iter()
-            .any(|service| Some(&service.id) == service_id.as_ref()),
+    let is_in_catalog = infos.iter().any(|info| match &edit {
+        CatalogEdit::AddCheck(row) | CatalogEdit::RemoveCheck(row) => {
+            info.checks.iter().any(|check| check.id == row.id)
+        }
+        CatalogEdit::RemoveInstance(id) => info.services.iter().any(|service| service.id == *id),
     });
-    if is_in_catalog == enable {
+    let is_addition = matches!(edit, CatalogEdit::AddCheck(_));
+    let is_already_done = is_in_catalog == is_addition;
+    if is_already_done {
         return Ok(Reply::done());
     }
 
-    let path = if enable {
+    let path = if is_addition {
         "/v1/catalog/register"
     } else {
         "/v1/catalog/deregister"
     };
     access::refuse_blocked(api, path)?;
-    let command = match row {
-        Some(row) if enable => {
-            let register = Register {
-                node: NodeRow {
-                    node,
-                    ..NodeRow::default()
-                },
-                skip_node_update: true,
-                service: None,
-                checks: vec![row],
-            };
-            CatalogCommand::Register(register.into())
-        }
-        Some(CheckRow { id, .. }) => CatalogCommand::Deregister(Deregister {
-            node,
-            service_id: None,
-            check_id: Some(id),
-        }),
-        None => CatalogCommand::Deregister(Deregister {
-            node,
-            service_id,
-            check_id: None,
-        }),
-    };
+    let command = edit.into_command(node);
     let write = options::write(call, &api.config)?;
     match api
         .cluster
@@ -268,5 +225,84 @@ async fn apply_in_catalog(
     {
         Outcome::Refused(refusal) => Err(HttpError::internal(refusal.to_string())),
         _ => Ok(Reply::done()),
+    }
+}
+
+/// A change to one node's rows in the catalog. Maintenance and draining are each marked by a check.
+enum CatalogEdit {
+    AddCheck(CheckRow),
+    RemoveCheck(CheckRow),
+    RemoveInstance(ServiceId),
+}
+
+impl CatalogEdit {
+    /// Returns the change that has the effect of `work`, or `None` if only an agent can do that
+    /// work.
+    fn of(work: &NodeWork, service_id: Option<ServiceId>) -> Option<CatalogEdit> {
+        let (check, enable) = match (work, service_id) {
+            (NodeWork::Maintain { enable, reason }, id) => (maintenance_row(id, reason), *enable),
+            (NodeWork::Drain { enable }, Some(id)) => (drain_row(id), *enable),
+            (NodeWork::Deregister, Some(id)) => return Some(CatalogEdit::RemoveInstance(id)),
+            _ => return None,
+        };
+        if enable {
+            Some(CatalogEdit::AddCheck(check))
+        } else {
+            Some(CatalogEdit::RemoveCheck(check))
+        }
+    }
+
+    fn into_command(self, node: NodeName) -> CatalogCommand {
+        match self {
+            CatalogEdit::AddCheck(check) => {
+                let register = Register {
+                    node: NodeRow {
+                        node,
+                        ..NodeRow::default()
+                    },
+                    skip_node_update: true,
+                    service: None,
+                    checks: vec![check],
+                };
+                CatalogCommand::Register(register.into())
+            }
+            CatalogEdit::RemoveCheck(CheckRow { id, .. }) => {
+                CatalogCommand::Deregister(Deregister {
+                    node,
+                    service_id: None,
+                    check_id: Some(id),
+                })
+            }
+            CatalogEdit::RemoveInstance(id) => CatalogCommand::Deregister(Deregister {
+                node,
+                service_id: Some(id),
+                check_id: None,
+            }),
+        }
+    }
+}
+
+/// Returns the check that puts an instance into maintenance, or the whole node if there is no id.
+fn maintenance_row(service_id: Option<ServiceId>, reason: &str) -> CheckRow {
+    let maintenance = maintenance_check(service_id.as_ref(), reason.to_owned());
+    CheckRow {
+        id: maintenance.check_id.into(),
+        name: maintenance.name.as_str().into(),
+        status: CheckStatus::Critical,
+        notes: maintenance.notes.as_str().into(),
+        service_id: service_id.unwrap_or_default(),
+        ..CheckRow::default()
+    }
+}
+
+/// Returns the check that marks an instance as draining.
+fn drain_row(service_id: ServiceId) -> CheckRow {
+    CheckRow {
+        id: format!("{}{service_id}", messages::SERVICE_DRAIN_CHECK).into(),
+        name: relay::DRAIN_NAME.into(),
+        status: CheckStatus::Warning,
+        notes: relay::DRAIN_NOTES.into(),
+        service_id,
+        ..CheckRow::default()
     }
 }

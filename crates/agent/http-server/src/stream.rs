@@ -1,6 +1,11 @@
 //! The stream between a connection and hyper. It counts bytes, disconnects a client that does not
 //! read its response, escapes request lines, and lets a client that has half-closed its connection
 //! wait for its response. A "head" is the request line together with the headers.
+//!
+//! Two timers can end a connection. `stall` runs from a write that cannot complete until the next
+//! complete flush, and demands a minimum of progress. `half_close` runs after the client has closed
+//! its sending side, and hides the end of input from hyper while a response may still come.
+//!
 //! Invariant: outside of request lines, hyper gets exactly the bytes that the client sent.
 
 use std::io;
@@ -43,11 +48,14 @@ pub const HEADS_BYTES_MAX: usize = 64 << 20;
 #[derive(Debug)]
 pub struct ClientStream<S> {
     stream: S,
+    /// The connection's counters and request state, which the rest of the server shares.
     transfer: Arc<Transfer>,
+    /// Finds the request lines in the input, and percent-encodes them.
     lines: RequestLines,
     /// Bytes that were read, but not passed to hyper yet.
     pending: Bytes,
     heads: Heads,
+    /// Present while the client reads more slowly than the response is written.
     stall: Option<Stall>,
     /// The timer that starts when the client half-closes, and restarts with each write after that.
     half_close: Option<Pin<Box<Sleep>>>,
@@ -78,20 +86,20 @@ struct Stall {
 
 impl<S> ClientStream<S> {
     /// Wraps a client's stream. `lines` tracks where requests begin, and percent-encodes their
-    /// request lines. `begun` holds the first bytes of the next request, which must already have
-    /// passed through `lines`.
+    /// request lines. `first_bytes` holds the first bytes of the next request, which must already
+    /// have passed through `lines`.
     pub fn new(
         stream: S,
         transfer: Arc<Transfer>,
         mut heads: Heads,
-        (lines, begun): (RequestLines, Bytes),
+        (lines, first_bytes): (RequestLines, Bytes),
     ) -> Self {
-        heads.bytes = begun.len();
+        heads.bytes = first_bytes.len();
         ClientStream {
             stream,
             transfer,
             lines,
-            pending: begun,
+            pending: first_bytes,
             heads,
             stall: None,
             half_close: None,
@@ -102,15 +110,15 @@ impl<S> ClientStream<S> {
         (self.stream, self.lines)
     }
 
-    /// Counts the bytes that were just read into `buffer` after position `before`. If they include
+    /// Counts the bytes that were just read into `buffer` from position `start` on. If they include
     /// a request line, percent-encodes the characters in it that hyper would reject, such as
     /// quotes.
-    fn process_input(&mut self, buffer: &mut ReadBuf<'_>, before: usize) -> io::Result<()> {
-        let received = buffer.filled().get(before..).unwrap_or_default();
+    fn process_input(&mut self, buffer: &mut ReadBuf<'_>, start: usize) -> io::Result<()> {
+        let received = buffer.filled().get(start..).unwrap_or_default();
         self.transfer.moved(received.len());
         self.heads.take(received.len(), &self.transfer)?;
         if let Some(escaped) = self.lines.encode(received) {
-            buffer.set_filled(before);
+            buffer.set_filled(start);
             self.pending = escaped.into();
             self.copy_pending(buffer);
         }
@@ -122,7 +130,8 @@ impl<S> ClientStream<S> {
     ///
     /// Source: RFC 9112, section 9.6.
     fn poll_half_close(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        if self.lines.is_inside() {
+        let is_request_incomplete = self.lines.is_inside();
+        if is_request_incomplete {
             return Poll::Ready(());
         }
         let has_response_pending = self.transfer.awaits_answer() || self.stall.is_some();
@@ -148,6 +157,15 @@ impl<S> ClientStream<S> {
         }
     }
 
+    /// Gives a client that has half-closed its connection a new period to wait for its response.
+    fn restart_half_close_timer(&mut self, context: &Context<'_>) {
+        let old_timer = self.half_close.take();
+        if old_timer.is_some() {
+            // The next read starts a new timer, but hyper reads again only if it is woken.
+            context.waker().wake_by_ref();
+        }
+    }
+
     /// Moves pending bytes into the buffer, as many as fit.
     fn copy_pending(&mut self, buffer: &mut ReadBuf<'_>) {
         let bytes = self.pending.len().min(buffer.remaining());
@@ -165,11 +183,7 @@ impl<S> ClientStream<S> {
         }
         if let Poll::Ready(Ok(bytes)) = polled {
             self.transfer.moved(bytes);
-            let half_close_timer = self.half_close.take();
-            if half_close_timer.is_some() {
-                // The next read restarts the timer, but hyper reads again only if it is woken.
-                context.waker().wake_by_ref();
-            }
+            self.restart_half_close_timer(context);
             if let Some(stall) = &mut self.stall {
                 stall.written_bytes += bytes;
             }
@@ -250,17 +264,20 @@ impl<S: AsyncRead + Unpin> AsyncRead for ClientStream<S> {
             self.copy_pending(buffer);
             return Poll::Ready(Ok(()));
         }
-        let before = buffer.filled().len();
-        match Pin::new(&mut self.stream).poll_read(context, buffer) {
-            Poll::Ready(Ok(())) if buffer.filled().len() == before => {
-                self.poll_half_close(context).map(Ok)
-            }
-            Poll::Ready(Ok(())) => Poll::Ready(self.process_input(buffer, before)),
-            Poll::Pending if self.heads.reservation.is_some() => self
+        let start = buffer.filled().len();
+        let polled = Pin::new(&mut self.stream).poll_read(context, buffer);
+        let has_read_nothing = buffer.filled().len() == start;
+        let holds_head_memory = self.heads.reservation.is_some();
+        match polled {
+            // A successful read of no bytes means that the client has closed its sending side.
+            Poll::Ready(Ok(())) if has_read_nothing => self.poll_half_close(context).map(Ok),
+            Poll::Ready(Ok(())) => Poll::Ready(self.process_input(buffer, start)),
+            // A slow client with a long head is disconnected if others need that memory.
+            Poll::Pending if holds_head_memory => self
                 .transfer
                 .poll_gives_way(context)
                 .map(|()| Err(too_slow())),
-            polled => polled,
+            other => other,
         }
     }
 }
@@ -283,12 +300,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ClientStream<S> {
         if self.stall.is_some() {
             self.stall = None;
             // The client was slow to read, but has caught up. If it has half-closed the connection,
-            // the timeout for that case was suspended in the meantime. Wake hyper, so that its next
-            // read restarts the timeout.
-            let half_close_timer = self.half_close.take();
-            if half_close_timer.is_some() {
-                context.waker().wake_by_ref();
-            }
+            // the timeout for that case was suspended in the meantime.
+            self.restart_half_close_timer(context);
         }
         polled
     }

@@ -23,7 +23,9 @@ pub(super) struct Line {
     module: String,
     message: String,
     fields: Vec<(&'static str, Value)>,
+    /// The line as text, once it has been rendered.
     text: OnceCell<Bytes>,
+    /// The line as JSON, once it has been rendered.
     json: OnceCell<Bytes>,
 }
 
@@ -35,6 +37,7 @@ impl Line {
             module_name(metadata.target()),
             String::new(),
         );
+        // This fills in the message and the fields, through the `Visit` methods below.
         event.record(&mut line);
         line
     }
@@ -61,8 +64,8 @@ impl Line {
     }
 
     /// Returns the line as JSON or as text, ending with a newline.
-    pub fn bytes(&self, json: bool) -> Bytes {
-        if json {
+    pub fn bytes(&self, is_json: bool) -> Bytes {
+        if is_json {
             self.json.get_or_init(|| self.as_json()).clone()
         } else {
             self.text.get_or_init(|| self.as_text()).clone()
@@ -78,8 +81,8 @@ impl Line {
 
     fn as_text(&self) -> Bytes {
         let time = utc(self.unix_ms);
-        let bracket = format!("[{}]", self.level);
-        let mut text = format!("{time} {bracket:<7} {}: ", self.module);
+        let level = format!("[{}]", self.level);
+        let mut text = format!("{time} {level:<7} {}: ", self.module);
         self.write_message(&mut text);
         text.push('\n');
         Bytes::from(text)
@@ -88,8 +91,8 @@ impl Line {
     fn write_message(&self, text: &mut String) {
         // A line break within a message would look like another line, perhaps a forged one.
         text.push_str(&visible::line(&self.message));
-        for (number, (name, value)) in self.fields.iter().enumerate() {
-            text.push_str(if number == 0 { ": " } else { " " });
+        for (position, (name, value)) in self.fields.iter().enumerate() {
+            text.push_str(if position == 0 { ": " } else { " " });
             text.push_str(name);
             text.push('=');
             match value {
@@ -119,6 +122,7 @@ impl Line {
         Bytes::from(format!("{}\n", visible::json(&text)))
     }
 
+    /// Stores one field of the event. The field named `message` becomes the line's message.
     fn put(&mut self, field: &Field, mut value: Value) {
         if let Value::String(text) = &mut value {
             shorten(text);

@@ -13,14 +13,22 @@ use tribune_ordering::CollectOrdered as _;
 
 use super::{Agent, read_text};
 
-const ALL: &str = "/v1/connect/intentions";
-const BY_ID: &str = "/v1/connect/intentions/";
+const INTENTIONS: &str = "/v1/connect/intentions";
+/// The start of the paths that end with an intention's id, or with `exact`, `check` or `match`.
+const INTENTIONS_PREFIX: &str = "/v1/connect/intentions/";
+/// The path of the intention that the parameters `source` and `destination` select.
 pub(super) const EXACT: &str = "/v1/connect/intentions/exact";
 /// The exit code of `intention check` after an error. The usual 1 means that the connection is
 /// denied.
 const EXIT_CHECK_ERROR: u8 = 2;
+/// The exit code of `intention check` if the connection is denied.
+const EXIT_DENIED: u8 = 1;
+/// The exit code of `intention list` if there are no intentions.
+const EXIT_NO_INTENTIONS: u8 = 2;
+/// Passed as the last segment of a path that is already complete.
+const NO_SEGMENT: &str = "";
 /// The defaults of a command whose arguments are a source and a destination.
-const OF_PAIR: Command = Command {
+const PAIR_DEFAULTS: Command = Command {
     arguments: "[options] SOURCE DESTINATION",
     ..Command::FOR_SERVERS
 };
@@ -53,7 +61,7 @@ service. A deny also closes open connections.
     ],
     word_rule: WordRule::CountedByCommand,
     run: Run::Flags(create),
-    ..OF_PAIR
+    ..PAIR_DEFAULTS
 };
 
 pub const CHECK: Command = Command {
@@ -61,21 +69,21 @@ pub const CHECK: Command = Command {
     synopsis: "Shows whether one service may connect to another",
     bad_flags_code: EXIT_CHECK_ERROR,
     run: Run::Flags(check),
-    ..OF_PAIR
+    ..PAIR_DEFAULTS
 };
 
 pub const GET: Command = Command {
     name: "intention get",
     synopsis: "Shows an intention, by its services or its ID",
     run: Run::Flags(get),
-    ..OF_PAIR
+    ..PAIR_DEFAULTS
 };
 
 pub const DELETE: Command = Command {
     name: "intention delete",
     synopsis: "Deletes an intention, by its services or its ID",
     run: Run::Flags(delete),
-    ..OF_PAIR
+    ..PAIR_DEFAULTS
 };
 
 pub const LIST: Command = Command {
@@ -114,27 +122,30 @@ fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             "Only one of -allow or -deny may be specified.",
         ));
     }
-    let all = intentions_from_arguments(console, flags)?;
+    let intentions = intentions_from_arguments(console, flags)?;
     let agent = Agent::new(console, flags)?;
-    for new in &all {
+    for new in &intentions {
         let pair = [
             ("source", &*new.source_name),
             ("destination", &new.destination_name),
         ];
-        let what = format!("Error creating intention {:?}", new.label());
+        let error_context = format!("Error creating intention {:?}", new.label());
         let old = if flags.bool("replace") {
             agent
-                .find::<Lenient<ApiIntention>>(EXACT, "", &pair)
-                .map_err(failed(&what))?
+                .find::<Lenient<ApiIntention>>(EXACT, NO_SEGMENT, &pair)
+                .map_err(failed(&error_context))?
         } else {
             None
         };
-        let done = match &old {
-            None => agent.write("POST", (ALL, ""), &[], new),
-            Some(Lenient(old)) if old.id.is_empty() => agent.write("PUT", (EXACT, ""), &pair, new),
-            Some(Lenient(old)) => agent.write("PUT", (BY_ID, &old.id), &[], new),
+        let result = match &old {
+            None => agent.write("POST", (INTENTIONS, NO_SEGMENT), &[], new),
+            // An existing intention without an id can be selected only by its two services.
+            Some(Lenient(old)) if old.id.is_empty() => {
+                agent.write("PUT", (EXACT, NO_SEGMENT), &pair, new)
+            }
+            Some(Lenient(old)) => agent.write("PUT", (INTENTIONS_PREFIX, &old.id), &[], new),
         };
-        done.map_err(failed(&what))?;
+        result.map_err(failed(&error_context))?;
         if old.is_none() {
             console.line(&format!("Created: {}", new.label()));
         }
@@ -148,7 +159,8 @@ fn intentions_from_arguments(
     console: &mut Console,
     flags: &Parsed,
 ) -> Result<Vec<ApiIntention>, Failure> {
-    let name = |given: &String| given.strip_prefix("default/").unwrap_or(given).to_owned();
+    let without_namespace =
+        |given: &String| given.strip_prefix("default/").unwrap_or(given).to_owned();
     match &*flags.words {
         paths @ [_, ..] if flags.bool("file") => {
             let read = |path: &String| {
@@ -158,8 +170,8 @@ fn intentions_from_arguments(
             paths.iter().map(read).collect()
         }
         [source, destination] if !destination.starts_with('-') => Ok(vec![ApiIntention {
-            source_name: name(source),
-            destination_name: name(destination),
+            source_name: without_namespace(source),
+            destination_name: without_namespace(destination),
             action: Action::of(!flags.bool("deny")).into(),
             meta: flags
                 .map("meta")
@@ -183,7 +195,7 @@ fn check(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         Ok(())
     } else {
         console.line("Denied");
-        Err(Failure::code(1))
+        Err(Failure::code(EXIT_DENIED))
     }
 }
 
@@ -193,20 +205,21 @@ fn is_connection_allowed(console: &mut Console, flags: &Parsed) -> Result<bool, 
             "Error: command requires exactly two arguments: src and dst",
         ));
     };
-    let found = Agent::new(console, flags)?.get::<CheckResponse>(
-        BY_ID,
-        "check",
-        &[("source", source), ("destination", destination)],
-    );
-    Ok(found
-        .map_err(failed("Error checking the connection"))?
-        .allowed)
+    let response = Agent::new(console, flags)?
+        .get::<CheckResponse>(
+            INTENTIONS_PREFIX,
+            "check",
+            &[("source", source), ("destination", destination)],
+        )
+        .map_err(failed("Error checking the connection"))?;
+    Ok(response.allowed)
 }
 
 /// The last segment of the URL path, and the query parameters, that select one intention.
-type Address<'a> = (&'a str, Vec<(&'static str, &'a str)>);
+type Selector<'a> = (&'a str, Vec<(&'static str, &'a str)>);
 
-fn address(flags: &Parsed) -> Result<Address<'_>, Failure> {
+/// Reads the arguments, which are either an intention's id or its source and destination.
+fn selector(flags: &Parsed) -> Result<Selector<'_>, Failure> {
     match &*flags.words {
         [id] => Ok((id, Vec::new())),
         [source, destination] => Ok((
@@ -218,26 +231,32 @@ fn address(flags: &Parsed) -> Result<Address<'_>, Failure> {
 }
 
 fn get(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (name, params) = address(flags)?;
+    let (segment, params) = selector(flags)?;
     let found = Agent::new(console, flags)?
-        .find::<Lenient<ApiIntention>>(BY_ID, name, &params)
+        .find::<Lenient<ApiIntention>>(INTENTIONS_PREFIX, segment, &params)
         .map_err(failed("Error reading the intention"))?;
     let Some(Lenient(found)) = found else {
         return Err(Failure::text(match &*flags.words {
             [source, destination] => format!(
                 "Intention not found with source {source:?} and destination {destination:?}"
             ),
-            _ => format!("Intention not found with ID {name:?}"),
+            _ => format!("Intention not found with ID {segment:?}"),
         }));
     };
+    console.print(&table(&detail_rows(found)));
+    Ok(())
+}
+
+/// Returns a label and a value for each field of an intention that is not empty.
+fn detail_rows(intention: ApiIntention) -> Vec<Vec<String>> {
     let mut rows = vec![
-        ["Source:".to_owned(), found.source_name],
-        ["Destination:".to_owned(), found.destination_name],
-        ["Action:".to_owned(), found.action.to_string()],
-        ["ID:".to_owned(), found.id],
-        ["Description:".to_owned(), found.description],
+        ["Source:".to_owned(), intention.source_name],
+        ["Destination:".to_owned(), intention.destination_name],
+        ["Action:".to_owned(), intention.action.to_string()],
+        ["ID:".to_owned(), intention.id],
+        ["Description:".to_owned(), intention.description],
     ];
-    for permission in &found.permissions {
+    for permission in &intention.permissions {
         let condition = codec::encode(&permission.http);
         rows.push([
             "Permission:".to_owned(),
@@ -245,25 +264,22 @@ fn get(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         ]);
     }
     rows.extend(
-        found
+        intention
             .meta
             .into_iter()
             .map(|(key, value)| [format!("Meta[{key}]:"), value]),
     );
-    rows.push(["Created At:".to_owned(), found.created_at]);
-    let rows: Vec<_> = rows
-        .into_iter()
+    rows.push(["Created At:".to_owned(), intention.created_at]);
+    rows.into_iter()
         .filter(|[_, value]| !value.is_empty())
         .map(Vec::from)
-        .collect();
-    console.print(&table(&rows));
-    Ok(())
+        .collect()
 }
 
 fn delete(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (name, params) = address(flags)?;
+    let (segment, params) = selector(flags)?;
     Agent::new(console, flags)?
-        .write("DELETE", (BY_ID, name), &params, &())
+        .write("DELETE", (INTENTIONS_PREFIX, segment), &params, &())
         .map_err(failed("Error deleting the intention"))?;
     console.line("Intention deleted.");
     Ok(())
@@ -271,11 +287,11 @@ fn delete(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 
 fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let found: Vec<Lenient<ApiIntention>> = Agent::new(console, flags)?
-        .get(ALL, "", &[])
+        .get(INTENTIONS, NO_SEGMENT, &[])
         .map_err(failed("Failed to retrieve the intentions list"))?;
     if found.is_empty() {
         return Err(Failure {
-            code: 2,
+            code: EXIT_NO_INTENTIONS,
             ..Failure::text("There are no intentions.")
         });
     }
@@ -315,7 +331,7 @@ fn matches(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         "destination"
     };
     let found: BTreeMap<String, Vec<Lenient<ApiIntention>>> = Agent::new(console, flags)?
-        .get(BY_ID, "match", &[("by", by), ("name", name)])
+        .get(INTENTIONS_PREFIX, "match", &[("by", by), ("name", name)])
         .map_err(failed("Error matching the connection"))?;
     for Lenient(intention) in found.values().flatten() {
         console.line(&intention.label());

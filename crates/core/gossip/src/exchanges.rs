@@ -4,7 +4,8 @@
 //! use TCP too, in case UDP is blocked.
 //!
 //! A partner's claim that a node has failed counts only as a suspicion, so that the node can refute
-//! it.
+//! it. An incarnation is the counter that a node raises to refute such claims. A namesake is a node
+//! with the same name as another.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -50,7 +51,7 @@ pub(crate) fn join(state: &mut State, id: JoinId, mut addresses: Vec<SocketAddr>
     };
     state.exchanges.joins.insert(id, join);
     for address in allowed {
-        push_pull(state, address, true, Purpose::Join(id, address));
+        push_pull(state, address, Purpose::Join(id, address));
     }
     finish_join(state, id);
 }
@@ -63,19 +64,23 @@ pub(crate) fn on_push_pull_due(state: &mut State) {
         .sample(1, &mut state.rng, |_, node| liveness::is_alive(node))
         .pop();
     if let Some((_, address)) = partner {
-        push_pull(state, address, false, Purpose::Compare);
+        push_pull(state, address, Purpose::Compare);
     }
 }
 
 /// Returns true if this node has never received another node's state, and has no exchange in
 /// progress other than checks for name conflicts.
 pub(crate) fn needs_pool(state: &State) -> bool {
-    !state.exchanges.has_joined && state.exchanges.open.len() == open_conflicts(state).count()
+    if state.exchanges.has_joined {
+        return false;
+    }
+    let conflict_checks = open_conflicts(state).count();
+    state.exchanges.open.len() == conflict_checks
 }
 
 /// Starts a push/pull exchange with a node that was out of contact, in case it is back.
 pub(crate) fn reconnect(state: &mut State, address: SocketAddr) {
-    push_pull(state, address, false, Purpose::Compare);
+    push_pull(state, address, Purpose::Compare);
 }
 
 pub(crate) fn ping(state: &mut State, to: SocketAddr, ping: &Ping<'_>) {
@@ -93,6 +98,7 @@ pub(crate) fn check_conflict(state: &mut State, conflict: Conflict) {
     }
 }
 
+/// Returns the name conflicts that are being checked at present.
 fn open_conflicts(state: &State) -> impl Iterator<Item = &Conflict> {
     state
         .exchanges
@@ -131,18 +137,23 @@ fn on_namesake_answer(state: &mut State, from: SocketAddr, conflict: Conflict) {
     }
 }
 
-fn push_pull(state: &mut State, to: SocketAddr, is_join: bool, purpose: Purpose) {
-    let message = describe(state, is_join);
+/// Sends this node's whole state to another node, which replies with its own.
+fn push_pull(state: &mut State, to: SocketAddr, purpose: Purpose) {
+    let is_join = matches!(purpose, Purpose::Join(..));
+    let message = encode_own_state(state, is_join);
     open(state, to, message, purpose);
 }
 
+/// Starts a TCP exchange with `message` as its request. `on_reply` later gets the outcome.
 fn open(state: &mut State, to: SocketAddr, message: Vec<u8>, purpose: Purpose) {
     state.exchanges.last_id += 1;
     let id = ExchangeId(state.exchanges.last_id);
     let nonce = state.nonce();
-    let request = state.envelope.seal_stream(message, nonce, true);
+    let is_request = true;
+    let request = state.envelope.seal_stream(message, nonce, is_request);
     let time_max = match purpose {
-        // An ack that arrives after the end of the probe is useless.
+        // An ack that arrives after the end of the probe is useless. A probe lasts longer if this
+        // node seems to be slow itself, which `awareness` measures.
         Purpose::Probe => state.timing.probe_interval * (state.local.awareness + 1),
         _ => state.timing.stream_timeout,
     };
@@ -177,9 +188,10 @@ fn read_reply(
     purpose: &Purpose,
     bytes: &[u8],
 ) -> Result<Option<NodeName>, String> {
+    let is_request = false;
     let message = state
         .envelope
-        .open_stream(bytes, false)
+        .open_stream(bytes, is_request)
         .map_err(|error| error.to_string())?;
     match StreamMessage::decode(&message).map_err(|error| error.to_string())? {
         StreamMessage::Error(text) => Err(format!("the node refuses: {text}")),
@@ -203,14 +215,16 @@ fn read_reply(
     }
 }
 
-/// Records the result for one address of a join.
+/// Records the result for one address of a join. `result` has the name of the node that answered,
+/// or `None` if the reply was not another node's state.
 fn on_join_reply(
     state: &mut State,
     id: JoinId,
     address: SocketAddr,
     result: Result<Option<NodeName>, String>,
 ) {
-    if matches!(result, Ok(Some(_))) {
+    let has_reached_partner = matches!(result, Ok(Some(_)));
+    if has_reached_partner {
         members::spread_join_intent(state);
         state.start_timer(Timer::PushPull, COMPARE_AFTER_JOIN);
     }
@@ -239,8 +253,14 @@ fn finish_join(state: &mut State, id: JoinId) {
 /// Returns the reply that tells a node that its address is not allowed.
 pub(crate) fn refuse_address(state: &mut State, address: IpAddr) -> Vec<u8> {
     let reason = StreamMessage::Error(&not_allowed(state, address)).encode();
+    seal_reply(state, reason)
+}
+
+/// Wraps an encoded reply for the TCP stream, and encrypts it if the pool uses encryption.
+fn seal_reply(state: &mut State, reply: Vec<u8>) -> Vec<u8> {
     let nonce = state.nonce();
-    state.envelope.seal_stream(reason, nonce, false)
+    let is_request = false;
+    state.envelope.seal_stream(reply, nonce, is_request)
 }
 
 /// Returns the reply to another node's TCP request, or `None` to close the connection without one.
@@ -262,48 +282,54 @@ pub(crate) fn on_request(state: &mut State, from: SocketAddr, request: &[u8]) ->
             StreamMessage::Error(&error.to_string()).encode()
         }
     };
-    let nonce = state.nonce();
-    Some(state.envelope.seal_stream(reply, nonce, false))
+    Some(seal_reply(state, reply))
 }
 
-fn answer(state: &mut State, request: &[u8]) -> Result<Option<Vec<u8>>, WireError> {
-    let message = state.envelope.open_stream(request, true)?.into_owned();
+/// Handles a request, and returns its encoded reply, or `None` if it gets none.
+fn answer(state: &mut State, bytes: &[u8]) -> Result<Option<Vec<u8>>, WireError> {
+    let is_request = true;
+    let message = state.envelope.open_stream(bytes, is_request)?.into_owned();
     match StreamMessage::decode(&message)? {
-        StreamMessage::PushPull(request) => {
-            if let Some(address) = forbidden_address(state, &request) {
-                return Ok(Some(
-                    StreamMessage::Error(&not_allowed(state, address)).encode(),
-                ));
-            }
-            if request.is_join
-                && let Err(reason) = check_tags(state, &request)
-            {
-                return Ok(Some(StreamMessage::Error(&reason.to_string()).encode()));
-            }
-            let reply = describe(state, request.is_join);
-            merge(state, &request, Topic::Liveness)?;
-            // A sender that lists only itself has told this node nothing about the pool, so this
-            // node does not count as joined yet. It requests the sender's state again when the
-            // first UDP packet from the sender arrives.
-            if request.nodes.len() > 1 && partner_of(state, &request).is_some() {
-                mark_joined(state);
-            }
-            Ok(Some(reply))
-        }
+        StreamMessage::PushPull(request) => answer_push_pull(state, &request).map(Some),
         StreamMessage::Ping(ping) => {
             if !probes::is_for_self(state, &ping) {
                 return Ok(None);
             }
             Ok(Some(StreamMessage::Ack(ping.sequence).encode()))
         }
-        StreamMessage::User(bytes) => messages::on_message(state, bytes).map(|()| None),
+        StreamMessage::User(serf_message) => {
+            messages::on_message(state, serf_message)?;
+            Ok(None)
+        }
         StreamMessage::Ack(_) | StreamMessage::Error(_) => Ok(None),
     }
 }
 
+/// Merges the sender's state, and returns this node's state from before the merge. If the sender is
+/// refused, returns an error message for it instead.
+fn answer_push_pull(state: &mut State, request: &PushPull<'_>) -> Result<Vec<u8>, WireError> {
+    if let Some(address) = forbidden_address(state, request) {
+        return Ok(StreamMessage::Error(&not_allowed(state, address)).encode());
+    }
+    if request.is_join
+        && let Err(reason) = check_tags(state, request)
+    {
+        return Ok(StreamMessage::Error(&reason.to_string()).encode());
+    }
+    let reply = encode_own_state(state, request.is_join);
+    merge(state, request, Topic::Liveness)?;
+    // A sender that lists only itself has told this node nothing about the pool, so this node does
+    // not count as joined yet. It requests the sender's state again when the first UDP packet from
+    // the sender arrives.
+    if request.nodes.len() > 1 && partner_of(state, request).is_some() {
+        mark_joined(state);
+    }
+    Ok(reply)
+}
+
 /// Encodes this node's state as a push/pull message. If the pool is too large for one message, the
 /// message contains a different subset of the nodes each time.
-fn describe(state: &State, is_join: bool) -> Vec<u8> {
+fn encode_own_state(state: &State, is_join: bool) -> Vec<u8> {
     let own_state = if state.local.stage.has_left() {
         Liveness::Left
     } else {
@@ -319,10 +345,11 @@ fn describe(state: &State, is_join: bool) -> Vec<u8> {
     });
 
     let mut nodes = Vec::new();
-    let mut free = NODES_BYTES_MAX;
+    let mut free_bytes = NODES_BYTES_MAX;
     for entry in std::iter::once(own_node).chain(others) {
-        free = free.saturating_sub(NODE_BYTES + entry.node.node.len() + entry.node.meta.len());
-        if free == 0 {
+        let entry_bytes = NODE_BYTES + entry.node.node.len() + entry.node.meta.len();
+        free_bytes = free_bytes.saturating_sub(entry_bytes);
+        if free_bytes == 0 {
             break;
         }
         nodes.push(entry);
@@ -493,16 +520,16 @@ fn reclaim_own_name(state: &mut State, reply: &PushPull<'_>) {
     let namesake = reply
         .nodes
         .iter()
-        .find(|known| *known.node.node == *state.local.name);
+        .find(|entry| *entry.node.node == *state.local.name);
     let holder = namesake.filter(|namesake| {
         is_present(namesake.state) && namesake.node.address != state.local.address
     });
     state.set_name_holder(holder.map(|holder| holder.node.address));
     let Some(namesake) = namesake else { return };
-    let known = namesake.node.incarnation;
-    let is_old = liveness::is_later(state.local.incarnation, known);
-    if namesake.node.address != state.local.address && !is_old {
-        state.local.incarnation = liveness::next_incarnation(known);
+    let listed_incarnation = namesake.node.incarnation;
+    let is_superseded = liveness::is_later(state.local.incarnation, listed_incarnation);
+    if namesake.node.address != state.local.address && !is_superseded {
+        state.local.incarnation = liveness::next_incarnation(listed_incarnation);
         liveness::announce(state);
     }
 }
@@ -534,7 +561,7 @@ fn merge(state: &mut State, other: &PushPull<'_>, topic: Topic) -> Result<(), Wi
     let own_name = state.local.name.clone();
     for NodeState {
         node,
-        state: liveness,
+        state: reported,
     } in &other.nodes
     {
         let accusation = |from| Accusation {
@@ -542,8 +569,9 @@ fn merge(state: &mut State, other: &PushPull<'_>, topic: Topic) -> Result<(), Wi
             node: node.node,
             from,
         };
-        match liveness {
+        match reported {
             Liveness::Alive => liveness::on_alive(state, node, topic),
+            // A node that has left counts as having declared itself dead.
             Liveness::Left => liveness::on_dead(state, &accusation(node.node)),
             // The sender considers the listed node suspect or dead, but that node may still be
             // reachable from here. So it is only suspected, which gives it a chance to refute the
@@ -568,16 +596,21 @@ fn mark_joined(state: &mut State) {
 /// Returns the time between two push/pull exchanges. Exchanges are larger in a large pool, so the
 /// interval grows with each doubling of the pool above 32 nodes.
 pub(crate) fn push_pull_interval(state: &State) -> Duration {
-    let doublings = (state.nodes.len() + 1).next_power_of_two().ilog2();
-    state.timing.push_pull_interval * (doublings.saturating_sub(5) + 1)
+    const SMALL_POOL_NODES: usize = 32;
+    let pool_nodes = state.nodes.len() + 1;
+    let doublings = pool_nodes
+        .next_power_of_two()
+        .ilog2()
+        .saturating_sub(SMALL_POOL_NODES.ilog2());
+    state.timing.push_pull_interval * (doublings + 1)
 }
 
 /// Returns the delay before the first push/pull exchange, which is a random part of the interval.
 pub(crate) fn first_push_pull(state: &mut State) -> Duration {
-    let millis = state.timing.push_pull_interval.as_millis();
-    let millis = usize::try_from(millis).unwrap_or(usize::MAX);
-    let after = random_below(&mut state.rng, millis);
-    Duration::from_millis(u64::try_from(after).unwrap_or(u64::MAX))
+    let interval = state.timing.push_pull_interval;
+    let interval_ms = usize::try_from(interval.as_millis()).unwrap_or(usize::MAX);
+    let delay_ms = random_below(&mut state.rng, interval_ms);
+    Duration::from_millis(u64::try_from(delay_ms).unwrap_or(u64::MAX))
 }
 
 /// The delay between a join and the next push/pull exchange. It is short, because when many nodes

@@ -1,6 +1,6 @@
-//! The keys of a pool. Members cannot all change a key at the same moment. So each one encrypts
-//! with its primary key and decrypts with any of its keys, and a change has three steps: install
-//! the new key everywhere, use it everywhere, remove the old one.
+//! The keys that encrypt gossip. Members cannot all change a key at the same moment. So each one
+//! encrypts with its primary key and decrypts with any of its keys, and a change has three steps:
+//! install the new key everywhere, use it everywhere, remove the old one.
 //!
 //! Source: Consul 2.1 documentation, "Gossip encryption"; recordings of Consul 1.8.7 for the texts.
 
@@ -8,6 +8,9 @@ use crate::wire::envelope::GossipKey;
 
 /// The maximum number of keys in a keyring. The list of keys must fit into the answer to a query.
 pub const KEYS_MAX: usize = 12;
+
+/// The position of the primary key in `Keyring::keys`.
+const PRIMARY: usize = 0;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keyring {
@@ -102,14 +105,15 @@ impl Keyring {
         }
 
         let mut keys = self.keys.clone();
-        let position = keys.iter().position(|known| known.bytes() == key);
+        let position = keys.iter().position(|installed| installed.bytes() == key);
         match (action, position) {
+            // Listing, installing a key again and removing an absent key all change nothing.
             (KeyAction::List, _) | (KeyAction::Install, Some(_)) | (KeyAction::Remove, None) => {}
             (KeyAction::Install, None) if keys.len() >= KEYS_MAX => return Err(KeyError::Full),
             (KeyAction::Install, None) => keys.push(GossipKey::new(key).ok_or(KeyError::Size)?),
             (KeyAction::Use, None) => return Err(KeyError::NotInstalled),
-            (KeyAction::Use, Some(index)) => keys.swap(0, index),
-            (KeyAction::Remove, Some(0)) => return Err(KeyError::IsPrimary),
+            (KeyAction::Use, Some(index)) => keys.swap(PRIMARY, index),
+            (KeyAction::Remove, Some(PRIMARY)) => return Err(KeyError::IsPrimary),
             (KeyAction::Remove, Some(index)) => {
                 keys.remove(index);
             }
@@ -139,7 +143,7 @@ mod tests {
     use super::KeyAction::{Install, List, Remove, Use};
     use super::*;
 
-    /// Each key is 16 times its number.
+    /// Runs `keys_after` with a number for each key, which stands for 16 bytes of that value.
     fn after(keys: &[u8], action: KeyAction, key: u8) -> Result<Vec<u8>, KeyError> {
         let keys = keys
             .iter()

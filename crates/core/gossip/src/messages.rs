@@ -1,7 +1,8 @@
-//! Handles the messages of serf's layer: intents, events and queries. Gossip delivers each of them
-//! many times, and forwarding every copy would never end. So a node remembers recent events and
-//! queries by their Lamport time and hash, and forwards each only once. A very old message is
-//! treated as one that was already seen.
+//! Handles the messages of serf, the layer on top of the gossip protocol: intents (announcements
+//! that a node joins or leaves), user events and queries. Gossip delivers each of them many times,
+//! and forwarding every copy would never end. So a node remembers recent events and queries by
+//! their Lamport time and hash, and forwards each only once. A very old message is treated as one
+//! that was already seen.
 
 use std::net::SocketAddr;
 
@@ -20,14 +21,7 @@ use crate::{dissemination, key_queries, members};
 /// Fails if the bytes are not a valid serf message.
 pub(crate) fn on_message(state: &mut State, bytes: &[u8]) -> Result<(), WireError> {
     let message = SerfMessage::decode(bytes)?;
-    let (clock, time) = match &message {
-        SerfMessage::Leave(intent) => (&state.members.clock, intent.time),
-        SerfMessage::Join(intent) => (&state.members.clock, intent.time),
-        SerfMessage::Event(event) => (&state.members.events.clock, event.time),
-        SerfMessage::Query(query) => (&state.members.queries.clock, query.asker.time),
-        SerfMessage::Relay { .. } | SerfMessage::QueryResponse(_) => (&state.members.clock, 0),
-    };
-    clock.check(time)?;
+    check_time(state, &message)?;
 
     match message {
         SerfMessage::Leave(intent) => {
@@ -48,6 +42,18 @@ pub(crate) fn on_message(state: &mut State, bytes: &[u8]) -> Result<(), WireErro
         SerfMessage::QueryResponse(response) => key_queries::on_response(state, &response),
     }
     Ok(())
+}
+
+/// Fails if the message's Lamport time is implausibly far ahead of the clock for its kind.
+fn check_time(state: &State, message: &SerfMessage<'_>) -> Result<(), WireError> {
+    let members = &state.members;
+    match message {
+        SerfMessage::Leave(intent) => members.clock.check(intent.time),
+        SerfMessage::Join(intent) => members.clock.check(intent.time),
+        SerfMessage::Event(event) => members.events.clock.check(event.time),
+        SerfMessage::Query(query) => members.queries.clock.check(query.asker.time),
+        SerfMessage::Relay { .. } | SerfMessage::QueryResponse(_) => Ok(()),
+    }
 }
 
 /// Reports and rebroadcasts a user event, unless it was seen before. `bytes` is the encoded event.
@@ -97,12 +103,14 @@ pub(crate) fn send_event(state: &mut State, name: &str, payload: &[u8]) {
 /// Relays a query response, but only to a member of the pool. Otherwise anybody could make this
 /// node send packets to arbitrary addresses.
 fn relay(state: &mut State, to: SocketAddr, message: &[u8]) {
-    if message.first() == Some(&QUERY_RESPONSE)
-        && state
-            .nodes
-            .iter()
-            .any(|(_, node)| node.description.address == to && !node.is_gone())
-    {
+    if message.first() != Some(&QUERY_RESPONSE) {
+        return;
+    }
+    let is_for_member = state
+        .nodes
+        .iter()
+        .any(|(_, node)| node.description.address == to && !node.is_gone());
+    if is_for_member {
         dissemination::send(state, to, &[Message::User(message)]);
     }
 }

@@ -1,5 +1,8 @@
-//! Keeps one proxy up to date: its plan, its certificates, and the instances that it calls. Each of
-//! these is read separately, so an unresponsive datacenter does not delay intentions.
+//! Keeps one mesh proxy up to date: its plan (listeners, routes, targets and intentions), its
+//! certificates, and the instances that it calls. Each of these has its own subscription, so an
+//! unresponsive datacenter does not delay intentions. Whenever an input may affect the plan, the
+//! plan is computed again. That asks for each subscription that is still needed (`want`), and all
+//! others are then stopped (`sweep`).
 //!
 //! Invariant: a proxy that has had a certificate gets each new intention for as long as it stays
 //! connected. If its token has lost its permission, it gets nothing else. If its agent is short of
@@ -20,21 +23,23 @@ use crate::subscriptions::{
 };
 
 /// The fixed memory cost of keeping one proxy up to date, which covers a task and its queues.
-const FEED_BYTES: usize = 8 << 10;
+const FIXED_BYTES: usize = 8 << 10;
 /// How many copies of a proxy's configuration the memory estimate allows for. `ProxyUpdater` keeps
 /// two, a few more may be queued for a slow client, and the client has one too.
-const COPIES: usize = 8;
+const CONFIG_COPIES: usize = 8;
 /// The least memory that a `ProxyUpdater` needs once it has computed its proxy's configuration.
 /// This much is reserved before a `ProxyUpdater` starts.
 pub const UPDATER_BYTES_MIN: usize = 40 << 10;
 /// If a proxy's complete configuration did not fit into the memory budget, the agent tries to
 /// compute it again after this time.
-const SHORTAGE_S: u64 = 30;
+const SHORTAGE_RETRY_S: u64 = 30;
 
 /// The state machine that decides what to read for one proxy or client, and what to send to it.
 pub struct ProxyUpdater {
     subject: Subject,
+    /// The estimated memory of `subject`.
     subject_bytes: usize,
+    /// The estimated memory of one copy of the plan that was sent last.
     plan_bytes: usize,
     facts: AgentFacts,
     subscriptions: Subscriptions,
@@ -46,6 +51,7 @@ pub struct ProxyUpdater {
     /// The last configuration that was sent to the proxy. Its version number is left out, so that
     /// it can be compared with a newly computed one.
     sent_plan: Option<Plan>,
+    /// True while the agent has chosen a different token for the proxy than it connected with.
     is_token_withdrawn: bool,
     has_announced_revocation: bool,
     has_announced_deregistration: bool,
@@ -59,7 +65,7 @@ struct Shortage {
     error: OverBudget,
     /// When to try again to compute the proxy's complete configuration, or `None` while that
     /// attempt is in progress.
-    retry_s: Option<u64>,
+    retry_at_s: Option<u64>,
 }
 
 /// The proxy or client to which a `ProxyUpdater` sends configuration.
@@ -128,7 +134,7 @@ impl Subject {
     fn bytes(&self) -> usize {
         match self {
             Subject::Proxy(registration) => size::of_registration(registration),
-            Subject::Direct(name) => COPIES * name.len(),
+            Subject::Direct(name) => CONFIG_COPIES * name.len(),
         }
     }
 }
@@ -165,7 +171,7 @@ impl ProxyUpdater {
 
     /// Estimates the memory that it takes to keep this proxy or xDS client up to date.
     fn bytes(&self) -> usize {
-        let updater_bytes = FEED_BYTES + self.subject_bytes + COPIES * self.plan_bytes;
+        let updater_bytes = FIXED_BYTES + self.subject_bytes + CONFIG_COPIES * self.plan_bytes;
         (updater_bytes + self.subscriptions.bytes()).max(UPDATER_BYTES_MIN)
     }
 
@@ -173,7 +179,7 @@ impl ProxyUpdater {
         self.failover
             .deadline_s()
             .into_iter()
-            .chain(self.retry_s())
+            .chain(self.retry_at_s())
             .min()
     }
 
@@ -193,8 +199,13 @@ impl ProxyUpdater {
 
     /// If the proxy's configuration was cut down for lack of memory, returns when to try the
     /// complete configuration again.
-    fn retry_s(&self) -> Option<u64> {
-        self.shortage.as_ref()?.retry_s
+    fn retry_at_s(&self) -> Option<u64> {
+        self.shortage.as_ref()?.retry_at_s
+    }
+
+    /// Returns true from a shortage of memory until the complete configuration is tried again.
+    fn is_cut_down(&self) -> bool {
+        self.retry_at_s().is_some()
     }
 
     /// Reserves memory for `effects`, which the last call of `step` returned. `is_running` is true
@@ -213,7 +224,7 @@ impl ProxyUpdater {
         is_running: bool,
         now_s: u64,
     ) -> Result<(), OverBudget> {
-        if self.retry_s().is_none() {
+        if !self.is_cut_down() {
             let Err(error) = memory.resize(self.bytes()) else {
                 return Ok(());
             };
@@ -224,41 +235,47 @@ impl ProxyUpdater {
             if !needs_intentions {
                 return Err(error);
             }
-
-            // Memory is short, so replace the proxy's complete configuration with only its inbound
-            // part, which carries the intentions.
-            effects.retain(|effect| {
-                !matches!(effect, Effect::Send(Update::Plan(_) | Update::Instances(_)))
-            });
-            self.shortage = Some(Shortage {
-                error,
-                retry_s: Some(now_s + SHORTAGE_S),
-            });
-            self.plan = None;
-            self.sent_plan = None;
-            self.plan_bytes = 0;
-            effects.append(&mut self.step(Input::Wake, now_s));
+            self.cut_down_to_intentions(effects, error, now_s);
         }
 
         let has_room = memory.overdraw(self.bytes());
-        if has_room {
-            return Ok(());
+        if !has_room {
+            self.deny_all_callers(effects, memory);
         }
+        Ok(())
+    }
 
-        // Even the intentions exceed the memory budget. Any of them could be a new deny, so replace
-        // them with a single rule that denies all callers.
+    /// Replaces the proxy's complete configuration in `effects` with only its inbound part, which
+    /// carries the intentions.
+    fn cut_down_to_intentions(&mut self, effects: &mut Vec<Effect>, error: OverBudget, now_s: u64) {
+        effects.retain(|effect| {
+            !matches!(effect, Effect::Send(Update::Plan(_) | Update::Instances(_)))
+        });
+        self.shortage = Some(Shortage {
+            error,
+            retry_at_s: Some(now_s + SHORTAGE_RETRY_S),
+        });
+        self.plan = None;
+        self.sent_plan = None;
+        self.plan_bytes = 0;
+        effects.append(&mut self.step(Input::Wake, now_s));
+    }
+
+    /// Replaces the intentions in `effects` with a single rule that denies all callers. This is for
+    /// when even the intentions exceed the memory budget, since any of them could be a new deny.
+    fn deny_all_callers(&mut self, effects: &mut [Effect], memory: &mut Reservation) {
         for effect in effects {
             if let Effect::Send(Update::Plan(plan)) = effect {
                 plan.deny_for_lack_of_memory();
-                self.plan = Some((**plan).clone());
+                self.plan = Some(Plan::clone(plan));
                 self.sent_plan = None;
                 self.plan_bytes = size::of_plan(plan);
                 _ = memory.overdraw(self.bytes());
             }
         }
-        Ok(())
     }
 
+    /// Handles one input, and returns the effects that the caller must carry out.
     pub fn step(&mut self, input: Input, now_s: u64) -> Vec<Effect> {
         let mut updates = Vec::new();
         let affects_plan = match input {
@@ -284,8 +301,9 @@ impl ProxyUpdater {
                 has_changed
             }
             Input::Wake => {
-                if let Some(Shortage { retry_s, .. }) = &mut self.shortage {
-                    retry_s.take_if(|retry_s| *retry_s <= now_s);
+                let is_retry_due = self.retry_at_s().is_some_and(|at_s| at_s <= now_s);
+                if is_retry_due && let Some(shortage) = &mut self.shortage {
+                    shortage.retry_at_s = None;
                 }
                 self.failover.advance_clock(now_s);
                 true
@@ -322,9 +340,11 @@ impl ProxyUpdater {
         match result {
             Ok(Reading::Instances {
                 rank, has_leader, ..
-            }) => self
-                .failover
-                .note_reading(source, *rank, is_local || *has_leader, now_s),
+            }) => {
+                let keeps_priority = is_local || *has_leader;
+                self.failover
+                    .note_reading(source, *rank, keeps_priority, now_s)
+            }
             Err(error) if !is_local && !error.is_denial => {
                 self.failover.note_failure(source, now_s)
             }
@@ -345,7 +365,9 @@ impl ProxyUpdater {
         };
         let had_error = slot.error.take().is_some();
         if slot.reading.as_ref() == Some(&reading) {
-            return had_error && !topic.is_forwarded();
+            // The data is unchanged, but the end of an error changes the reported problem.
+            let is_plan_input = !topic.is_forwarded();
+            return had_error && is_plan_input;
         }
         slot.store(reading.clone());
         match reading {
@@ -393,7 +415,8 @@ impl ProxyUpdater {
         }
         // If the very first query for these instances fails, tell the proxy that they are
         // unavailable. It then fails over at once, instead of waiting for a list of instances.
-        if let (Topic::Instances(source), None, None) = (topic, &slot.reading, &slot.error) {
+        let is_first_result = slot.reading.is_none() && slot.error.is_none();
+        if is_first_result && let Topic::Instances(source) = topic {
             updates.push(Update::Unavailable(source.clone()));
         }
         if error.is_denial && *topic == Topic::Permissions {
@@ -403,6 +426,7 @@ impl ProxyUpdater {
         !topic.is_forwarded()
     }
 
+    /// Computes the proxy's configuration again, and adds any change or new problem to `updates`.
     fn plan_again(&mut self, updates: &mut Vec<Update>) {
         match self.authorization() {
             Authorization::Unknown => {}
@@ -467,8 +491,10 @@ impl ProxyUpdater {
         }
     }
 
+    /// Computes the plan from data that is read with the proxy's own token. The old plan stays if
+    /// that data has not arrived yet.
     fn plan_as_proxy(&mut self, permissions: &Permissions) {
-        let lacks_memory = self.retry_s().is_some();
+        let lacks_memory = self.is_cut_down();
         let mut planner = Planner {
             subscriptions: &mut self.subscriptions,
             facts: &self.facts,
@@ -521,22 +547,23 @@ impl ProxyUpdater {
             return None;
         };
         let Planned {
-            plan: new,
+            plan: new_plan,
             forbidden,
         } = planner.of_callers(proxy, &self.status.services, &permissions)?;
         match &mut self.plan {
             Some(plan) if !plan.is_partial || !forbidden.is_empty() => {
-                plan.take_intentions(&new, &forbidden)
+                plan.take_intentions(&new_plan, &forbidden)
             }
             // The agent may not read the intentions of some services, and has no earlier ones to
             // keep. Send nothing, because the proxy would deny all callers of any service that is
             // missing from the update.
             None if !forbidden.is_empty() => {}
-            _ => self.plan = Some(new),
+            _ => self.plan = Some(new_plan),
         }
         Some(forbidden)
     }
 
+    /// Adds the plan to `updates` with a new version number, unless the proxy already has it.
     fn send_plan(&mut self, updates: &mut Vec<Update>) {
         let Some(mut plan) = self.plan.clone() else {
             // There is no configuration to send, but the proxy must still be told if it was
@@ -553,13 +580,8 @@ impl ProxyUpdater {
             self.plan_bytes = size::of_plan(&plan);
             self.sent_plan = Some(plan.clone());
             self.status.version += 1;
-            updates.push(Update::Plan(
-                Plan {
-                    version: self.status.version,
-                    ..plan
-                }
-                .into(),
-            ));
+            plan.version = self.status.version;
+            updates.push(Update::Plan(plan.into()));
         }
     }
 

@@ -1,4 +1,5 @@
-//! The commands that change the state, and the level that each of them needs.
+//! The commands that change the state, and the level that each of them needs. A level is a version
+//! of the command set. The cluster's level rises only when every server supports the next one.
 //!
 //! Old logs must replay with the same result, so a released variant never changes. A new rule needs
 //! a new variant.
@@ -55,20 +56,21 @@ pub enum Command {
     Copies(Box<CopyCommand>),
 }
 
+// With `remote = "Self"`, serde derives plain functions. This implements its traits with them.
 crate::codec::compile_once!(Command);
 
-/// Checks that all servers are able to apply a command, before the leader proposes it. `have` is
-/// the cluster's level: the newest version of the command set that every server supports.
+/// Checks that all servers are able to apply a command, before the leader proposes it.
+/// `cluster_level` is the newest version of the command set that every server supports.
 ///
 /// # Errors
 /// Fails if the command needs a higher level, or raises the level to one that this program cannot
 /// apply.
-pub fn may_write(have: Level, command: &Command) -> Result<(), Refusal> {
-    let need = level_of(command);
-    if need > have {
+pub fn may_write(cluster_level: Level, command: &Command) -> Result<(), Refusal> {
+    let needed_level = level_of(command);
+    if needed_level > cluster_level {
         return Err(Refusal::Level {
-            have: have.0,
-            need: need.0,
+            have: cluster_level.0,
+            need: needed_level.0,
         });
     }
     if let Command::System(SystemCommand::Level(level)) = command {
@@ -80,6 +82,7 @@ pub fn may_write(have: Level, command: &Command) -> Result<(), Refusal> {
 /// Returns the version of the command set that introduced this command. The command may be written
 /// only once every server supports that version.
 fn level_of(command: &Command) -> Level {
+    // The order matters: the later additions to a kind of command come before its general arm.
     match command {
         Command::System(SystemCommand::Autopilot(_) | SystemCommand::Leave { .. }) => {
             LEVEL_OPERATOR

@@ -15,6 +15,7 @@ use tribune_request_log::{LineWriter, Sink};
 
 pub(crate) struct AccessLog {
     pub lines: LineWriter,
+    /// The number of lines that were dropped since the last one that was queued.
     dropped: AtomicU64,
 }
 
@@ -22,10 +23,13 @@ pub(crate) struct AccessLog {
 #[derive(Serialize)]
 pub(crate) struct Access<'a> {
     pub proxy: &'a str,
+    /// The role of the listener, such as `inbound` or `upstream`.
     pub listener: &'a str,
     pub client: SocketAddr,
+    /// The service in the client's certificate, or an empty string if there is none.
     pub source: &'a str,
     pub destination: &'a str,
+    /// The name of the intention (the mesh's access rule) that decided on the call.
     pub intention: &'a str,
     pub method: Option<&'a str>,
     pub path: Option<&'a str>,
@@ -43,6 +47,8 @@ struct Line<'a> {
 }
 
 impl AccessLog {
+    /// Starts the log. Returns `None` if it is turned off, or if its thread cannot be started.
+    /// `is_in_agent` is true if the sidecar runs inside the agent's process.
     pub fn open(sink: &LogSink, is_in_agent: bool) -> Option<Arc<AccessLog>> {
         let sink = match sink {
             LogSink::Off => return None,
@@ -57,7 +63,8 @@ impl AccessLog {
             LogSink::Stdout => Sink::Stdout,
             LogSink::Stderr => Sink::Stderr,
         };
-        let lines = LineWriter::start(sink, 1).ok()?;
+        let queue_shards = 1;
+        let lines = LineWriter::start(sink, queue_shards).ok()?;
         Some(Arc::new(AccessLog {
             lines,
             dropped: AtomicU64::new(0),
@@ -67,16 +74,17 @@ impl AccessLog {
     pub fn write(&self, access: Access<'_>) {
         let dropped_before = self.dropped.swap(0, Relaxed);
         let time = GoTime::from_unix_ms(wall_ms()).to_string();
-        let line = serde_json::to_string(&Line {
+        let json = serde_json::to_string(&Line {
             access,
             time,
             dropped_before,
         });
-        let is_queued = match line {
-            Ok(line) => self.lines.write(visible::json(&(line + "\n")).as_bytes()),
+        let is_queued = match json {
+            Ok(json) => self.lines.write(visible::json(&(json + "\n")).as_bytes()),
             Err(_) => false,
         };
         if !is_queued {
+            // This line is lost, and with it the count of earlier losses that it carried.
             self.dropped.fetch_add(dropped_before + 1, Relaxed);
         }
     }

@@ -1,4 +1,5 @@
-//! Sends this node's report on its `sync` blocks and listeners to the leader. Changes that happen
+//! Sends this node's report to the leader. The report covers the node's `sync` blocks, which keep
+//! files equal to KV keys, and its listeners, the clients that watch keys. Changes that happen
 //! while a report is being sent are combined into the next one.
 
 use std::sync::Arc;
@@ -24,8 +25,9 @@ pub async fn run(
     access: Arc<AgentAccess>,
     cluster: Arc<dyn Cluster>,
 ) {
-    let mut sent = None;
-    let mut due = Instant::now();
+    // The last report that needs no retry, with the Raft term in which it was sent.
+    let mut last_sent = None;
+    let mut repeat_at = Instant::now();
     let mut has_warned = false;
     loop {
         let report = reports.report(&node);
@@ -33,39 +35,49 @@ pub async fn run(
         let is_empty = !has_syncs && report.listeners.is_empty();
         // A new Raft term means a new leader, which lacks this node's status report. The report is
         // therefore sent again when the term changes.
-        let state = (report, cluster.status().term);
-        let is_known = sent.as_ref() == Some(&state);
-        if is_empty && is_known {
+        let report_and_term = (report, cluster.status().term);
+        let is_already_sent = last_sent.as_ref() == Some(&report_and_term);
+        if is_empty && is_already_sent {
             reports.changed.notified().await;
             continue;
         }
-        if !is_known || Instant::now() >= due {
-            let (report, _) = &state;
+        if !is_already_sent || Instant::now() >= repeat_at {
+            let (report, _) = &report_and_term;
             let signal = Signal::Report(Box::new(report.clone()));
-            let is_final = match cluster.signal(signal, access.agent_token()).await {
-                // Any outcome but `Done` asks this node to send its status report again soon, for
-                // example because the cluster has not yet recorded which key prefixes it syncs.
-                Ok(outcome) => outcome == SignalOutcome::Done,
-                Err(ClusterError::Denied(error)) => {
-                    if has_syncs && !has_warned {
-                        has_warned = true;
-                        tracing::warn!(
-                            %error,
-                            "cannot report what this node has applied: the agent token needs \
-                             node:write"
-                        );
-                    }
-                    true
-                }
-                // `UnknownRequest` means that the servers run an older version of Tribune, or have
-                // just started. In that case, retry early only if this node syncs KV keys. A report
-                // that merely lists the clients that watch keys can wait.
-                Err(error) => error == ClusterError::UnknownRequest && !has_syncs,
+            let result = cluster.signal(signal, access.agent_token()).await;
+            if let Err(ClusterError::Denied(error)) = &result
+                && has_syncs
+                && !has_warned
+            {
+                has_warned = true;
+                tracing::warn!(
+                    %error,
+                    "cannot report what this node has applied: the agent token needs node:write"
+                );
+            }
+            last_sent = if needs_early_retry(&result, has_syncs) {
+                None
+            } else {
+                Some(report_and_term)
             };
-            sent = is_final.then_some(state);
-            due = Instant::now() + REPORT_INTERVAL;
+            repeat_at = Instant::now() + REPORT_INTERVAL;
         }
 
         let _ = timeout(CHECK_INTERVAL, reports.changed.notified()).await;
+    }
+}
+
+/// Returns true if a report with this result must be sent again without waiting for
+/// `REPORT_INTERVAL`. `has_syncs` is true if this node syncs KV keys.
+fn needs_early_retry(result: &Result<SignalOutcome, ClusterError>, has_syncs: bool) -> bool {
+    match result {
+        // Any outcome but `Done` asks this node to send its status report again soon, for example
+        // because the cluster has not yet recorded which key prefixes it syncs.
+        Ok(outcome) => *outcome != SignalOutcome::Done,
+        Err(ClusterError::Denied(_)) => false,
+        // The servers run an older version of Tribune, or have just started. A report that merely
+        // lists the clients that watch keys can wait.
+        Err(ClusterError::UnknownRequest) => has_syncs,
+        Err(_) => true,
     }
 }

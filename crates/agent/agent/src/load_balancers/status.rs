@@ -20,28 +20,40 @@ use tribune_telemetry::Telemetry;
 pub async fn serve(listener: TcpListener, observers: Observers, config: &TelemetryConfig) {
     let registry = Registry::new();
     observers.register(&registry);
-    let telemetry = Telemetry::new(registry, config, "");
-    let page = move |url: &Uri| {
-        let page = |kind, text: String| Reply::bytes(StatusCode::OK, kind, text.into());
-        let params = Params::parse(url.query().unwrap_or_default());
-        let refusal = |error: HttpError| Reply::text(error.status, error.text);
-        match url.path() {
-            "/" => page(TYPE_HTML, ui::balancers_page(&observers)),
-            "/json" => Reply::json(&observers.status(), Layout::Compact),
-            "/metrics" => match telemetry.prometheus() {
-                Some(metrics) => page(TYPE_METRICS, metrics),
-                None => Reply::text(StatusCode::NOT_FOUND, METRICS_DISABLED),
-            },
-            ROUTES_PATH => observers
-                .routes(&params)
-                .map_or_else(refusal, |reports| Reply::json(&reports, Layout::Compact)),
-            URL_PATH => observers
-                .explain(&params)
-                .map_or_else(refusal, |reports| Reply::json(&reports, Layout::Compact)),
-            _ => Reply::text(StatusCode::NOT_FOUND, NOT_FOUND),
-        }
-    };
-    pages::serve(listener, page, std::future::pending()).await
+    let hostname = "";
+    let telemetry = Telemetry::new(registry, config, hostname);
+    let handler = move |url: &Uri| respond(url, &observers, &telemetry);
+    let never_stop = std::future::pending();
+    pages::serve(listener, handler, never_stop).await
+}
+
+fn respond(url: &Uri, observers: &Observers, telemetry: &Telemetry) -> Reply {
+    let params = Params::parse(url.query().unwrap_or_default());
+    match url.path() {
+        "/" => ok_reply(TYPE_HTML, ui::balancers_page(observers)),
+        "/json" => Reply::json(&observers.status(), Layout::Compact),
+        "/metrics" => match telemetry.prometheus() {
+            Some(metrics) => ok_reply(TYPE_METRICS, metrics),
+            None => Reply::text(StatusCode::NOT_FOUND, METRICS_DISABLED),
+        },
+        ROUTES_PATH => match observers.routes(&params) {
+            Ok(reports) => Reply::json(&reports, Layout::Compact),
+            Err(error) => error_reply(error),
+        },
+        URL_PATH => match observers.explain(&params) {
+            Ok(reports) => Reply::json(&reports, Layout::Compact),
+            Err(error) => error_reply(error),
+        },
+        _ => Reply::text(StatusCode::NOT_FOUND, NOT_FOUND),
+    }
+}
+
+fn ok_reply(content_type: HeaderValue, body: String) -> Reply {
+    Reply::bytes(StatusCode::OK, content_type, body.into())
+}
+
+fn error_reply(error: HttpError) -> Reply {
+    Reply::text(error.status, error.text)
 }
 
 const TYPE_METRICS: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4");

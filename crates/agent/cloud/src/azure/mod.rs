@@ -49,6 +49,7 @@ pub(crate) async fn discover(
     api.list(&Search::of(join)).await
 }
 
+/// Which network interfaces of the subscription to find.
 enum Search<'a> {
     Tag {
         name: &'a str,
@@ -92,6 +93,7 @@ impl Search<'_> {
         }
     }
 
+    /// Returns the Azure permission that the search needs, for error messages.
     fn permission(&self) -> &'static str {
         match self {
             Search::Tag { .. } => "Microsoft.Network/networkInterfaces/read",
@@ -121,6 +123,7 @@ struct Api {
 }
 
 impl Api {
+    /// Reads all pages of network interfaces, and returns the addresses of those that match.
     async fn list(&self, search: &Search<'_>) -> Result<Addresses, CloudError> {
         let permission = search.permission();
         let subscription = encoded(self.subscription.trim());
@@ -145,6 +148,7 @@ impl Api {
                 return Ok(found);
             }
             url = without_default_port(&page.next_link);
+            // The next request carries the token, so it must not go to another server.
             if !url.starts_with(&self.endpoint) {
                 return Err(call.failed(CallError::ForeignNextPage));
             }
@@ -187,11 +191,11 @@ impl NetworkInterface {
     /// Returns only the interface's primary address, since its other addresses may belong to
     /// hundreds of pods. If none is marked as primary, the first one is used.
     fn primary_address(&self) -> Option<String> {
-        let all = &self.properties.ip_configurations;
-        let primary = all
+        let configurations = &self.properties.ip_configurations;
+        let primary = configurations
             .iter()
             .find(|configuration| configuration.properties.primary);
-        let configuration = primary.or(all.first())?;
+        let configuration = primary.or(configurations.first())?;
         Some(configuration.properties.private_ip_address.clone())
     }
 }

@@ -50,14 +50,14 @@ fn family_setting(reader: &mut Reader<'_>, host: Host, key: &str, is_ipv6: bool)
     }
     // Discard any errors from parsing this setting. It only supplies a tagged address of the node,
     // so a mistake causes the warning below and must not stop the agent.
-    let found = Reader::new(reader.settings, host, &mut Findings::default()).one(key);
-    let found = found.and_then(|address| in_family(address, is_ipv6));
-    if found.is_none() {
+    let parsed = Reader::new(reader.settings, host, &mut Findings::default()).one(key);
+    let address = parsed.and_then(|address| in_family(address, is_ipv6));
+    if address.is_none() {
         reader.findings.warn(format!(
             "{key} is ignored: it is not one address of its family"
         ));
     }
-    found
+    address
 }
 
 /// Returns the address if it belongs to the given IP family and is not the wildcard address.
@@ -76,9 +76,11 @@ pub(super) fn closed_port_warnings(
         .iter()
         .map(|interface| interface.address)
         .collect();
-    let server = is_server.then_some(network.server);
+    let server_listener = is_server.then_some(network.server);
+    // Each item has the setting's key, the advertised address, and the gossip listener behind it.
     let mut advertised = vec![("advertise_addr", network.advertise, network.serf_lan)];
-    if is_server && network.serf_wan.is_some() && network.advertise_wan != network.advertise {
+    let gossips_on_wan = is_server && network.serf_wan.is_some();
+    if gossips_on_wan && network.advertise_wan != network.advertise {
         advertised.push((
             "advertise_addr_wan",
             network.advertise_wan,
@@ -87,8 +89,8 @@ pub(super) fn closed_port_warnings(
     }
 
     let mut warnings = Vec::new();
-    for (key, address, gossip) in advertised {
-        let mut listeners = gossip.into_iter().chain(server);
+    for (key, address, gossip_listener) in advertised {
+        let mut listeners = gossip_listener.into_iter().chain(server_listener);
         let closed = listeners.find(|listener| !is_open(address, listener.ip(), &local_ips));
         let Some(listener) = closed else {
             continue;
@@ -109,6 +111,7 @@ pub(super) fn closed_port_warnings(
 /// machine may be forwarded by NAT, so it counts as open if it is in the listener's IP family.
 fn is_open(advertised: IpAddr, listener: IpAddr, local_ips: &[IpAddr]) -> bool {
     if listener.is_unspecified() {
+        // A wildcard listener accepts both families, but IPv6 needs an address on this machine.
         return advertised.is_ipv4() || local_ips.iter().any(IpAddr::is_ipv6);
     }
     let is_translated =

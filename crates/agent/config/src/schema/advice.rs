@@ -1,5 +1,6 @@
 //! Advice for an unknown configuration key: the known key that was probably meant, or that Consul
 //! has removed the key. People write flags as keys, forget the block, shorten words and mistype.
+//! Each known key gets a score for its difference from the unknown one, and the lowest score wins.
 //! Invariant: never suggests a deprecated key, since the next warning would be to replace it.
 
 use tribune_api::suggestions::edit_distance;
@@ -22,11 +23,12 @@ pub const NONE: &str = "no known key is similar";
 
 /// Returns the name that is most similar to `unknown`, if any is similar enough.
 pub fn most_like(unknown: &str, names: impl Iterator<Item = String>) -> Option<String> {
-    let rated = names.map(|name| (difference(unknown, &name), name));
-    rated
-        .min()
-        .filter(|(difference, _)| *difference <= DIFFERENCE_MAX)
-        .map(|(_, name)| name)
+    let scored = names.map(|name| (difference(unknown, &name), name));
+    let (score, name) = scored.min()?;
+    if score > DIFFERENCE_MAX {
+        return None;
+    }
+    Some(name)
 }
 
 /// Returns the known key that is most similar to `unknown`, if any is similar enough.
@@ -39,10 +41,11 @@ fn nearest(unknown: &str) -> Option<&'static str> {
     // deprecated.
     let row = table::rows().min_by_key(|row| {
         let is_in_other_block = block(unknown) != block(row.key);
+        let is_deprecated = row.alias_of.is_some();
         (
             row_difference(unknown, row),
             is_in_other_block,
-            row.alias_of.is_some(),
+            is_deprecated,
         )
     })?;
     if row_difference(unknown, row) > DIFFERENCE_MAX {
@@ -59,6 +62,7 @@ fn row_difference(unknown: &str, row: &Row) -> usize {
     difference(unknown, row.key).min(from_flag)
 }
 
+/// Returns the part of a key before its last dot, such as `ports` for `ports.http`.
 fn block(key: &str) -> &str {
     key.rsplit_once('.').map_or("", |(block, _)| block)
 }
@@ -82,7 +86,7 @@ fn difference(unknown: &str, key: &str) -> usize {
     let other_block_penalty = if block(unknown) == block(key) {
         0
     } else {
-        DIFFERENCE_SCALE / 10
+        OTHER_BLOCK_PENALTY
     };
     let by_last_part = letter_difference(last_part(unknown), last_part(key)) + other_block_penalty;
 
@@ -116,14 +120,20 @@ fn words(name: &str) -> Vec<&str> {
 fn word_difference(one: &str, other: &str) -> usize {
     let is_short = one.len().min(other.len()) < SHORT_WORD_BYTES_MIN;
     let is_prefix = one.starts_with(other) || other.starts_with(one);
-    match letter_difference(one, other) {
-        0 => 0,
-        _ if is_prefix && !is_short => DIFFERENCE_SCALE / 5,
-        difference if 2 * difference <= DIFFERENCE_SCALE => difference,
-        _ => DIFFERENCE_SCALE,
+    let by_letters = letter_difference(one, other);
+    if by_letters == 0 {
+        0
+    } else if is_prefix && !is_short {
+        ABBREVIATION_DIFFERENCE
+    } else if by_letters <= DIFFERENCE_SCALE / 2 {
+        by_letters
+    } else {
+        // Words that differ in more than half of their letters count as unrelated.
+        DIFFERENCE_SCALE
     }
 }
 
+/// Returns the edit distance as a share of the longer text, scaled to `DIFFERENCE_SCALE`.
 fn letter_difference(one: &str, other: &str) -> usize {
     let longest = one.chars().count().max(other.chars().count()).max(1);
     DIFFERENCE_SCALE * edit_distance(one, other) / longest
@@ -136,6 +146,12 @@ const DIFFERENCE_SCALE: usize = 10_000;
 /// A known key is suggested for a misspelled one only if their names differ by at most this score,
 /// which is 30% of `DIFFERENCE_SCALE`. A less similar key would mislead more often than help.
 const DIFFERENCE_MAX: usize = 3_000;
+
+/// The score for the difference between a word and its abbreviation.
+const ABBREVIATION_DIFFERENCE: usize = DIFFERENCE_SCALE / 5;
+
+/// The score that is added when the last parts of two keys from different blocks are compared.
+const OTHER_BLOCK_PENALTY: usize = DIFFERENCE_SCALE / 10;
 
 /// When key names are compared, a word needs at least this many bytes to count as an abbreviation,
 /// as `addr` does for `address`. Too many words start with a shorter one, such as `ca`.

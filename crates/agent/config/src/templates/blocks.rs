@@ -1,4 +1,5 @@
-//! Blocks of addresses that RFCs reserve, as go-sockaddr groups them.
+//! The blocks of IP addresses that RFCs reserve. Address templates in the configuration select
+//! interfaces by them. They are grouped as in go-sockaddr, the library behind Consul's templates.
 //! Source: the RFCs; which blocks belong to a number was observed with Consul 1.8.7.
 
 use std::net::IpAddr;
@@ -8,6 +9,10 @@ use ipnet::IpNet;
 use super::error::AddressError;
 use crate::environment::InterfaceAddress;
 
+/// The number under which `BLOCKS` lists the addresses that are not forwarded. It is no real RFC.
+const PSEUDO_RFC: u32 = u32::MAX;
+
+/// The number of each RFC, with the blocks that it reserves.
 const BLOCKS: &[(u32, &[&str])] = &[
     (919, &["255.255.255.255/32"]),
     (1112, &["224.0.0.0/4"]),
@@ -63,7 +68,7 @@ const BLOCKS: &[(u32, &[&str])] = &[
     (6666, &["100::/64"]),
     (6890, SPECIAL_PURPOSE),
     (7335, &["192.0.0.0/29"]),
-    (u32::MAX, NOT_FORWARDABLE),
+    (PSEUDO_RFC, NOT_FORWARDABLE),
 ];
 
 /// The blocks that are not routed on the internet (RFC 6890). Templates treat these as private.
@@ -124,10 +129,9 @@ pub fn of_rfc(number: &str) -> Result<&'static [&'static str], AddressError> {
         return Ok(blocks);
     }
 
-    // The entry under `u32::MAX` is not a real RFC, so the error does not offer it.
     let known = BLOCKS
         .iter()
-        .filter(|(rfc, _)| *rfc != u32::MAX)
+        .filter(|(rfc, _)| *rfc != PSEUDO_RFC)
         .map(|(rfc, _)| rfc.to_string())
         .collect();
     Err(AddressError::UnknownRfc {

@@ -1,4 +1,5 @@
-//! How a request reloads or stops the agent, and how long requests end when it stops.
+//! How a request reloads or stops the agent, and how long requests end when it stops. Also has
+//! `LongWork`, which runs slow work on other threads.
 //! Invariant: at most `STREAMS_MAX` responses are streams that do not end by themselves.
 
 use std::net::IpAddr;
@@ -27,16 +28,19 @@ pub struct Lifecycle {
     pub leave: CancellationToken,
     /// Cancelled when the agent stops: streams end, and waiting requests are answered.
     pub ending: CancellationToken,
-    open: Arc<ClientSlots>,
+    /// The log and metrics streams that are open.
+    streams: Arc<ClientSlots>,
 }
 
 impl Lifecycle {
     pub fn new(reload: mpsc::Sender<ReloadRequest>) -> Lifecycle {
+        // Even a stream that has only just opened may be replaced by a newer one.
+        let protected_time = Duration::ZERO;
         Lifecycle {
             reload,
             leave: CancellationToken::new(),
             ending: CancellationToken::new(),
-            open: ClientSlots::new(STREAMS_MAX, Duration::ZERO),
+            streams: ClientSlots::new(STREAMS_MAX, protected_time),
         }
     }
 
@@ -44,7 +48,7 @@ impl Lifecycle {
     /// end: either the agent is stopping, or a newer stream has replaced it because `STREAMS_MAX`
     /// was reached.
     pub fn open_stream(&self, client: IpAddr) -> ClientSlot {
-        self.open.take(client, self.ending.child_token())
+        self.streams.take(client, self.ending.child_token())
     }
 
     /// Waits until the data or the caller's permissions change. Returns false if the deadline
@@ -84,13 +88,14 @@ impl LongWork {
     /// Like [`Self::run`], for work that is already boxed. The box lets this function be compiled
     /// once for each result type, instead of once for each future.
     pub(crate) async fn run_boxed<T: Send + 'static>(&self, work: Task<T>) -> Result<T, HttpError> {
-        let (done, mut result) = oneshot::channel();
+        // The result comes back through a channel, so that every spawned task has the same type.
+        let (sender, mut receiver) = oneshot::channel();
         let task = self
             .0
-            .spawn(boxed(async move { drop(done.send(work.await)) }));
+            .spawn(boxed(async move { drop(sender.send(work.await)) }));
         let ended = AbortOnDropHandle::new(task).await;
         ended.map_err(|error| HttpError::internal(error.to_string()))?;
-        result
+        receiver
             .try_recv()
             .map_err(|error| HttpError::internal(error.to_string()))
     }

@@ -1,4 +1,8 @@
 //! Decodes a part of a kubeconfig, and leaves out the values that have the wrong type.
+//!
+//! Those values are found by trial. To test a nested value, it is wrapped in copies of its
+//! enclosing lists and objects that contain nothing else, and that small document is decoded. Each
+//! level of the recursion adds one such wrapper to the test, which is called `fits`.
 
 use std::path::Path;
 
@@ -21,7 +25,7 @@ pub(super) fn decode<T: DeserializeOwned + Default>(
     mut tree: Value,
     warnings: &mut Vec<Warning>,
 ) -> Result<T, ConfigError> {
-    let fits = |tree| decode::from_value::<T>(tree, Unknown::Ignore).is_ok();
+    let fits = |candidate| decode::from_value::<T>(candidate, Unknown::Ignore).is_ok();
     let has_right_type = prune(&mut tree, name, &fits, warnings);
     if !has_right_type {
         return Ok(T::default());
@@ -43,22 +47,35 @@ fn prune(
     if fits(node.clone()) {
         return true;
     }
+    // If an empty list or object fits here, then the fault is in the items or fields.
     match node {
         Value::Array(items) if fits(Value::Array(Vec::new())) => {
-            items.retain_mut(|item| prune(item, name, &|item| fits(json!([item])), warnings));
+            let item_fits = |candidate: Value| fits(json!([candidate]));
+            items.retain_mut(|item| prune(item, name, &item_fits, warnings));
         }
-        Value::Object(fields) if fits(Value::Object(Map::new())) => fields.retain(|key, value| {
-            if STRICT_KEYS.contains(&key.as_str()) {
-                return true;
-            }
-            let field_fits = |value: Value| fits(Value::from_iter([(key.as_str(), value)]));
-            let name = format!("{:?} of {name}", first_word(key));
-            prune(value, &name, &field_fits, warnings)
-        }),
+        Value::Object(fields) if fits(Value::Object(Map::new())) => {
+            fields.retain(|key, value| prune_field(key, value, name, fits, warnings));
+        }
         _ => {
             warnings.push(Warning::WrongType(name.to_owned()));
             return false;
         }
     }
     true
+}
+
+/// Prunes the value of one field of an object. Returns false if the whole field must be removed.
+fn prune_field(
+    key: &str,
+    value: &mut Value,
+    object_name: &str,
+    object_fits: &dyn Fn(Value) -> bool,
+    warnings: &mut Vec<Warning>,
+) -> bool {
+    if STRICT_KEYS.contains(&key) {
+        return true;
+    }
+    let field_fits = |candidate: Value| object_fits(Value::from_iter([(key, candidate)]));
+    let field_name = format!("{:?} of {object_name}", first_word(key));
+    prune(value, &field_name, &field_fits, warnings)
 }

@@ -2,6 +2,7 @@
 //!
 //! Source: transcripts/cli/operator.txt.
 
+use tribune_api::operator::CatalogUsage;
 use tribune_cli_base::output::columns;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run, WordRule};
 
@@ -47,44 +48,69 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         ));
     }
     let client = console.client(flags)?;
-    let found = console.wait(
+    let report = console.wait(
         client.operator().usage(),
         "Error fetching usage information",
     )?;
-    let (datacenter, usage) = first_datacenter(found.usage)?;
-    let head = |first: &str, second: &str| vec![first.to_owned(), second.to_owned()];
-    let row = |name: &str, count: usize| head(name, &count.to_string());
-    let mut parts = Vec::new();
+    let (datacenter, usage) = first_datacenter(report.usage)?;
+    let mut tables = Vec::new();
     if !flags.bool("connect") {
         let billable = usage.billable_service_instances;
         console.line(&format!("Billable Service Instances Total: {billable}"));
         console.line(&format!(
             "{datacenter} Billable Service Instances: {billable}"
         ));
-        let rows = [
-            head("Services", "Service instances"),
-            row(&usage.services.to_string(), billable),
-        ];
-        parts.push(format!(
-            "\nBillable Services\n{}",
-            columns(&rows, COLUMN_GAP)
-        ));
-        let local = row(&datacenter, usage.nodes);
-        let total = row("Total", usage.nodes);
-        let rows = [head("Datacenter", "Count"), local, Vec::new(), total];
-        parts.push(format!("Nodes\n{}", columns(&rows, COLUMN_GAP)));
+        tables.push(billable_table(&usage));
+        tables.push(nodes_table(&datacenter, usage.nodes));
     }
     if !flags.bool("billable") {
+        tables.push(mesh_table(&usage));
+    }
+    console.print(&tables.join("\n\n"));
+    Ok(())
+}
+
+fn billable_table(usage: &CatalogUsage) -> String {
+    let rows = [
+        header_row("Services", "Service instances"),
+        count_row(
+            &usage.services.to_string(),
+            usage.billable_service_instances,
+        ),
+    ];
+    format!("\nBillable Services\n{}", columns(&rows, COLUMN_GAP))
+}
+
+fn nodes_table(datacenter: &str, nodes: usize) -> String {
+    let blank_row = Vec::new();
+    let rows = [
+        header_row("Datacenter", "Count"),
+        count_row(datacenter, nodes),
+        blank_row,
+        count_row("Total", nodes),
+    ];
+    format!("Nodes\n{}", columns(&rows, COLUMN_GAP))
+}
+
+fn mesh_table(usage: &CatalogUsage) -> String {
+    let mut rows = vec![header_row("Type", "Service instances")];
+    for (kind, count) in &usage.connect_service_instances {
         // Inference gateways are listed only if there are any, because scripts written for Consul
         // before 2.1 do not expect that row.
-        let kinds = usage.connect_service_instances.iter();
-        let kinds = kinds.filter(|(kind, count)| **count > 0 || *kind != "inference-gateway");
-        let mut rows = vec![head("Type", "Service instances")];
-        rows.extend(kinds.map(|(kind, count)| row(kind, *count)));
-        parts.push(format!("Connect Services\n{}", columns(&rows, COLUMN_GAP)));
+        if kind == "inference-gateway" && *count == 0 {
+            continue;
+        }
+        rows.push(count_row(kind, *count));
     }
-    console.print(&parts.join("\n\n"));
-    Ok(())
+    format!("Connect Services\n{}", columns(&rows, COLUMN_GAP))
+}
+
+fn header_row(first: &str, second: &str) -> Vec<String> {
+    vec![first.to_owned(), second.to_owned()]
+}
+
+fn count_row(label: &str, count: usize) -> Vec<String> {
+    vec![label.to_owned(), count.to_string()]
 }
 
 /// Returns the datacenter in a usage report. A report without one is an error, because counts of

@@ -12,10 +12,13 @@ use super::decision::RaftState;
 use crate::consul::{self, AgentInfo};
 use crate::servers::{Routes, Servers};
 
+/// The connection to the Consul server that leads, or that led last.
 pub(super) struct Leader {
+    /// Finds the HTTP API of each Consul server.
     routes: Routes,
     /// The server to ask next.
     name: Option<String>,
+    /// A client for the server `name`, or `None` until it has been reached.
     client: Option<Client>,
 }
 
@@ -35,6 +38,11 @@ impl Leader {
             .ok_or_else(|| Failure::text("Consul's leader does not answer"))
     }
 
+    /// Reads the Raft state of the leader. `running` has the names of the servers that still run.
+    ///
+    /// # Errors
+    /// Fails if no server answers in a known form, or if another server has become the leader. In
+    /// that case, the next call asks the new leader.
     pub async fn state(
         &mut self,
         servers: &Servers,
@@ -44,17 +52,19 @@ impl Leader {
             Some(name) => name,
             None => self.find(servers, running).await?,
         };
-        let info = self.ask(&name, servers).await;
-        if info.is_err() {
-            self.name = None;
-            self.client = None;
-        }
-        let info = info?;
+        let info = match self.ask(&name, servers).await {
+            Ok(info) => info,
+            Err(failure) => {
+                self.name = None;
+                self.client = None;
+                return Err(failure);
+            }
+        };
         let reported_leader = info
             .stats
             .consul
             .get("leader_addr")
-            .and_then(|text| name_at(servers, text));
+            .and_then(|address| name_at(servers, address));
         if let Some(other) = reported_leader
             && other != name
             && running.contains(&other)
@@ -70,6 +80,7 @@ impl Leader {
         })
     }
 
+    /// Reads `agent/self` from the current client. If there is none, first connects to `name`.
     async fn ask(&mut self, name: &str, servers: &Servers) -> Result<AgentInfo, Failure> {
         if self.client.is_none()
             && let Some(address) = servers.get(name)
@@ -86,9 +97,11 @@ impl Leader {
     /// because that server may know the leader.
     async fn find(&mut self, servers: &Servers, running: &[String]) -> Result<String, Failure> {
         self.client = None;
-        let named = consul::get::<String>(&self.routes.entry, "/v1/status/leader").await;
-        let named = named.ok().and_then(|address| name_at(servers, &address));
-        if let Some(name) = named.filter(|name| running.contains(name)) {
+        let response = consul::get::<String>(&self.routes.entry, "/v1/status/leader").await;
+        if let Ok(leader_address) = response
+            && let Some(name) = name_at(servers, &leader_address)
+            && running.contains(&name)
+        {
             return Ok(name);
         }
         let mut failure = Failure::text("None of Consul's servers runs");
@@ -105,28 +118,20 @@ impl Leader {
     }
 }
 
+/// Returns the name of the server that has this Raft address.
 fn name_at(servers: &Servers, address: &str) -> Option<String> {
     let address: SocketAddr = address.parse().ok()?;
     servers
         .iter()
-        .find(|(_, known)| **known == address)
+        .find(|(_, raft_address)| **raft_address == address)
         .map(|(name, _)| name.clone())
 }
 
+/// Parses a server's Raft statistics. Returns `None` if a value is missing or malformed.
 fn raft_state(info: &AgentInfo, servers: &Servers) -> Option<RaftState> {
     let stats = &info.stats.raft;
     let number = |name: &str| stats.get(name)?.parse::<u64>().ok();
-    // Consul formats the Raft configuration like this:
-    // [{Suffrage:Voter ID:493e85f7 Address:10.0.0.1:8300} {Suffrage:Nonvoter ...}]
-    let entries = stats.get("latest_configuration")?.split(['{', '}']);
-    let voters = entries
-        .filter(|entry| entry.contains("Suffrage:Voter"))
-        .map(|entry| {
-            let address = entry
-                .split(' ')
-                .find_map(|word| word.strip_prefix("Address:"))?;
-            Some(name_at(servers, address).unwrap_or_else(|| address.to_owned()))
-        });
+    let configuration = stats.get("latest_configuration")?;
     let commit_index = number("commit_index")?;
     Some(RaftState {
         server: info.config.node_name.clone(),
@@ -136,10 +141,30 @@ fn raft_state(info: &AgentInfo, servers: &Servers) -> Option<RaftState> {
         last_log_index: number("last_log_index")?.max(commit_index),
         commit_index,
         is_applied: number("applied_index")? >= commit_index && number("fsm_pending")? == 0,
-        voters: voters
-            .collect::<Option<Vec<_>>>()
-            .filter(|voters| !voters.is_empty())?,
+        voters: voter_names(configuration, servers)?,
     })
+}
+
+/// Returns the name of each voter, or its address if it is not in `servers`. Returns `None` if
+/// there is no voter, or if one lacks an address.
+///
+/// Consul formats `configuration` like this:
+/// `[{Suffrage:Voter ID:493e85f7 Address:10.0.0.1:8300} {Suffrage:Nonvoter ...}]`
+fn voter_names(configuration: &str, servers: &Servers) -> Option<Vec<String>> {
+    let mut voters = Vec::new();
+    for entry in configuration.split(['{', '}']) {
+        if !entry.contains("Suffrage:Voter") {
+            continue;
+        }
+        let address = entry
+            .split(' ')
+            .find_map(|word| word.strip_prefix("Address:"))?;
+        voters.push(name_at(servers, address).unwrap_or_else(|| address.to_owned()));
+    }
+    if voters.is_empty() {
+        return None;
+    }
+    Some(voters)
 }
 
 #[cfg(test)]

@@ -1,8 +1,13 @@
 //! Decides where one read of a client agent gets its answer. A stale read uses a view, or else a
-//! server. Without a server, it uses a keeper or the last answer, whichever is newer.
+//! server. Without a server, it uses a keeper or the last answer, whichever is newer. A view is the
+//! agent's local copy of some data, which follows the servers' stream of changes. A keeper is
+//! another client agent that stores lists of service instances for outages.
 //!
 //! A view gets each change a moment after the server, but a program must see its own writes, and
 //! nothing older than before. So a view that may be behind first asks for its changes.
+//!
+//! The caller calls `ClientRead::step` in a loop: it carries out each `ReadStep`, and passes the
+//! outcome back as the next `ReadInput`.
 
 use std::time::Duration;
 
@@ -19,6 +24,9 @@ use crate::views::{Found, SealedRows, TokenId};
 /// accurate to within this time.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
+/// The step that waits for a server's answer without a time limit of its own.
+const ASK_SERVER_WITHOUT_LIMIT: ReadStep = ReadStep::AskServer(None);
+
 #[derive(Clone, Copy, Debug)]
 pub struct ReadMode {
     /// True for a stale or cached read.
@@ -32,6 +40,7 @@ pub struct ReadMode {
 /// instances for others to use during an outage).
 #[derive(Clone, Copy, Debug)]
 pub struct KeeperAccess {
+    /// The wall-clock time at which the permission ends.
     pub until_ms: u64,
     /// True if the servers use access control.
     pub is_checked: bool,
@@ -42,6 +51,7 @@ pub struct KeeperAccess {
 #[derive(Debug)]
 pub enum ReadInput {
     Start,
+    /// A server has brought the agent's local copy of the data up to date.
     ViewConfirmed,
     /// No server has confirmed in time that the agent's local copy of the data is up to date.
     ViewUnconfirmed,
@@ -118,6 +128,7 @@ pub struct ClientRead<'a> {
     /// How far the agent's local copy of the data had got in the servers' stream of changes when
     /// this blocking query began to wait.
     waits_from: Option<Position>,
+    /// True if the read was sent to a server that has not answered yet, but still may.
     is_server_pending: bool,
     /// The caller's permissions, used to filter a list of instances that another client agent
     /// supplies during an outage.
@@ -158,13 +169,17 @@ impl<'a> ClientRead<'a> {
             ..
         }) = cache.view(context, topic, token)
         else {
-            return if self.waits_from.is_some() {
+            // If the local copy has disappeared during the wait, the wait ends.
+            let has_waited_on_view = self.waits_from.is_some();
+            return if has_waited_on_view {
                 WaitStep::Done
             } else {
                 WaitStep::OnServer
             };
         };
         let start = *self.waits_from.get_or_insert(content.position);
+        // The copy was replaced if it is now from another cluster, was read with other permissions,
+        // or has gone back to an earlier index.
         let is_replaced =
             start.scope != content.position.scope || start.index > content.position.index;
         let has_changed = content.index.index > index;
@@ -181,6 +196,7 @@ impl<'a> ClientRead<'a> {
         }
     }
 
+    /// Returns the next action, given the outcome of the previous one.
     pub fn step(
         &mut self,
         cache: &mut ClientCache,
@@ -189,7 +205,7 @@ impl<'a> ClientRead<'a> {
     ) -> ReadStep {
         if !self.mode.accepts_copy {
             return match input {
-                ReadInput::Start => ReadStep::AskServer(None),
+                ReadInput::Start => ASK_SERVER_WITHOUT_LIMIT,
                 _ => ReadStep::Refuse(Refusal::NeedsServer),
             };
         }
@@ -206,22 +222,18 @@ impl<'a> ClientRead<'a> {
                 keepers,
             } => {
                 self.is_server_pending = is_pending;
-                let ask_keepers =
-                    keepers.and_then(|access| self.ask_keepers(cache, context, access));
-                ask_keepers.unwrap_or_else(|| self.use_newest(cache, context, None))
+                if let Some(access) = keepers
+                    && let Some(step) = self.ask_keepers(cache, context, access)
+                {
+                    return step;
+                }
+                let keeper_list = None;
+                self.use_newest(cache, context, keeper_list)
             }
             ReadInput::KeeperList(list) => self.use_newest(cache, context, list),
-            ReadInput::Permissions(permissions) => match self.remembered.take().zip(permissions) {
-                Some((last, permissions))
-                    if cache
-                        .permissions
-                        .keeps_answer(permissions == last.permissions) =>
-                {
-                    ReadStep::FromLastAnswer(last.rows, last.confirmed.age(context.now))
-                }
-                Some(_) => self.refuse(Refusal::PermissionsChanged),
-                None => self.refuse(Refusal::PermissionsUnknown),
-            },
+            ReadInput::Permissions(permissions) => {
+                self.use_last_answer(cache, context, permissions)
+            }
         }
     }
 
@@ -249,6 +261,8 @@ impl<'a> ClientRead<'a> {
         }
     }
 
+    /// Returns the step that answers from the agent's local copy of the data, or that first brings
+    /// it up to date. Returns `None` if there is no copy, or if it is too old.
     fn use_view(
         &self,
         cache: &mut ClientCache,
@@ -257,9 +271,16 @@ impl<'a> ClientRead<'a> {
     ) -> Option<ReadStep> {
         let (topic, token) = self.view.as_ref()?;
         let found = cache.view(context, topic, token)?;
-        let is_behind = found.age.is_some() || found.content.at.0 < context.shown_at;
+        let gets_live_changes = found.age.is_none();
+        let is_older_than_seen = found.content.at.0 < context.shown_at;
+        let is_behind = !gets_live_changes || is_older_than_seen;
+        // The age to report with the answer, or `None` if the data is current.
         let age = match input {
-            ReadInput::Start if is_behind || context.heard.at + SILENCE_MAX < context.now => {
+            ReadInput::Start => {
+                let is_server_silent = context.heard.at + SILENCE_MAX < context.now;
+                if !is_behind && !is_server_silent {
+                    return Some(ReadStep::FromView(found, None));
+                }
                 let query = FeedQuery {
                     topics: vec![topic.clone()],
                     after: Some(found.content.position),
@@ -267,7 +288,6 @@ impl<'a> ClientRead<'a> {
                 };
                 return Some(ReadStep::ConfirmView(query, context.stale_wait()));
             }
-            ReadInput::Start => return Some(ReadStep::FromView(found, None)),
             ReadInput::ViewConfirmed => None,
             _ => Some(found.age.unwrap_or(context.heard.age(context.now))),
         };
@@ -280,6 +300,8 @@ impl<'a> ClientRead<'a> {
         Some(ReadStep::FromView(found, age))
     }
 
+    /// Returns the step that asks other client agents for the instances of a service. Returns
+    /// `None` if the read is about something else, or if they may not be asked.
     fn ask_keepers(
         &mut self,
         cache: &mut ClientCache,
@@ -289,9 +311,8 @@ impl<'a> ClientRead<'a> {
         let Some((FeedTopic::Service(service), _)) = &self.view else {
             return None;
         };
-        let permissions = self
-            .permissions
-            .insert(cache.permissions.last(context, self.caller)?);
+        let last_permissions = cache.permissions.last(context, self.caller)?;
+        let permissions = self.permissions.insert(last_permissions);
         // If the servers use ACLs but this agent does not, it cannot filter out the instances that
         // the caller may not see. It must then not fetch instances from other client agents.
         let can_filter = !access.is_checked || *permissions != Permissions::All;
@@ -319,9 +340,10 @@ impl<'a> ClientRead<'a> {
         let permissions = self.permissions.take();
         if let (Some(list), Some(permissions)) = (list, permissions) {
             let age = Duration::from_millis(context.wall_ms.saturating_sub(list.seal.at_ms));
-            let is_usable =
-                cache.may_answer(age) && !context.has_expired(context.now.saturating_sub(age));
-            if is_usable && last_age.is_none_or(|last_age| age < last_age) {
+            let listed_at = context.now.saturating_sub(age);
+            let is_usable = cache.may_answer(age) && !context.has_expired(listed_at);
+            let is_newer = last_age.is_none_or(|last_age| age < last_age);
+            if is_usable && is_newer {
                 return ReadStep::FromKeeper(list, permissions, age);
             }
         }
@@ -332,10 +354,27 @@ impl<'a> ClientRead<'a> {
         }
     }
 
+    /// Repeats the last answer to this query, if the caller's current permissions allow that.
+    fn use_last_answer(
+        &mut self,
+        cache: &ClientCache,
+        context: &CacheContext,
+        permissions: Option<Permissions>,
+    ) -> ReadStep {
+        let (Some(last), Some(permissions)) = (self.remembered.take(), permissions) else {
+            return self.refuse(Refusal::PermissionsUnknown);
+        };
+        let has_same_permissions = permissions == last.permissions;
+        if !cache.permissions.keeps_answer(has_same_permissions) {
+            return self.refuse(Refusal::PermissionsChanged);
+        }
+        ReadStep::FromLastAnswer(last.rows, last.confirmed.age(context.now))
+    }
+
     /// Fails the read, unless a server may still answer it.
     fn refuse(&self, refusal: Refusal) -> ReadStep {
         if self.is_server_pending {
-            ReadStep::AskServer(None)
+            ASK_SERVER_WITHOUT_LIMIT
         } else {
             ReadStep::Refuse(refusal)
         }

@@ -31,7 +31,7 @@ pub(crate) struct History {
     pub had_note: bool,
 }
 
-/// Whether a check runs.
+/// Whether a check runs. `due` is the time for which the run was scheduled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum RunState {
     #[default]
@@ -48,7 +48,9 @@ pub(crate) enum RunState {
 pub(crate) enum Inheritance {
     #[default]
     Complete,
+    /// The agent waits for its first read of the catalog, which has the checks' last statuses.
     AwaitsCatalog(SortedSet<CheckId>),
+    /// The catalog had no status for these checks, so the agent waits until they have run.
     AwaitsResults(SortedSet<CheckId>),
 }
 
@@ -59,14 +61,15 @@ pub(crate) struct LastRun {
     /// The delay from the due time to the start.
     pub late: Duration,
     pub took: Duration,
+    /// The status that the run reported.
     pub found: CheckStatus,
 }
 
 impl History {
     /// Counts a result. Returns true if it is the check's first.
-    pub fn count(&mut self, found: &CheckStatus) -> bool {
+    pub fn count(&mut self, status: &CheckStatus) -> bool {
         self.results = self.results.saturating_add(1);
-        if is_failure(found) {
+        if is_failure(status) {
             self.successes = 0;
             self.failures = self.failures.saturating_add(1);
         } else {
@@ -78,6 +81,6 @@ impl History {
 }
 
 /// True for a result that counts as a failure.
-pub(crate) fn is_failure(found: &CheckStatus) -> bool {
-    !matches!(found, CheckStatus::Passing | CheckStatus::Warning)
+pub(crate) fn is_failure(status: &CheckStatus) -> bool {
+    !matches!(status, CheckStatus::Passing | CheckStatus::Warning)
 }

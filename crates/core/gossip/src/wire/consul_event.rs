@@ -11,7 +11,7 @@ pub const CONSUL_EVENT_PREFIX: &str = "consul:event:";
 /// The version of the format in which Consul's agents encode an event's payload.
 const VERSION: u8 = 1;
 /// The map key for `ConsulEvent::is_copy`. Consul's agents do not know this key, and skip it.
-const COPY: &str = "tribune";
+const IS_COPY_KEY: &str = "tribune";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConsulEvent<'a> {
@@ -34,7 +34,7 @@ impl<'a> ConsulEvent<'a> {
             ..Self::default()
         };
         let mut version = 0;
-        let read = Reader::new(payload).record(|key, value| {
+        let result = Reader::new(payload).record(|key, value| {
             match key {
                 "ID" => event.id = value.text()?,
                 "p" => event.payload = value.bytes()?,
@@ -42,12 +42,12 @@ impl<'a> ConsulEvent<'a> {
                 "sf" => event.service_filter = value.text()?,
                 "tf" => event.tag_filter = value.text()?,
                 "v" => version = value.unsigned()?,
-                COPY => event.is_copy = value.boolean()?,
+                IS_COPY_KEY => event.is_copy = value.boolean()?,
                 _ => value.skip()?,
             }
             Ok(())
         });
-        if read.is_err() || version != VERSION {
+        if result.is_err() || version != VERSION {
             return None;
         }
         Some(event)
@@ -66,12 +66,10 @@ impl<'a> ConsulEvent<'a> {
         fields.retain(|(_, value)| !value.is_empty());
         let mut payload = Vec::new();
         let writer = &mut Writer::new(&mut payload);
-        writer
-            .map(fields.len() + 2)
-            .text("v")
-            .unsigned(VERSION)
-            .text(COPY)
-            .boolean(self.is_copy);
+        // The map has two more entries than `fields`: the version and `is_copy`.
+        writer.map(fields.len() + 2);
+        writer.text("v").unsigned(VERSION);
+        writer.text(IS_COPY_KEY).boolean(self.is_copy);
         for (key, value) in fields {
             writer.text(key).bytes(value);
         }
@@ -117,10 +115,10 @@ mod tests {
     fn whatever_is_read_from_damaged_bytes_reads_back() {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
         for _ in 0..5000 {
-            let [at, byte, cut, _] = rng.next_u32().to_be_bytes();
+            let [position, byte, length, _] = rng.next_u32().to_be_bytes();
             let mut bytes = RECORDED.to_vec();
-            bytes[usize::from(at) % RECORDED.len()] = byte;
-            bytes.truncate(cut.into());
+            bytes[usize::from(position) % RECORDED.len()] = byte;
+            bytes.truncate(length.into());
             if let Some(event) = ConsulEvent::decode(NAME, &bytes) {
                 let (name, payload) = event.encode();
                 assert_eq!(

@@ -1,4 +1,6 @@
-//! Implements `Field` for optional values, lists and maps.
+//! Implements `Field`, the trait by which the parts of a configuration entry are decoded from JSON
+//! and encoded again, for optional values, lists and maps. A value "is set" unless it is zero or
+//! empty, and "is shown" unless the encoding omits it.
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
@@ -86,6 +88,7 @@ impl<T: Field + Default> Field for Vec<T> {
     }
 }
 
+/// Calls `add` for each item of a list. Meanwhile, the decoder's errors name that item's position.
 fn decode_items(value: &Value, decoder: &mut Decoder, add: &mut dyn FnMut(&Value, &mut Decoder)) {
     if !value.is_null() {
         for (position, item) in blocks(value).into_iter().enumerate() {
@@ -131,7 +134,10 @@ impl<T: Field + Default> Field for BTreeMap<String, T> {
 
     fn heap_bytes(&self) -> usize {
         // A node of a `BTreeMap` has space for eleven pairs, and may be half empty.
-        let mut bytes = self.len().div_ceil(6) * 11 * size_of::<(String, T)>();
+        const NODE_CAPACITY: usize = 11;
+        const PAIRS_PER_NODE: usize = 6;
+        let nodes = self.len().div_ceil(PAIRS_PER_NODE);
+        let mut bytes = nodes * NODE_CAPACITY * size_of::<(String, T)>();
         for (key, item) in self {
             bytes += key.heap_bytes() + item.heap_bytes();
         }

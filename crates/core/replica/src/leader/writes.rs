@@ -1,7 +1,10 @@
-//! The writes of a leader, from their arrival until their entries are applied. Only then is the
-//! outcome known, and another server may lead by that time. So the leader remembers who waits for
-//! each index and term. If it is replaced, writes with an origin can go to the next leader: the
-//! state recognises them and applies each once.
+//! The writes of a leader, from their arrival until their entries are applied. A write waits in a
+//! queue until the log has room. It is then admitted (checked, and stamped with its author and
+//! time) and appended. Its outcome is known only once the entry is applied, and another server may
+//! lead by that time. So the leader remembers who waits for each index and term.
+//!
+//! An origin is a unique id that a write keeps when it is resent. If the leader is replaced, writes
+//! with an origin can go to the next leader: the state recognises them and applies each once.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -70,9 +73,11 @@ pub(crate) struct WriteContext<'a> {
 /// The writes that a leader has accepted and not yet answered.
 #[derive(Debug)]
 pub(crate) struct Writes {
+    /// Checks each write, and turns it into a log entry or answers it at once.
     pub admission: Admission,
     /// True if the wall clock has jumped ahead since this server last appended an entry.
     pub has_clock_jumped_ahead: bool,
+    /// The writes that are queued, and those that are in the log but not applied yet.
     proposals: Proposals,
     disk_space: DiskSpace,
     /// The time until which another server is expected to take over as the leader. Until then,
@@ -80,6 +85,7 @@ pub(crate) struct Writes {
     takeover_until: Duration,
     /// The unanswered writes that other servers have forwarded, by process id and sequence number.
     forwarded: BTreeSet<(u64, u64)>,
+    /// The answers that are ready to be sent, oldest first.
     answers: VecDeque<WriteAnswer>,
 }
 
@@ -151,6 +157,7 @@ impl Writes {
         }
     }
 
+    /// Appends a write to the log, or queues it. The caller must answer the write if this fails.
     fn try_propose(
         &mut self,
         context: &mut WriteContext<'_>,
@@ -160,7 +167,8 @@ impl Writes {
         let has_space = space_check.is_ok();
         // A write for which the disk has no space is normally refused. While another server is
         // about to become the leader, it is queued for that server instead.
-        if context.now >= self.takeover_until {
+        let expects_takeover = context.now < self.takeover_until;
+        if !expects_takeover {
             space_check?;
         }
         if has_space && self.proposals.queue_is_empty() && log_accepts(context, ENTRY_BYTES_MAX) {
@@ -203,17 +211,14 @@ impl Writes {
             deadline: None,
         };
         if let AdmissionResult::Entry(stamp, command) = self.admit(context, write) {
-            let _ = self.append(
-                context,
-                encode_entry(&stamp, &command),
-                None,
-                None,
-                Caller::Server,
-            );
-            note_effects(context, &command);
+            let entry = encode_entry(&stamp, &command);
+            let (requester, origin) = (None, None);
+            let _ = self.append(context, entry, requester, origin, Caller::Server);
+            note_for_admission(context, &command);
         }
     }
 
+    /// Checks a write, and decides whether it becomes a log entry, is answered at once, or fails.
     fn admit(&mut self, context: &WriteContext<'_>, write: PendingWrite) -> AdmissionResult {
         let WriteContext {
             now,
@@ -227,14 +232,14 @@ impl Writes {
             mode: leader_state.mode,
             consul_quorum: *consul_quorum,
         };
-        let context = AdmissionContext {
+        let admission_context = AdmissionContext {
             now: *now,
             leader_state,
             policy,
             apply,
             members,
         };
-        self.admission.admit(&context, write)
+        self.admission.admit(&admission_context, write)
     }
 
     fn admit_and_append(
@@ -262,12 +267,13 @@ impl Writes {
                     return Err(ClusterError::Overloaded);
                 }
                 self.append(context, entry, requester, origin, caller)?;
-                note_effects(context, &command);
+                note_for_admission(context, &command);
             }
         }
         Ok(())
     }
 
+    /// Appends an encoded entry to the Raft log, and remembers who waits for its outcome.
     fn append(
         &mut self,
         context: &mut WriteContext<'_>,
@@ -280,9 +286,10 @@ impl Writes {
             // The cluster measures the age of data by adding up the time between log entries, but
             // skips any gap that contains an empty entry. Append one, so that the jump of the wall
             // clock does not make data expire early.
+            let empty_entry = Vec::new();
             context
                 .consensus
-                .propose(Vec::new())
+                .propose(empty_entry)
                 .ok_or(ClusterError::NoLeader)?;
             self.has_clock_jumped_ahead = false;
         }
@@ -325,6 +332,7 @@ impl Writes {
         }
     }
 
+    /// Queues the answer to a write, unless nobody waits for it.
     fn answer(
         &mut self,
         requester: Option<Requester>,
@@ -456,13 +464,14 @@ fn log_accepts(context: &WriteContext<'_>, bytes: usize) -> bool {
         return false;
     }
     let unsynced_bytes = consensus.unsynced_bytes();
-    unsynced_bytes == 0 || unsynced_bytes + bytes <= UNSYNCED_BYTES_MAX
+    let is_all_synced = unsynced_bytes == 0;
+    is_all_synced || unsynced_bytes + bytes <= UNSYNCED_BYTES_MAX
 }
 
 /// Records the effects of a newly appended command that the admission of later writes depends on:
 /// the cluster's mode, the end of a restore, and the sessions that are created or may end.
-fn note_effects(context: &mut WriteContext<'_>, command: &Command) {
-    let sessions = context.apply.view().sessions();
+fn note_for_admission(context: &mut WriteContext<'_>, command: &Command) {
+    let stored_sessions = context.apply.view().sessions();
     if let Command::Backup(BackupCommand::Finish { .. }) = command {
         context.leader_state.restored_through = context.consensus.last_index();
     }
@@ -477,9 +486,10 @@ fn note_effects(context: &mut WriteContext<'_>, command: &Command) {
                 .sessions
                 .note_beginning(create.id, index);
         }
-        Command::Session(SessionCommand::Destroy(id)) if sessions.get(*id).is_some() => {
+        Command::Session(SessionCommand::Destroy(id)) if stored_sessions.get(*id).is_some() => {
             context.leader_state.sessions.note_ending(*id);
         }
+        // The session is not in the state, but the entry that creates it may be in the log.
         Command::Session(SessionCommand::Destroy(id)) => {
             context.leader_state.sessions.cancel_beginning(*id);
         }

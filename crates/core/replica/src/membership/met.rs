@@ -1,5 +1,6 @@
-//! The last introduction of every server that this one has met, including foreign servers. An
-//! introduction may be out of date: a member that has a leader does not repeat it.
+//! Remembers the last `Hello`, the message in which a server describes itself, of every server
+//! that this one has met, including those of other clusters. A `Hello` may be out of date: a member
+//! that has a leader does not repeat it.
 
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ const ASK_AFTER: Duration = Duration::from_millis(200);
 /// clusters.
 #[derive(Debug, Default)]
 pub(crate) struct MetServers {
+    /// The servers by their Raft ids.
     by_id: SortedMap<u64, MetServer>,
 }
 
@@ -36,20 +38,20 @@ struct MetServer {
     received_at: Duration,
     /// Since when the remote server's messages have been ignored. This is reset each time that
     /// server is asked to send a new `Hello`.
-    ignored_at: Option<Duration>,
+    ignored_since: Option<Duration>,
 }
 
 impl MetServers {
     /// Stores the `Hello` message in which another server describes itself.
     pub fn meet(&mut self, hello: &Hello, now: Duration) {
         let id = hello.server.raft_id;
-        let ignored_at = self.by_id.get(&id).and_then(|met| met.ignored_at);
+        let ignored_since = self.by_id.get(&id).and_then(|met| met.ignored_since);
         self.by_id.insert(
             id,
             MetServer {
                 hello: hello.clone(),
                 received_at: now,
-                ignored_at,
+                ignored_since,
             },
         );
         if self.by_id.len() > MET_MAX {
@@ -99,11 +101,11 @@ impl MetServers {
     /// `Hello` message.
     pub fn ignore(&mut self, id: u64, now: Duration) -> Option<&Hello> {
         let met = self.by_id.get_mut(&id)?;
-        let ignored_at = *met.ignored_at.get_or_insert(now);
-        if now < ignored_at + ASK_AFTER {
+        let ignored_since = *met.ignored_since.get_or_insert(now);
+        if now < ignored_since + ASK_AFTER {
             return None;
         }
-        met.ignored_at = None;
+        met.ignored_since = None;
         Some(&met.hello)
     }
 }

@@ -11,9 +11,11 @@ use crate::consensus::lease::Lease;
 use crate::leader::Leader;
 
 pub(super) struct Leadership {
+    /// Proposes writes, expires sessions and removes obsolete data.
     pub tasks: Leader,
     pub lease: Lease,
     pub transfer: Transfer,
+    /// How this server became the leader, for operators to see.
     pub succession: ElectionRecord,
     pub health: MemberHealth,
 }
@@ -43,7 +45,8 @@ pub(super) struct MemberHealth {
     stable_since: SortedMap<u64, Duration>,
     /// The time at which each member last responded to this leader. Until a member first responds,
     /// this is the time of its last message of any kind. Otherwise a member would look failed right
-    /// after it has joined, or right after an election.
+    /// after it has joined, or right after an election. The value is `None` if no message has
+    /// arrived at all.
     pub answered_at: SortedMap<u64, Option<Duration>>,
     /// The time of the last health check that could mark members as unhealthy.
     pub checked_at: Duration,

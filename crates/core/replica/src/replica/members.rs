@@ -1,10 +1,15 @@
-//! Changes of the members. Nobody configures the list of servers: each one introduces itself, and
-//! the leader brings the members in line with the introductions, one change at a time. So a lost
-//! message or a new leader only delays a change.
+//! Changes of the Raft members. Nobody configures the list of servers: each one introduces itself
+//! in a `Hello` message, and the leader brings the members in line with those messages, one change
+//! at a time. So a lost message or a new leader only delays a change.
+//!
+//! A server is recorded twice: by its Raft id in `Members`, and as a `ServerRow` in the replicated
+//! state (the `View`). A "process" is the random id of one run of a server. It tells a restarted
+//! server from a second one that runs on a copy of the same data directory.
 
 use std::time::Duration;
 
 use tribune_ordering::CollectOrdered;
+use tribune_state::level::Level;
 use tribune_state::system::{LeaveReason, ServerRow, SystemCommand};
 use tribune_state::{Caller, Command, View};
 
@@ -27,6 +32,10 @@ use crate::request_types::{LeaderWork, MemberStatus, RequestId, Write};
 const HELLO_EVERY: Duration = Duration::from_millis(200);
 /// The interval at which a server compares its registration with the catalog.
 const REGISTER_EVERY: Duration = Duration::from_secs(2);
+/// The Raft id that stands for a leader or a recipient that is not known.
+const UNKNOWN_SERVER: u64 = 0;
+/// The id of a request that this server makes for itself, and whose answer it does not need.
+const OWN_REQUEST: RequestId = RequestId(0);
 
 /// Checks whether the sender of a message is a server that this one accepts. Returns false if the
 /// message must be ignored.
@@ -83,6 +92,8 @@ pub(super) fn receive(
     };
     let id = hello.server.raft_id;
     let leader = replica.log.consensus.leader();
+    let has_leader = leader != UNKNOWN_SERVER;
+    // The message is direct if it comes from the server that it describes.
     let is_direct = from == id;
     let now = replica.clock.now();
     if id == own_hello.server.raft_id {
@@ -94,11 +105,11 @@ pub(super) fn receive(
         return Ok(());
     }
 
-    let servers = [
+    let cluster_sizes = [
         cluster::own_servers(replica),
         cluster::servers_of(replica, hello.cluster_id),
     ];
-    let comparison = foreign_servers::compare(own_hello, &hello, servers);
+    let comparison = foreign_servers::compare(own_hello, &hello, cluster_sizes);
     if is_direct {
         replica.membership.met.meet(&hello, now);
     }
@@ -111,7 +122,7 @@ pub(super) fn receive(
         // The other server's cluster was recovered without this server, but the original cluster
         // still has a leader too. Clients may be using either cluster, so this server keeps
         // running.
-        Comparison::Outdated(_) if leader != 0 => {
+        Comparison::Outdated(_) if has_leader => {
             refuse(replica, &hello, Refusal::Divided, effects);
             return Ok(());
         }
@@ -121,13 +132,15 @@ pub(super) fn receive(
         refuse(replica, &hello, Refusal::Removed, effects);
         return Ok(());
     }
-    let known = replica.log.view().server(id);
-    if is_direct && known.is_some_and(|known| hello.server.boot_count < known.boot_count) {
+    let stored_row = replica.log.view().server(id);
+    let has_old_data = stored_row.is_some_and(|row| hello.server.boot_count < row.boot_count);
+    if is_direct && has_old_data {
         refuse(replica, &hello, Refusal::OldData, effects);
         return Ok(());
     }
 
-    let is_known = known == Some(&hello.server) && replica.log.members().contains(id);
+    let is_recorded_member =
+        stored_row == Some(&hello.server) && replica.log.members().contains(id);
     let is_accepted = replica
         .membership
         .processes
@@ -136,7 +149,8 @@ pub(super) fn receive(
         return Ok(());
     }
     replica.membership.accept(hello.clone(), now);
-    if !is_known && replica.log.follows() && id != leader {
+    // Only the leader can add or update a member, so a follower passes the message on.
+    if !is_recorded_member && replica.log.follows() && id != leader {
         replica
             .outbox
             .send(leader, MessageBody::Hello(Box::new(hello)));
@@ -203,7 +217,11 @@ fn resolve_duplicate_processes(
             // or if it is the leader's own address that has changed, only the `Hello` message
             // contains the address, so keep the message.
             DuplicateVerdict::Moved(hello) => {
-                replica.membership.processes.introduce(&hello, true, now);
+                let is_direct = true;
+                replica
+                    .membership
+                    .processes
+                    .introduce(&hello, is_direct, now);
                 replica.membership.accept(hello, now);
             }
             DuplicateVerdict::Copy(hello, address) => {
@@ -226,37 +244,36 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     let now = replica.clock.now();
     let view = replica.log.view().clone();
     let members = replica.log.members().clone();
-    let from = replica.config.id;
+    let own_id = replica.config.id;
     resolve_duplicate_processes(replica, now, effects);
 
-    let has_leader = replica.log.consensus.leader() != 0;
-    let wanted = cluster::wanted(replica, &members);
+    let has_leader = replica.log.consensus.leader() != UNKNOWN_SERVER;
+    let wanted_cluster = cluster::wanted(replica, &members);
     if let Some(hello) = replica
         .membership
-        .tick(now, &view, &members, has_leader, wanted)
+        .tick(now, &view, &members, has_leader, wanted_cluster)
     {
         let process = hello.process;
         let body = MessageBody::Hello(Box::new(hello.clone()));
         effects.push(Effect::Introduce(ServerMessage {
-            from,
+            from: own_id,
             process,
-            to: 0,
+            to: UNKNOWN_SERVER,
             body,
         }));
     }
 
-    let tag = cluster::tag(replica, &members);
-    cluster::give_way(replica, &members, tag)?;
+    let gossip_tag = cluster::tag(replica, &members);
+    // Both calls fail if this server must drop its data and join another cluster.
+    cluster::give_way(replica, &members, gossip_tag)?;
     cluster::give_up_forming(replica, &members)?;
     let obstacle = cluster::obstacle(replica, &members);
     // Do not start a cluster once a leader is known. This server then belongs to that leader's
     // cluster, even though `members` stays empty until the leader's snapshot has arrived.
-    if members.is_empty()
-        && !has_leader
-        && obstacle.is_none()
-        && replica.membership.starts_cluster()
-        && !replica.log.consensus.is_writing()
-    {
+    let has_no_cluster = members.is_empty() && !has_leader;
+    let may_start_cluster =
+        has_no_cluster && obstacle.is_none() && replica.membership.starts_cluster();
+    if may_start_cluster && !replica.log.consensus.is_writing() {
         replica.log.consensus.start_cluster()?;
     }
     introduce_to_known_servers(replica, &members, has_leader, now);
@@ -275,7 +292,7 @@ pub(super) fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Res
     if let Some(names) = replica.membership.published.changed_names(&view, &members) {
         effects.push(Effect::Members(names));
     }
-    no_leader::publish(replica, &members, tag, obstacle, effects);
+    no_leader::publish(replica, &members, gossip_tag, obstacle, effects);
     register(replica, now, effects);
     Ok(())
 }
@@ -387,71 +404,23 @@ fn change_members(
     effects: &mut Vec<Effect>,
 ) {
     let view = replica.log.view().clone();
-    let mut rows = changed_rows(replica, members, &view);
+    let mut rows_to_write = changed_rows(replica, members, &view);
     let mut refused = Vec::new();
     if !replica.log.consensus.is_changing_members() {
-        let mut changes = autopilot::promotions(replica, members, now);
-        let mut added = Vec::new();
-        let level = autopilot::level(replica);
-        for hello in replica.membership.newcomers(members) {
-            let row = &hello.server;
-            // A server whose data was deleted comes back with another Raft id, and replaces its
-            // former self. A member that is still running is never replaced.
-            let replaced: Vec<&ServerRow> = view
-                .servers()
-                .filter(|known| known.conflicts(row) && members.contains(known.raft_id))
-                .collect();
-            if !may_join(&view, hello) {
-                continue;
-            }
-            let is_unformed = hello.is_member && hello.cluster_id.is_nil();
-            if is_unformed && !view.system().cluster_id.is_nil() {
-                refused.push((hello.clone(), Refusal::Unformed));
-                continue;
-            }
-            if row.level < level {
-                refused.push((hello.clone(), Refusal::OldVersion));
-                continue;
-            }
-            let running = replaced
-                .iter()
-                .find(|known| autopilot::is_running(replica, known.raft_id, now));
-            if let Some(running) = running {
-                if replica.membership.runs_beside(running.raft_id, row.raft_id) {
-                    refused.push((hello.clone(), Refusal::in_use(running, row)));
-                }
-                continue;
-            }
-
-            for known in replaced {
-                changes.push((known.raft_id, MemberChange::Remove));
-            }
-            added.push(row.clone());
-            changes.push((row.raft_id, MemberChange::AddLearner));
-        }
-        if changes.is_empty() {
-            let gone = leaving(replica, members, now);
-            let gone = gone.or_else(|| autopilot::dead_member(replica, members, now));
-            if let Some(id) = gone {
-                changes.push((id, MemberChange::Remove));
-            }
-        }
-        autopilot::raise_level(replica, members, &added);
-        if !changes.is_empty() {
-            // A new server's row replaces the row of the server that it succeeds, so it must not
-            // be written before the membership change.
-            let is_proposed = replica.log.consensus.propose_members(&changes);
-            if is_proposed {
-                rows.extend(added);
-            }
-        }
+        rows_to_write.extend(propose_member_changes(
+            replica,
+            members,
+            &view,
+            now,
+            &mut refused,
+        ));
     }
 
     let mut commands = Vec::new();
-    for row in rows {
+    for row in rows_to_write {
         commands.push(Command::System(SystemCommand::PutServer(Box::new(row))));
     }
-    for row in former(replica, members) {
+    for row in former_servers(replica, members) {
         commands.extend(registration::removal(&view, row));
     }
     if replica.role.is_leader {
@@ -469,6 +438,102 @@ fn change_members(
     }
 }
 
+/// Proposes the next change of the Raft members, if one is due. Returns the rows of the servers
+/// that the change adds, and appends the servers that may not join to `refused`.
+fn propose_member_changes(
+    replica: &mut ReplicaState,
+    members: &Members,
+    view: &View,
+    now: Duration,
+    refused: &mut Vec<(Hello, Refusal)>,
+) -> Vec<ServerRow> {
+    let mut changes = autopilot::promotions(replica, members, now);
+    let mut added = Vec::new();
+    let level = autopilot::level(replica);
+    for hello in replica.membership.newcomers(members) {
+        match judge_newcomer(replica, members, view, hello, level, now) {
+            JoinVerdict::Ignore => {}
+            JoinVerdict::Refuse(refusal) => refused.push((hello.clone(), refusal)),
+            JoinVerdict::Add { replaced } => {
+                for member in replaced {
+                    changes.push((member.raft_id, MemberChange::Remove));
+                }
+                added.push(hello.server.clone());
+                changes.push((hello.server.raft_id, MemberChange::AddLearner));
+            }
+        }
+    }
+    if changes.is_empty() {
+        let removable = leaving_member(replica, members, now)
+            .or_else(|| autopilot::dead_member(replica, members, now));
+        if let Some(id) = removable {
+            changes.push((id, MemberChange::Remove));
+        }
+    }
+    autopilot::raise_level(replica, members, &added);
+
+    // A new server's row replaces the row of the server that it succeeds, so it must not be written
+    // before the membership change.
+    let is_proposed = !changes.is_empty() && replica.log.consensus.propose_members(&changes);
+    if is_proposed { added } else { Vec::new() }
+}
+
+/// What the leader does with a server that is not a member and has asked to join.
+enum JoinVerdict<'a> {
+    /// Add the server, and remove the members whose place it takes.
+    Add {
+        replaced: Vec<&'a ServerRow>,
+    },
+    /// Neither add nor refuse the server for now.
+    Ignore,
+    Refuse(Refusal),
+}
+
+/// Decides whether the server that `hello` describes becomes a member. `level` is the version of
+/// the data format that it must support.
+fn judge_newcomer<'a>(
+    replica: &ReplicaState,
+    members: &Members,
+    view: &'a View,
+    hello: &Hello,
+    level: Level,
+    now: Duration,
+) -> JoinVerdict<'a> {
+    let newcomer = &hello.server;
+    if !may_join(view, hello) {
+        return JoinVerdict::Ignore;
+    }
+    let is_from_unformed_cluster = hello.is_member && hello.cluster_id.is_nil();
+    if is_from_unformed_cluster && !view.system().cluster_id.is_nil() {
+        return JoinVerdict::Refuse(Refusal::Unformed);
+    }
+    if newcomer.level < level {
+        return JoinVerdict::Refuse(Refusal::OldVersion);
+    }
+
+    // A server whose data was deleted comes back with another Raft id, and replaces its former
+    // self. A member that is still running is never replaced.
+    let replaced: Vec<&ServerRow> = view
+        .servers()
+        .filter(|row| row.conflicts(newcomer) && members.contains(row.raft_id))
+        .collect();
+    let running = replaced
+        .iter()
+        .find(|member| autopilot::is_running(replica, member.raft_id, now));
+    let Some(running) = running else {
+        return JoinVerdict::Add { replaced };
+    };
+    if replica
+        .membership
+        .runs_beside(running.raft_id, newcomer.raft_id)
+    {
+        JoinVerdict::Refuse(Refusal::in_use(running, newcomer))
+    } else {
+        // The newcomer may be that same member, just restarted without its data.
+        JoinVerdict::Ignore
+    }
+}
+
 /// Returns the server records that need updating, because a member's `Hello` message describes it
 /// differently than the replicated state does.
 fn changed_rows(replica: &ReplicaState, members: &Members, view: &View) -> Vec<ServerRow> {
@@ -480,9 +545,9 @@ fn changed_rows(replica: &ReplicaState, members: &Members, view: &View) -> Vec<S
     }
     for hello in replica.membership.introduced() {
         let row = &hello.server;
-        let is_new =
+        let needs_update =
             view.server(row.raft_id) != Some(row) || view.left_server(row.raft_id).is_some();
-        if members.contains(row.raft_id) && is_new && may_join(view, hello) {
+        if members.contains(row.raft_id) && needs_update && may_join(view, hello) {
             rows.push(row.clone());
         }
     }
@@ -538,36 +603,39 @@ fn report_failures(
 
 /// Returns a member that has left and can be removed without losing the majority. The leader never
 /// picks itself: it first hands over its leadership.
-fn leaving(replica: &ReplicaState, members: &Members, now: Duration) -> Option<u64> {
+fn leaving_member(replica: &ReplicaState, members: &Members, now: Duration) -> Option<u64> {
     let running = &replica.leadership.tasks.state.running;
     let ids = members.voters.iter().chain(&members.learners).copied();
-    let mut leaving = ids.filter(|id| {
-        let Some(left) = replica.log.view().left_server(*id) else {
-            return false;
-        };
-        let process = replica.membership.processes.heard(*id, now);
-        let is_back = process.is_some_and(|process| left.may_return(process));
-        *id != replica.config.id && !is_back
-    });
-    leaving.find(|id| leave::works_without(members, running, *id).is_ok())
+    ids.filter(|id| has_left(replica, *id, now) && *id != replica.config.id)
+        .find(|id| leave::works_without(members, running, *id).is_ok())
+}
+
+/// True if the server with this Raft id has left the cluster, and has not come back since.
+fn has_left(replica: &ReplicaState, id: u64, now: Duration) -> bool {
+    let Some(departure) = replica.log.view().left_server(id) else {
+        return false;
+    };
+    let process = replica.membership.processes.heard(id, now);
+    let is_back = process.is_some_and(|process| departure.may_return(process));
+    !is_back
 }
 
 /// True if the server that sent `hello` may join: either it has never left the cluster, or the way
 /// in which it left allows it to return.
 fn may_join(view: &View, hello: &Hello) -> bool {
-    let left = view.left_server(hello.server.raft_id);
-    left.is_none_or(|left| left.may_return(hello.process))
+    let departure = view.left_server(hello.server.raft_id);
+    departure.is_none_or(|departure| departure.may_return(hello.process))
 }
 
 /// True if an operator has removed the server with this Raft id from the cluster.
 pub(super) fn is_removed(replica: &ReplicaState, id: u64) -> bool {
-    let left = replica.log.view().left_server(id);
-    left.is_some_and(|left| left.reason == LeaveReason::Removed)
+    let departure = replica.log.view().left_server(id);
+    departure.is_some_and(|departure| departure.reason == LeaveReason::Removed)
         && !replica.log.members().contains(id)
 }
 
 /// Returns the servers that still have a row in the state, but are neither members nor joining.
-fn former<'a>(
+fn former_servers<'a>(
     replica: &'a ReplicaState,
     members: &'a Members,
 ) -> impl Iterator<Item = &'a ServerRow> {
@@ -610,6 +678,7 @@ fn register(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>
                 ..Write::default()
             },
         );
-        leader_work::request(replica, RequestId(0), work, None, effects);
+        let origin = None;
+        leader_work::request(replica, OWN_REQUEST, work, origin, effects);
     }
 }

@@ -1,4 +1,5 @@
-//! What a route does to a request before its action. Traefik calls these middlewares.
+//! The steps of a load balancer's route, such as rewrites, limits and authentication. They run
+//! before the route's action, such as forwarding the request. Traefik calls them middlewares.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -9,6 +10,11 @@ use tribune_api::duration::GoDuration;
 use tribune_balancer_core::matcher::url::replace_login;
 
 use super::{BackendKey, Pattern, Redirect, Rewrite, joined};
+
+/// The estimated memory of one item in a list, apart from its text.
+const ITEM_BYTES: usize = 128;
+/// The memory of a cloned pattern. Clones share the compiled form, so only the handle is counted.
+const PATTERN_BYTES: usize = size_of::<Pattern>();
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
@@ -108,6 +114,7 @@ pub struct ForwardAuth {
     /// The headers that are copied from the authentication server's response into the request,
     /// replacing the client's values. The names are in lower case.
     pub response_headers: Vec<String>,
+    /// Further headers are copied like `response_headers` if their names match this pattern.
     pub response_headers_pattern: Option<Pattern>,
     /// True to skip verifying the authentication server's TLS certificate.
     pub skips_verify: bool,
@@ -159,12 +166,6 @@ impl Step {
 
     /// Estimates the heap memory that a clone of this step takes.
     pub(crate) fn heap_bytes(&self) -> usize {
-        const ITEM_BYTES: usize = 128;
-        // Clones of a pattern share its compiled form, so only the handle is counted.
-        const PATTERN_BYTES: usize = size_of::<Pattern>();
-        let strings_bytes =
-            |list: &[String]| -> usize { list.iter().map(|text| ITEM_BYTES + text.len()).sum() };
-
         match self {
             Step::Redirect(redirect) => PATTERN_BYTES + redirect.to_string().len(),
             Step::Rewrite(Rewrite::StripPrefix(prefixes)) => strings_bytes(prefixes),
@@ -184,30 +185,8 @@ impl Step {
                 ..
             }) => name.len(),
             Step::RateLimit(_) | Step::InFlightLimit(_) | Step::BodyLimit { .. } => 0,
-            Step::BasicAuth(BasicAuth {
-                realm,
-                users,
-                user_header,
-                ..
-            }) => {
-                let users_bytes: usize = users
-                    .iter()
-                    .map(|user| ITEM_BYTES + user.name.len() + user.hash.0.len())
-                    .sum();
-                realm.len() + strings_bytes(user_header.as_slice()) + users_bytes
-            }
-            Step::ForwardAuth(ForwardAuth {
-                server,
-                request_headers,
-                response_headers,
-                ..
-            }) => {
-                let (AuthServer::Url(text) | AuthServer::Service { path: text, .. }) = server;
-                PATTERN_BYTES
-                    + text.len()
-                    + strings_bytes(request_headers)
-                    + strings_bytes(response_headers)
-            }
+            Step::BasicAuth(auth) => auth.heap_bytes(),
+            Step::ForwardAuth(auth) => auth.heap_bytes(),
         }
     }
 
@@ -229,6 +208,35 @@ impl Step {
             _ => None,
         }
     }
+}
+
+impl BasicAuth {
+    fn heap_bytes(&self) -> usize {
+        let users_bytes: usize = self
+            .users
+            .iter()
+            .map(|user| ITEM_BYTES + user.name.len() + user.hash.0.len())
+            .sum();
+        self.realm.len() + strings_bytes(self.user_header.as_slice()) + users_bytes
+    }
+}
+
+impl ForwardAuth {
+    fn heap_bytes(&self) -> usize {
+        let server_bytes = match &self.server {
+            AuthServer::Url(url) => url.len(),
+            AuthServer::Service { path, .. } => path.len(),
+        };
+        PATTERN_BYTES
+            + server_bytes
+            + strings_bytes(&self.request_headers)
+            + strings_bytes(&self.response_headers)
+    }
+}
+
+/// Estimates the heap memory of a list of strings.
+fn strings_bytes(list: &[String]) -> usize {
+    list.iter().map(|text| ITEM_BYTES + text.len()).sum()
 }
 
 impl HeaderEdit {
@@ -341,13 +349,14 @@ impl fmt::Display for AuthServer {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             AuthServer::Url(url) => {
-                let (url, query) = url.split_once(['?', '#']).unwrap_or((url, ""));
+                let (base, query) = url.split_once(['?', '#']).unwrap_or((url, ""));
                 // With an `@` after the `?` or `#`, the URL is ambiguous. The text before the `@`
                 // may be a password, and the text after it may be a query, so both are hidden.
                 if query.contains('@') {
-                    return write!(out, "{}://...", url.split(':').next().unwrap_or_default());
+                    let scheme = base.split(':').next().unwrap_or_default();
+                    return write!(out, "{scheme}://...");
                 }
-                out.write_str(&replace_login(url, ""))
+                out.write_str(&replace_login(base, ""))
             }
             AuthServer::Service { backend, .. } => write!(out, "the service {backend}"),
         }

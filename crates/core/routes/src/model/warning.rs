@@ -1,4 +1,6 @@
-//! What is wrong with the tags of a service, and what follows from it.
+//! Warnings about the service tags, in the syntax of Fabio or Traefik, from which a load balancer
+//! takes its routes. Each says what is wrong (`Problem`) and what that means for the route
+//! (`Effect`).
 //! Invariant: a warning names an option, but never repeats a value that may be secret.
 
 use std::fmt;

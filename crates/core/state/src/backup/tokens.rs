@@ -1,5 +1,7 @@
-//! A restore replaces the tokens, but agents and operators still hold the present ones. This module
-//! adds the tokens that they need to those of the backup.
+//! A restore replaces the ACL tokens, but agents and operators still hold the present ones. This
+//! module adds the tokens that they need to those of the backup. Throughout, `present` is the ACL
+//! tables of the running cluster, and `restored` those of the backup. A "manager" is a token that
+//! may write ACLs.
 //!
 //! A token from a login is removed with its auth method, unless that would lock out the operator or
 //! a node.
@@ -37,6 +39,7 @@ pub fn is_new_node_policy(name: &str) -> bool {
 /// Returns a new name, `NAME-kept-SUFFIX`, for an ACL policy or role whose name is taken by another
 /// one. This lets both survive when a restore or replication brings them together.
 pub fn kept_name(name: &str, suffix: &str) -> String {
+    // The name is cut to 100 characters, and the suffix to 8.
     format!("{name:.100}{KEPT_SEPARATOR}{suffix:.8}")
 }
 
@@ -91,10 +94,14 @@ pub fn keep_needed(
         .filter(is_lost)
         .map(|row| label(row))
         .collect();
-    let added = tokens(restored).filter(|row| same_token(present, row).is_none());
-    changes.added = added.map(|row| label(row)).collect();
-    let orphans = tokens(restored).filter(|row| loses_method(present, row, restored, usage));
-    changes.without_method = orphans.map(|row| label(row)).collect();
+    changes.added = tokens(restored)
+        .filter(|row| same_token(present, row).is_none())
+        .map(|row| label(row))
+        .collect();
+    changes.without_method = tokens(restored)
+        .filter(|row| loses_method(present, row, restored, usage))
+        .map(|row| label(row))
+        .collect();
     changes
 }
 
@@ -137,13 +144,13 @@ fn token_need(
     let Some(token) = row.token() else {
         return TokenNeed::Never;
     };
-    let fingerprint = fingerprint(token.secret.expose());
+    let secret_hash = fingerprint(token.secret.expose());
     let usable = usable_version(present, row, restored);
     if usable.is_some_and(|old| covers_permissions(restored, old, present, row)) {
         return TokenNeed::Never;
     }
 
-    if fingerprint == usage.of_caller
+    if secret_hash == usage.of_caller
         || serves_agents(present, row)
         || serves_replication(present, row)
     {
@@ -155,7 +162,7 @@ fn token_need(
     if loses_method(present, row, restored, usage) {
         TokenNeed::Never
     } else {
-        TokenNeed::IfInUse(fingerprint)
+        TokenNeed::IfInUse(secret_hash)
     }
 }
 
@@ -202,16 +209,19 @@ fn is_permanent_manager(tables: &AclTables, row: &AclRow) -> bool {
         && row.token().is_some_and(|token| token.expires_ms.is_none())
 }
 
+/// Returns all tokens except the anonymous one.
 fn tokens(tables: &AclTables) -> impl Iterator<Item = &Arc<AclRow>> {
     tables
         .list(AclKind::Token)
         .filter(|row| row.id != ANONYMOUS_ID)
 }
 
+/// Returns the token in `tables` that has the same secret as `row`.
 fn same_token<'a>(tables: &'a AclTables, row: &AclRow) -> Option<&'a Arc<AclRow>> {
     tables.token(&row.token()?.secret)
 }
 
+/// Describes a token for the operator, without its secret.
 fn label(row: &AclRow) -> String {
     let label = format!("{} {}", row.id, row.description);
     match row.method() {
@@ -233,6 +243,7 @@ fn serves_agents(tables: &AclTables, token: &AclRow) -> bool {
         || may_write(tables, token, Resource::Node)
 }
 
+/// True for a node identity, the DNS template, or a link to the policy for new nodes.
 fn is_agent_grant(tables: &AclTables, grant: &Grant) -> bool {
     matches!(grant.template(), Some((NODE | DNS_TEMPLATE, ..)))
         || tables
@@ -303,6 +314,35 @@ fn keep_token(
     old: Option<&AclRow>,
     saved_at: Index,
 ) {
+    let mut grants = carry_over_grants(present, row, restored, saved_at);
+    if let Some(old) = old {
+        grants.extend(old.grants().iter().cloned());
+    }
+    let unique_grants: SortedSet<Grant> = grants.into_iter().collect();
+
+    let mut kept = written_after(row, saved_at);
+    if let Details::Token(token) = &mut kept.details {
+        token.grants = unique_grants.into_iter().collect();
+    }
+    // The kept token takes the place of the backup's version, even if that one is not usable.
+    if let Some(replaced) = same_token(restored, row) {
+        kept.id = replaced.id.clone();
+        kept.create_index = replaced.create_index;
+    }
+    if let Some(old) = old {
+        kept.modify_index = old.modify_index;
+    }
+    restored.put(Arc::new(kept));
+}
+
+/// Returns grants that give the token `row` its present permissions after the restore. Adds the
+/// policies that they link to, if `restored` lacks them.
+fn carry_over_grants(
+    present: &AclTables,
+    row: &AclRow,
+    restored: &mut AclTables,
+    saved_at: Index,
+) -> Vec<Grant> {
     let mut grants = Vec::new();
     for grant in present.all_grants(row) {
         match grant {
@@ -320,27 +360,12 @@ fn keep_token(
                     name: String::new(),
                 });
             }
+            // A link to a role is dropped, because `all_grants` also yields the role's contents.
             Grant::Link { .. } => {}
             other => grants.push(other.clone()),
         }
     }
-    if let Some(old) = old {
-        grants.extend(old.grants().iter().cloned());
-    }
-    let grants: SortedSet<Grant> = grants.into_iter().collect();
-
-    let mut kept = written_after(row, saved_at);
-    if let Details::Token(token) = &mut kept.details {
-        token.grants = grants.into_iter().collect();
-    }
-    if let Some(old) = same_token(restored, row) {
-        kept.id = old.id.clone();
-        kept.create_index = old.create_index;
-    }
-    if let Some(old) = old {
-        kept.modify_index = old.modify_index;
-    }
-    restored.put(Arc::new(kept));
+    grants
 }
 
 /// Returns a copy of `row` with its create and modify indexes raised above `saved_at`, so that the
@@ -373,7 +398,8 @@ fn keep_policy(restored: &mut AclTables, mut policy: AclRow) -> String {
         return same.id.clone();
     }
 
-    if candidates.iter().any(Option::is_some) {
+    let is_id_or_name_taken = candidates.iter().any(Option::is_some);
+    if is_id_or_name_taken {
         let hash = digest(&policy).first_chunk().copied().unwrap_or_default();
         policy.id = uuid::Builder::from_custom_bytes(hash)
             .into_uuid()
@@ -391,9 +417,9 @@ mod tests {
     use crate::acl::{MethodDetails, PolicyDetails, TokenDetails};
 
     /// Each token has its name as its secret, and a policy of that name to write one resource.
-    fn tables(all: &[(&str, Resource)]) -> AclTables {
+    fn tables(specs: &[(&str, Resource)]) -> AclTables {
         let mut tables = AclTables::default();
-        for &(name, resource) in all {
+        for &(name, resource) in specs {
             let policy = PolicyDetails {
                 text: String::new(),
                 rules: [resource.write("").rule()].into(),

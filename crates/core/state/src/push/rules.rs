@@ -1,5 +1,9 @@
-//! The rules that keep pushes, undo, purges and restores from interfering with each other. They run
-//! when an entry is applied, because admission cannot see the entries that are not yet applied.
+//! The rules that keep bulk KV writes (pushes), undo, purges and restores from interfering with
+//! each other. A rollout is a push that reaches the nodes in steps, and reverts itself if it fails.
+//!
+//! The rules run when a log entry is applied, because the leader's earlier check of a write cannot
+//! see the entries that are not yet applied. Entries from before the cluster enabled these rules
+//! (`has_safety_rules`) skip the checks for rollouts, so that they replay with the same result.
 
 use super::locks;
 use super::rows::Rollout;
@@ -28,10 +32,12 @@ pub(crate) fn require_no_rollout(tables: &Tables, target: &KeyOrPrefix) -> Resul
 /// and writes them back if it fails.
 pub(crate) fn allow_purge(tables: &Tables, target: &KeyOrPrefix) -> Result<(), Refusal> {
     refuse_running(tables, |rollout| {
-        rollout.written().is_some() && rollout.changes(target)
+        let has_overwritten_keys = rollout.written().is_some();
+        has_overwritten_keys && rollout.changes(target)
     })
 }
 
+/// Fails with a conflict if `is_in_the_way` is true for any running rollout.
 fn refuse_running(
     tables: &Tables,
     is_in_the_way: impl Fn(&Rollout) -> bool,
@@ -88,7 +94,8 @@ fn undo_obstacle(
     differences: &[KeyDiff],
 ) -> Option<&'static str> {
     let end = rollout.end.as_ref()?;
-    if end.error.is_empty() || !rollout.changes(target) {
+    let has_failed = !end.error.is_empty();
+    if !has_failed || !rollout.changes(target) {
         return None;
     }
 

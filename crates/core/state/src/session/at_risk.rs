@@ -1,6 +1,6 @@
-//! Predicts which sessions a write may end, before the write is applied. Until then, the leader
-//! lets nobody else acquire their locks, because the lock delay starts only when a session ends.
-//! Overestimating is safe, so every session of an affected node is included.
+//! Predicts which sessions a write may end, before the write is applied. While it is pending, the
+//! leader lets nobody else acquire their locks, because the lock delay starts only when a session
+//! ends. Overestimating is safe, so every session of an affected node is included.
 
 use std::collections::BTreeSet;
 
@@ -24,16 +24,16 @@ pub struct SessionRisk {
 
 /// Finds the sessions that a write may end. Finishing a restore may end any session.
 pub fn at_risk(view: &View, command: &Command) -> SessionRisk {
-    let mut search = Search {
+    let mut affected = AffectedNodes {
         view,
         nodes: BTreeSet::new(),
         has_unknown_node_id: false,
     };
     match command {
-        Command::Catalog(command) => search.add_catalog_command(command),
+        Command::Catalog(command) => affected.add_catalog_command(command),
         Command::Txn(txn) => {
             for op in &txn.ops {
-                search.add_operation(op);
+                affected.add_operation(op);
             }
         }
         Command::Backup(BackupCommand::Finish { .. }) => {
@@ -46,17 +46,17 @@ pub fn at_risk(view: &View, command: &Command) -> SessionRisk {
         _ => {}
     }
     SessionRisk {
-        sessions: search
+        sessions: affected
             .nodes
             .iter()
             .flat_map(|node| view.sessions().of_node(node))
             .collect(),
-        has_unknown_node_id: search.has_unknown_node_id,
+        has_unknown_node_id: affected.has_unknown_node_id,
     }
 }
 
 /// Collects the nodes that a write affects.
-struct Search<'a> {
+struct AffectedNodes<'a> {
     view: &'a View,
     /// The nodes whose sessions the write may end. The names are in lower case, because the
     /// operations of one write may capitalise the same name differently.
@@ -64,7 +64,7 @@ struct Search<'a> {
     has_unknown_node_id: bool,
 }
 
-impl Search<'_> {
+impl AffectedNodes<'_> {
     fn add_catalog_command(&mut self, command: &CatalogCommand) {
         match command {
             CatalogCommand::Register(register) => {
@@ -103,7 +103,9 @@ impl Search<'_> {
             return;
         }
         match self.view.catalog().node_by_id(&row.id) {
+            // The node keeps both its id and its name.
             Some(owner) if owner.node == row.node => return,
+            // The write renames the node that has this id.
             Some(owner) => self.add_node(&owner.node),
             None => self.has_unknown_node_id = true,
         }

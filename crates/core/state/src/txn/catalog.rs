@@ -1,5 +1,9 @@
 //! The operations of a transaction on nodes, service instances and checks.
 //!
+//! The verbs (get, set, delete and their check-and-set forms) work alike for all three kinds of
+//! row. `Operation::run` implements them once, and each kind supplies how to find, put and remove
+//! its row.
+//!
 //! Source: transcripts txn/basic and txn/more, for all answers and error messages.
 
 use tribune_api::messages::{MUST_PROVIDE_NODE, MUST_PROVIDE_SERVICE_NAME};
@@ -62,11 +66,15 @@ fn apply_node(
             } else {
                 catalog.node(&desired.node)
             };
-            row.map(|row| (row.modify_index, TxnResult::Node(row.clone())))
+            row.map(|row| StoredRow {
+                modify_index: row.modify_index,
+                result: TxnResult::Node(row.clone()),
+            })
         },
     };
     let put = |writer: &mut Writer<'_>| put_node(writer, desired);
-    operation.run(writer, put, |writer| remove_node(writer, &desired.node))
+    let remove = |writer: &mut Writer<'_>| remove_node(writer, &desired.node);
+    operation.run(writer, put, remove)
 }
 
 fn apply_service(
@@ -88,11 +96,15 @@ fn apply_service(
         expected_index: desired.modify_index,
         find: |catalog: &CatalogTables| {
             let row = catalog.service(node, &id)?;
-            Some((row.modify_index, TxnResult::Service(row.clone())))
+            Some(StoredRow {
+                modify_index: row.modify_index,
+                result: TxnResult::Service(row.clone()),
+            })
         },
     };
     let put = |writer: &mut Writer<'_>| put_service(writer, node, desired);
-    operation.run(writer, put, |writer| remove_service(writer, node, &id))
+    let remove = |writer: &mut Writer<'_>| remove_service(writer, node, &id);
+    operation.run(writer, put, remove)
 }
 
 fn apply_check(
@@ -111,7 +123,10 @@ fn apply_check(
         expected_index: desired.modify_index,
         find: |catalog: &CatalogTables| {
             let row = catalog.check(node, &id)?;
-            Some((row.modify_index, TxnResult::Check(row.clone())))
+            Some(StoredRow {
+                modify_index: row.modify_index,
+                result: TxnResult::Check(row.clone()),
+            })
         },
     };
     let put = |writer: &mut Writer<'_>| match put_check(writer, node, desired) {
@@ -120,7 +135,8 @@ fn apply_check(
         Err(_) if verb == Verb::Cas => Ok(()),
         result => result,
     };
-    operation.run(writer, put, |writer| remove_check(writer, node, &id))
+    let remove = |writer: &mut Writer<'_>| remove_check(writer, node, &id);
+    operation.run(writer, put, remove)
 }
 
 /// An operation on a node, an instance or a check.
@@ -130,11 +146,18 @@ struct Operation<F> {
     row_description: String,
     /// The modify index that a conditional operation expects.
     expected_index: Index,
-    /// Looks up the stored row, and returns its modify index and the row as a result.
+    /// Looks up the row that the operation refers to.
     find: F,
 }
 
-impl<F: Fn(&CatalogTables) -> Option<(Index, TxnResult)>> Operation<F> {
+/// A node, an instance or a check as the catalog has it.
+struct StoredRow {
+    modify_index: Index,
+    /// The row in the form in which the transaction returns it.
+    result: TxnResult,
+}
+
+impl<F: Fn(&CatalogTables) -> Option<StoredRow>> Operation<F> {
     /// Runs the operation, using `put` to write the row and `remove` to delete it. `cas` with index
     /// zero creates a row that does not exist, whereas `delete-cas` of such a row always fails.
     ///
@@ -152,14 +175,14 @@ impl<F: Fn(&CatalogTables) -> Option<(Index, TxnResult)>> Operation<F> {
             find,
         } = self;
         let found = find(&writer.tables.catalog);
-        let found_index = found.as_ref().map(|(index, _)| *index);
+        let found_index = found.as_ref().map(|row| row.modify_index);
         match verb {
             Verb::Get if found.is_none() => {
                 return Err(OpError::RowMissing {
                     row: row_description,
                 });
             }
-            Verb::Get => return Ok(found.map(|(_, row)| row)),
+            Verb::Get => return Ok(found.map(|row| row.result)),
             Verb::Cas if found_index.unwrap_or_default() != expected_index => {
                 return Err(OpError::StaleRowSet {
                     row: row_description,
@@ -176,6 +199,6 @@ impl<F: Fn(&CatalogTables) -> Option<(Index, TxnResult)>> Operation<F> {
                 return Ok(None);
             }
         }
-        Ok(find(&writer.tables.catalog).map(|(_, row)| row))
+        Ok(find(&writer.tables.catalog).map(|row| row.result))
     }
 }

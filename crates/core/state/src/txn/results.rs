@@ -23,6 +23,7 @@ pub const RESULT_BYTES: usize = 160;
 /// Whether the results of a transaction are needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answers {
+    /// Results are stored, so that they can be sent to the client.
     Kept,
     /// Results are counted but not stored. This is for replaying the log: no client waits for the
     /// results, but their number goes into the hash by which servers compare their states.
@@ -36,10 +37,18 @@ pub(super) struct Results {
     rows: Vec<TxnResult>,
     /// The number of results, including those that are not stored in `rows`.
     count: usize,
+    /// The estimated JSON size of all results, including those that are not stored.
     bytes: usize,
     /// Caches the number and total size of the keys under each prefix that the transaction has
     /// read. The cache is cleared whenever the transaction writes.
-    trees: SortedMap<Key, (usize, usize)>,
+    trees: SortedMap<Key, TreeSize>,
+}
+
+/// The number of the keys under one prefix, and their size as JSON.
+#[derive(Clone, Copy, Debug)]
+struct TreeSize {
+    count: usize,
+    bytes: usize,
 }
 
 impl Results {
@@ -77,12 +86,12 @@ impl Results {
             }
             return Ok(());
         }
-        let (count, bytes) = match self.trees.get(prefix) {
-            Some(counted) => *counted,
+        let size = match self.trees.get(prefix) {
+            Some(cached) => *cached,
             None => tree_size(kv.under(prefix)),
         };
-        self.trees.insert(prefix.clone(), (count, bytes));
-        self.add(count, bytes)
+        self.trees.insert(prefix.clone(), size);
+        self.add(size.count, size.bytes)
     }
 
     /// Discards the remembered sizes of prefixes. Call it after a write, which may change them.
@@ -90,6 +99,8 @@ impl Results {
         self.trees.clear();
     }
 
+    /// Counts `count` more results with a total size of `bytes`, and fails if the answer is then
+    /// too long.
     fn add(&mut self, count: usize, bytes: usize) -> Result<(), OpError> {
         self.count += count;
         self.bytes = self.bytes.saturating_add(bytes);
@@ -117,16 +128,16 @@ impl Results {
 /// Estimates the JSON size of the answer to these operations, so that memory can be reserved before
 /// they run. The estimate is at most [`ANSWER_BYTES_MAX`].
 pub(crate) fn answer_bytes(kv: &KvTables, ops: &[TxnOp]) -> usize {
-    let mut trees: SortedMap<&Key, usize> = SortedMap::new();
+    let mut bytes_by_prefix: SortedMap<&Key, usize> = SortedMap::new();
     let mut bytes = 0_usize;
     for op in ops {
         bytes += match op {
             TxnOp::Kv(KvOp::Get(key) | KvOp::GetOr(MissingKv { key, .. })) => {
                 kv.get(key).map_or(RESULT_BYTES, |row| row_bytes(row))
             }
-            TxnOp::Kv(KvOp::GetTree(prefix)) => *trees
+            TxnOp::Kv(KvOp::GetTree(prefix)) => *bytes_by_prefix
                 .entry(prefix)
-                .or_insert_with(|| tree_size(kv.under(prefix)).1),
+                .or_insert_with(|| tree_size(kv.under(prefix)).bytes),
             _ => RESULT_BYTES,
         };
         if bytes > ANSWER_BYTES_MAX {
@@ -138,7 +149,7 @@ pub(crate) fn answer_bytes(kv: &KvTables, ops: &[TxnOp]) -> usize {
 
 /// Returns the number of rows and their size as JSON. Counting stops once they exceed the size
 /// limit of an answer.
-fn tree_size<'a>(rows: impl Iterator<Item = &'a Arc<KvRow>>) -> (usize, usize) {
+fn tree_size<'a>(rows: impl Iterator<Item = &'a Arc<KvRow>>) -> TreeSize {
     let mut count = 0;
     let mut bytes = 0;
     for row in rows {
@@ -148,7 +159,7 @@ fn tree_size<'a>(rows: impl Iterator<Item = &'a Arc<KvRow>>) -> (usize, usize) {
             break;
         }
     }
-    (count, bytes)
+    TreeSize { count, bytes }
 }
 
 fn result_bytes(result: &TxnResult) -> usize {

@@ -57,17 +57,17 @@ impl CrashDisk {
 
     /// Returns a copy of the disk as it would be after the worst kind of power loss.
     pub fn after_power_loss(&self, rng: &mut TestRng) -> CrashDisk {
-        let after = self.after_kill();
-        after
-            .state()
-            .uneven_power_loss(TestRng::new(rng.below(u64::MAX)));
-        after
+        let disk = self.after_kill();
+        let seed = rng.below(u64::MAX);
+        disk.state().uneven_power_loss(TestRng::new(seed));
+        disk
     }
 }
 
 impl Default for CrashDisk {
     fn default() -> CrashDisk {
-        CrashDisk::new(TestRng::new(0))
+        let seed = 0;
+        CrashDisk::new(TestRng::new(seed))
     }
 }
 
@@ -126,6 +126,7 @@ impl TestRng {
         TestRng(ChaCha8Rng::seed_from_u64(seed))
     }
 
+    /// Returns a random number below `end`, or 0 if `end` is 0.
     pub fn below(&mut self, end: u64) -> u64 {
         self.0.next_u64() % end.max(1)
     }
@@ -135,6 +136,7 @@ impl TestRng {
         usize::try_from(self.below(end as u64)).unwrap_or(0)
     }
 
+    /// Returns true with a probability of `per_mille` in 1000.
     fn chance(&mut self, per_mille: u64) -> bool {
         self.below(1000) < per_mille
     }

@@ -10,13 +10,14 @@ pub(crate) use self::generated::*;
 pub(crate) const HTTP_OPTIONS: &str = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
 
 /// Builds a message from the listed fields, each converted with `into`, and defaults for the
-/// others.
+/// others. As in a struct literal, `field` alone is short for `field: field`.
 macro_rules! message {
     ($name:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {{
         let mut built = <crate::messages::$name>::default();
         $(built.$field = message!(@value $field $($value)?).into();)*
         built
     }};
+    // These internal rules choose a field's value: the variable of that name, or the expression.
     (@value $field:ident) => { $field };
     (@value $field:ident $value:expr) => { $value };
 }
@@ -51,14 +52,14 @@ pub(crate) fn ads() -> ConfigSource {
 /// Converts a duration to protobuf, or returns `None` if it is not positive. The result is capped
 /// at ten years, because Envoy rejects durations of centuries.
 pub(crate) fn duration(GoDuration(nanos): GoDuration) -> Option<Duration> {
-    const SECOND: i64 = 1_000_000_000;
+    const NANOS_PER_SECOND: i64 = 1_000_000_000;
     if nanos <= 0 {
         return None;
     }
-    let rest = i32::try_from(nanos % SECOND).ok()?;
+    let subsecond_nanos = i32::try_from(nanos % NANOS_PER_SECOND).ok()?;
     Some(Duration {
-        seconds: (nanos / SECOND).min(tribune_mesh_model::plan::DURATION_S_MAX),
-        nanos: rest,
+        seconds: (nanos / NANOS_PER_SECOND).min(tribune_mesh_model::plan::DURATION_S_MAX),
+        nanos: subsecond_nanos,
     })
 }
 

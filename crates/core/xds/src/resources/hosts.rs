@@ -36,28 +36,35 @@ pub(super) fn virtual_hosts(routes: Vec<(&str, Route)>) -> Vec<VirtualHost> {
             })),
         }
     }
+    add_domains_with_trailing_dot(&mut hosts);
+    hosts
+}
+
+/// Makes each host match with a trailing dot too, unless another virtual host has that name. Envoy
+/// rejects a table with a duplicate domain.
+fn add_domains_with_trailing_dot(hosts: &mut [VirtualHost]) {
     let names: Vec<_> = hosts.iter().map(|host| host.name.clone()).collect();
-    for host in hosts
-        .iter_mut()
-        .filter(|host| !host.name.ends_with(['*', '.']))
-    {
-        // A host matches with a trailing dot too, unless another virtual host has that name:
-        // Envoy rejects a table with a duplicate domain.
+    for host in hosts {
+        if host.name.ends_with(['*', '.']) {
+            continue;
+        }
         let with_dot = format!("{}.", host.name);
         if !names.contains(&with_dot) {
             host.domains.push(with_dot);
         }
     }
-    hosts
 }
 
+/// Restricts a route to the requests whose host matches `pattern`. An empty pattern matches all.
 fn with_host_condition((pattern, mut route): (&str, Route)) -> Route {
-    let literal = pattern
+    // The first `*` is a wildcard, and all other characters stand for themselves.
+    let host_regex = pattern
         .splitn(2, '*')
         .map(escape)
         .collect::<Vec<_>>()
         .join(".*");
-    let string_match = regex(format!(r"(?i:{literal})\.*(?::[0-9]*)?"));
+    // Ignore case, and allow trailing dots and a port after the host.
+    let string_match = regex(format!(r"(?i:{host_regex})\.*(?::[0-9]*)?"));
     if !pattern.is_empty()
         && let Some(condition) = &mut route.r#match
     {

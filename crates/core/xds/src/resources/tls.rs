@@ -1,5 +1,9 @@
 //! The TLS settings of listeners and clusters. They refer to their secrets only by name, so
 //! renewing a certificate closes no connection.
+//!
+//! Within the mesh, each side presents the certificate of its service (the "leaf") and trusts the
+//! mesh's root certificates. A terminating gateway calls services outside the mesh, and uses the
+//! CA file, certificate and key that the operator has named for each of them.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +19,7 @@ use crate::messages::{
 };
 use crate::snapshot::{Resource, Snapshot};
 
+/// The name of the secret that holds the root certificates of the mesh.
 const ROOTS: &str = "roots";
 /// The key of the labels by which Envoy chooses the TLS settings for an instance.
 const SOCKET_MATCH: &str = "envoy.transport_socket_match";
@@ -22,6 +27,7 @@ const SOCKET_MATCH: &str = "envoy.transport_socket_match";
 /// one.
 const SNI_BYTES_MAX: usize = 255;
 
+/// Returns two secrets: a service's certificate with its key, and the roots of the mesh.
 pub(super) fn secrets(certificate: &Certificate) -> [Secret; 2] {
     let inline = |inline_string: &str| message!(DataSource { inline_string });
     let tls_certificate = message!(TlsCertificate {
@@ -50,20 +56,17 @@ pub(super) fn secrets(certificate: &Certificate) -> [Secret; 2] {
 /// secret. If Envoy cannot read the new file, it keeps using the previous one.
 pub(super) fn add_file_secrets(target: &Target, snapshot: &mut Snapshot) {
     let secrets = file_secrets(target, &str::to_owned);
+    // A rejected secret is retried with another spelling of its paths. If Envoy got the same bytes
+    // again, it would accept them without reading the files.
     let respelled_secrets = file_secrets(target, &with_dot_segment);
-    for (secret, other) in secrets.zip(respelled_secrets) {
-        let resource = Resource::from(secret.packed());
+    for (secret, respelled_secret) in secrets.zip(respelled_secrets) {
+        let mut resource = Resource::from(secret.packed());
         let respelled = Resource {
             version: resource.version.clone(),
-            ..other.packed().into()
+            ..Resource::from(respelled_secret.packed())
         };
-        snapshot.add(
-            &secret.name,
-            Resource {
-                respelled: Some(respelled.into()),
-                ..resource
-            },
-        );
+        resource.respelled = Some(respelled.into());
+        snapshot.add(&secret.name, resource);
     }
 }
 
@@ -76,14 +79,14 @@ fn with_dot_segment(path: &str) -> String {
 }
 
 /// Returns a target's secrets for its CA file and its client certificate, in that order. Each path
-/// is passed through `spelled`.
+/// is passed through `spell_path`.
 fn file_secrets(
     Target { files, source, .. }: &Target,
-    spelled: &dyn Fn(&str) -> String,
+    spell_path: &dyn Fn(&str) -> String,
 ) -> impl Iterator<Item = Secret> + use<> {
     let file = |path: &String| {
         message!(DataSource {
-            filename: spelled(path)
+            filename: spell_path(path)
         })
     };
     let roots = files.ca.as_ref().map(|ca| {
@@ -112,15 +115,16 @@ fn file_secrets(
     roots.into_iter().chain(client_certificate)
 }
 
-/// Matches the SPIFFE ID of a service. None stands for any datacenter or service.
+/// Matches the SPIFFE ID of a service. `None` stands for any datacenter or service.
 pub(super) fn identity(
     trust_domain: &str,
     datacenter: Option<&str>,
     service: Option<&str>,
 ) -> StringMatcher {
-    let part = |text: Option<String>| text.map_or("[^/]+".to_owned(), |text| escape(&text));
-    let datacenter = part(datacenter.map(str::to_lowercase));
-    let service = part(service.map(escaped_service));
+    let segment_pattern =
+        |text: Option<String>| text.map_or("[^/]+".to_owned(), |text| escape(&text));
+    let datacenter = segment_pattern(datacenter.map(str::to_lowercase));
+    let service = segment_pattern(service.map(escaped_service));
     regex(format!(
         "spiffe://{}/ns/[^/]+/dc/{datacenter}/svc/{service}",
         escape(trust_domain)
@@ -138,9 +142,11 @@ pub(super) fn of_listener(
     if !is_mutual && listener.role != Role::TlsIngress {
         return None;
     }
-    let mut context = with_leaf(&site.service, listener.needs_tls13);
+    let mut context = context_with_leaf(&site.service, listener.needs_tls13);
     if is_mutual {
-        context.combined_validation_context = Some(validation(identity(trust_domain, None, None)));
+        let (any_datacenter, any_service) = (None, None);
+        let any_caller = identity(trust_domain, any_datacenter, any_service);
+        context.combined_validation_context = Some(mesh_validation(any_caller));
     }
     if site.offers_http2(listener.role) {
         context.alpn_protocols = vec!["h2".to_owned(), "http/1.1".to_owned()];
@@ -155,6 +161,7 @@ pub(super) fn of_listener(
     Some(socket(tls.packed()))
 }
 
+/// Returns the mutual TLS settings with which the service `caller` calls `service` in the mesh.
 pub(super) fn to_mesh(
     target: &Target,
     caller: &str,
@@ -164,19 +171,16 @@ pub(super) fn to_mesh(
     // Require a specific datacenter in the server's certificate only for an ordinary mesh service.
     // A prepared query may fail over to any datacenter.
     let datacenter = (target.source.kind == SourceKind::Mesh).then_some(&*target.source.datacenter);
-    let mut context = with_leaf(caller, target.needs_tls13);
-    context.combined_validation_context = Some(validation(identity(
-        trust_domain,
-        datacenter,
-        Some(service),
-    )));
+    let mut context = context_with_leaf(caller, target.needs_tls13);
+    let expected_server = identity(trust_domain, datacenter, Some(service));
+    context.combined_validation_context = Some(mesh_validation(expected_server));
     let server_name = format!("{}{trust_domain}", target.server_name).to_lowercase();
     let sni = if is_valid_sni(&server_name) {
         server_name.as_str()
     } else {
         ""
     };
-    upstream(context, sni)
+    upstream_socket(context, sni)
 }
 
 fn is_valid_sni(name: &str) -> bool {
@@ -192,7 +196,7 @@ fn is_valid_sni(name: &str) -> bool {
 pub(super) fn to_outside(target: &Target) -> Option<TransportSocket> {
     let expected_name = Some(target.server_name.as_str()).filter(|name| !name.is_empty());
     let has_ca = target.files.ca.is_some();
-    has_ca.then(|| with_files(target, expected_name))
+    has_ca.then(|| socket_with_files(target, expected_name))
 }
 
 /// Makes Envoy verify the certificate of each instance against the instance's own host name, if
@@ -206,7 +210,7 @@ pub(super) fn verify_host_names(cluster: &mut Cluster, target: &Target) {
     let groups = cluster
         .load_assignment
         .iter_mut()
-        .flat_map(|listed| &mut listed.endpoints);
+        .flat_map(|assignment| &mut assignment.endpoints);
     for instance in groups.flat_map(|group| &mut group.lb_endpoints) {
         let Some(host_name) = host_name_of(instance) else {
             continue;
@@ -223,7 +227,7 @@ pub(super) fn verify_host_names(cluster: &mut Cluster, target: &Target) {
     for host_name in host_names {
         cluster.transport_socket_matches.push(SocketMatch {
             r#match: Some(host_label(&host_name)),
-            transport_socket: Some(with_files(target, Some(&host_name))),
+            transport_socket: Some(socket_with_files(target, Some(&host_name))),
             name: host_name,
         });
     }
@@ -246,13 +250,15 @@ fn host_label(host_name: &str) -> Struct {
 }
 
 /// Builds TLS settings that trust a target's CA file and present its client certificate.
-fn with_files(target: &Target, expected_name: Option<&str>) -> TransportSocket {
+fn socket_with_files(target: &Target, expected_name: Option<&str>) -> TransportSocket {
     let mut secrets = file_secrets(target, &str::to_owned).map(|secret| {
         message!(SdsConfig {
             name: secret.name,
             sds_config: ads()
         })
     });
+    // The secret of the CA file comes first. The client certificate follows, if there is one.
+    let ca_secret = secrets.next();
     let mut matchers = Vec::new();
     if let Some(exact) = expected_name {
         let san_type = if is_ip(exact) {
@@ -265,21 +271,22 @@ fn with_files(target: &Target, expected_name: Option<&str>) -> TransportSocket {
             matcher: message!(StringMatcher { exact })
         }));
     }
-    let mut context = with_versions(false);
+    let needs_tls13 = false;
+    let mut context = base_context(needs_tls13);
     context.combined_validation_context = Some(message!(CombinedValidation {
         default_validation_context: message!(Validation {
             match_typed_subject_alt_names: matchers
         }),
-        validation_context_sds_secret_config: secrets.next(),
+        validation_context_sds_secret_config: ca_secret,
     }));
     context.tls_certificate_sds_secret_configs.extend(secrets);
     let sni = expected_name.filter(|name| !is_ip(name));
-    upstream(context, sni.unwrap_or_default())
+    upstream_socket(context, sni.unwrap_or_default())
 }
 
 /// Wraps the TLS settings of a cluster. Session resumption is off, so that each handshake verifies
 /// a certificate.
-fn upstream(common_tls_context: CommonTls, sni: &str) -> TransportSocket {
+fn upstream_socket(common_tls_context: CommonTls, sni: &str) -> TransportSocket {
     socket(
         message!(UpstreamTls {
             common_tls_context,
@@ -297,18 +304,20 @@ fn socket(typed_config: Any) -> TransportSocket {
     })
 }
 
-fn with_leaf(service: &str, needs_tls13: bool) -> CommonTls {
+/// Returns TLS settings that present the mesh certificate of `service`.
+fn context_with_leaf(service: &str, needs_tls13: bool) -> CommonTls {
     let leaf = message!(SdsConfig {
         name: leaf_name(service),
         sds_config: ads()
     });
     CommonTls {
         tls_certificate_sds_secret_configs: vec![leaf],
-        ..with_versions(needs_tls13)
+        ..base_context(needs_tls13)
     }
 }
 
-fn with_versions(needs_tls13: bool) -> CommonTls {
+/// Returns TLS settings that contain only the allowed protocol versions.
+fn base_context(needs_tls13: bool) -> CommonTls {
     let oldest = if needs_tls13 {
         TlsProtocol::TlSv13
     } else {
@@ -321,7 +330,8 @@ fn with_versions(needs_tls13: bool) -> CommonTls {
     message!(CommonTls { tls_params })
 }
 
-fn validation(matcher: StringMatcher) -> CombinedValidation {
+/// Accepts a peer whose certificate comes from the mesh's roots, and whose SPIFFE ID matches.
+fn mesh_validation(matcher: StringMatcher) -> CombinedValidation {
     let peers = [message!(SanMatcher {
         san_type: SanType::Uri,
         matcher

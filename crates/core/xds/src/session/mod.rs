@@ -1,4 +1,7 @@
-//! The state of one xDS stream: what its client wants, what it has, and what it gets next.
+//! The state of one xDS stream: what its client wants, what it has, and what it gets next. A
+//! `Snapshot` has the resources that the client should have, and a `Subscription` records, for one
+//! type, those that it holds. Each response sends the difference. A snapshot is "whole" unless it
+//! is still loading or is partial; only then does a missing resource count as deleted.
 //!
 //! Invariants: traffic is sent to a cluster only when the client has it and its endpoints, and a
 //! cluster is removed only when nothing has led to it for a while. Each type has at most one
@@ -11,6 +14,7 @@ mod subscription;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +39,8 @@ const CLUSTER_REMOVAL_DELAY: Duration = Duration::from_secs(60);
 pub struct Session {
     protocol: Protocol,
     subscriptions: SortedMap<ResourceType, Subscription>,
+    /// The number of the last response. The client quotes it when it accepts or rejects that
+    /// response.
     last_nonce: u64,
     /// The Envoy clusters that the client's routes have stopped using, each with the time at which
     /// it is due to be removed from the client.
@@ -49,6 +55,13 @@ pub struct Session {
 pub enum Reaction {
     Accepted(ResourceType),
     Rejected(ResourceType, String),
+}
+
+/// The new or changed resources of one type that can be sent now.
+struct DueResources {
+    resources: Resources,
+    /// False if other resources must still wait until the client has their clusters.
+    is_complete: bool,
 }
 
 impl Session {
@@ -78,10 +91,10 @@ impl Session {
             return Err(RequestError::LongName(NAME_BYTES_MAX));
         }
 
-        let is_first = !self.subscriptions.contains_key(&kind);
+        let is_first_request = !self.subscriptions.contains_key(&kind);
         let subscription = self.subscriptions.entry(kind).or_default();
         subscription.change_names(self.protocol, &request);
-        if is_first {
+        if is_first_request {
             let wants_all = kind.is_root() && request.subscribe.is_empty();
             if wants_all {
                 subscription.names.insert(WILDCARD.to_owned());
@@ -96,7 +109,8 @@ impl Session {
             return Err(RequestError::TooManyNames(NAMES_MAX));
         }
 
-        if subscription.unanswered.as_ref() != Some(&request.nonce) {
+        let answers_last_response = subscription.unanswered.as_ref() == Some(&request.nonce);
+        if !answers_last_response {
             return Ok(None);
         }
         subscription.unanswered = None;
@@ -138,11 +152,7 @@ impl Session {
             if kind == Clusters
                 && let Some(endpoints) = self.subscriptions.get_mut(&Endpoints)
             {
-                for (name, held) in endpoints.held.iter_mut() {
-                    if changed.contains(name) {
-                        held.version.clear();
-                    }
-                }
+                mark_for_resending(endpoints, &changed);
             }
             responses.push(response);
         }
@@ -159,6 +169,8 @@ impl Session {
             .min()
     }
 
+    /// Sets a removal time for each cluster that the client has and the snapshot lacks. This waits
+    /// until the client has the current routes, which no longer lead to the cluster.
     fn note_unused_clusters(&mut self, snapshot: &Snapshot, now: Duration) {
         let is_settled = snapshot.is_whole() && self.has_current_routes(snapshot);
         let Some(clusters) = self.subscriptions.get(&Clusters) else {
@@ -175,30 +187,18 @@ impl Session {
         } else {
             Duration::ZERO
         };
-        for name in clusters
-            .held
-            .keys()
-            .filter(|name| is_settled && is_gone(name))
-        {
-            self.unused_clusters
-                .entry(name.clone())
-                .or_insert(now + delay);
+        for name in clusters.held.keys() {
+            if is_settled && is_gone(name) {
+                self.unused_clusters
+                    .entry(name.clone())
+                    .or_insert(now + delay);
+            }
         }
     }
 
     /// Estimates the memory of the resource names and versions that the session stores.
     pub fn bytes(&self) -> usize {
-        /// The overhead of one string and its entry in a map.
-        const ITEM_BYTES: usize = 96;
-        let of_type = |Subscription { names, held, .. }: &Subscription| {
-            let held = held.iter().flat_map(|(name, held)| [name, &held.version]);
-            names
-                .iter()
-                .chain(held)
-                .map(|text| ITEM_BYTES + text.len())
-                .sum::<usize>()
-        };
-        self.subscriptions.values().map(of_type).sum()
+        self.subscriptions.values().map(subscription_bytes).sum()
     }
 
     /// The names that the client asks for, apart from the wildcard.
@@ -219,8 +219,9 @@ impl Session {
 
     /// Returns each resource type that the client has rejected, with the client's reason.
     pub fn rejections(&self) -> impl Iterator<Item = (ResourceType, &String)> {
-        let all = self.subscriptions.iter();
-        all.filter_map(|(kind, subscription)| Some((*kind, subscription.rejection.as_ref()?)))
+        self.subscriptions
+            .iter()
+            .filter_map(|(kind, subscription)| Some((*kind, subscription.rejection.as_ref()?)))
     }
 
     /// The nonce of the oldest response that the client has not answered.
@@ -267,13 +268,19 @@ impl Session {
         })
     }
 
+    /// Builds the next response for one resource type. Returns `None` if there is nothing to send
+    /// yet, or if the client has not answered the previous response.
     fn response(&self, kind: ResourceType, snapshot: &Snapshot, now: Duration) -> Option<Response> {
         let subscription = self
             .subscriptions
             .get(&kind)
             .filter(|subscription| subscription.unanswered.is_none())?;
+        // The root types are listeners and clusters, from which all other resources are reached.
         let is_first = kind.is_root() && !subscription.has_responded;
-        let (mut resources, is_complete) = self.due(kind, subscription, snapshot);
+        let DueResources {
+            mut resources,
+            is_complete,
+        } = self.due(kind, subscription, snapshot);
 
         // No cluster is removed in the first response, because a client that has reconnected may
         // not have subscribed to its routes yet.
@@ -286,12 +293,7 @@ impl Session {
             };
         let is_obsolete = |name: &String| match kind {
             Clusters => may_remove && self.unused_clusters.get(name).is_some_and(|at| *at <= now),
-            Listeners if snapshot.is_partial => {
-                let mut prefixes = snapshot.listener_prefixes.iter();
-                is_complete
-                    && prefixes.any(|prefix| name.starts_with(prefix))
-                    && !snapshot.of(kind).contains_key(name)
-            }
+            Listeners if snapshot.is_partial => is_complete && is_deleted_listener(name, snapshot),
             _ => may_remove && !snapshot.of(kind).contains_key(name),
         };
         let removed: Vec<_> = subscription
@@ -313,21 +315,22 @@ impl Session {
         }
 
         if self.protocol.lists_all(kind) {
-            for (name, held) in subscription
+            // The client deletes whatever is not listed, so repeat the resources that it keeps.
+            let kept = subscription
                 .held
                 .iter()
-                .filter(|(name, _)| !is_obsolete(name))
-            {
+                .filter(|(name, _)| !is_obsolete(name));
+            for (name, held) in kept {
                 if let Some(resource) = held.resource.as_ref().or(snapshot.of(kind).get(name)) {
                     resources.entry(name.clone()).or_insert(resource.clone());
                 }
             }
         } else {
             // A resource that was rejected before is sent alone, so that it cannot hold up others.
-            let mut suspects = resources.remove_if(|name, _| subscription.has_rejected(name));
+            let mut rejected = resources.remove_if(|name, _| subscription.has_rejected(name));
             if resources.is_empty()
                 && removed.is_empty()
-                && let Some((name, resource)) = suspects.next()
+                && let Some((name, resource)) = rejected.next()
             {
                 resources.insert(name, resource);
             }
@@ -341,14 +344,13 @@ impl Session {
         })
     }
 
-    /// Returns the resources that can be sent now, and a flag that is false if others still wait
-    /// for their clusters.
+    /// Returns the resources of one type that the client lacks, and that can be sent now.
     fn due(
         &self,
         kind: ResourceType,
         subscription: &Subscription,
         snapshot: &Snapshot,
-    ) -> (Resources, bool) {
+    ) -> DueResources {
         // If each response must list all resources of its type, the first response cannot postpone
         // any of them. A client that has reconnected would delete every resource that is missing
         // from it.
@@ -365,15 +367,10 @@ impl Session {
                 .is_none_or(|held| held.resource.is_none());
             let may_skip_preview = is_new || !self.needs_preview;
             let is_sent_ahead = asks_by_name && may_skip_preview;
-            if cannot_wait
-                || is_sent_ahead
-                || resource
-                    .clusters
-                    .iter()
-                    .all(|cluster| self.is_ready(cluster, snapshot))
-            {
+            if cannot_wait || is_sent_ahead || self.has_clusters_of(resource, snapshot) {
                 due.insert(name.clone(), subscription.next_spelling(name, resource));
             } else if asks_by_name {
+                // First send a version that only makes the client load the new clusters.
                 if let Some(preview) = subscription.preview(name, resource) {
                     due.insert(name.clone(), preview);
                 }
@@ -382,24 +379,26 @@ impl Session {
             }
         }
 
-        let gone = self
+        let deleted_names = self
             .names(kind)
             .filter(|name| snapshot.is_whole() && !snapshot.of(kind).contains_key(*name));
-        for name in gone {
+        for name in deleted_names {
             let held = subscription.held.get(name);
-            let last = self
-                .last_version(kind, name, held, snapshot)
-                .filter(|last| held.is_none_or(|held| held.version != last.version));
-            if let Some(last) = last {
-                due.insert(name.clone(), last);
+            if let Some(stand_in) = self.stand_in_for_deleted(kind, name, held, snapshot)
+                && held.is_none_or(|held| held.version != stand_in.version)
+            {
+                due.insert(name.clone(), stand_in);
             }
         }
-        (due, is_complete)
+        DueResources {
+            resources: due,
+            is_complete,
+        }
     }
 
     /// Returns what to send for a resource that no longer exists, but that the client still
     /// subscribes to.
-    fn last_version(
+    fn stand_in_for_deleted(
         &self,
         kind: ResourceType,
         name: &str,
@@ -427,17 +426,22 @@ impl Session {
         }))
     }
 
+    /// Returns true if the client can send traffic to every cluster that `resource` leads to.
+    fn has_clusters_of(&self, resource: &Resource, snapshot: &Snapshot) -> bool {
+        resource
+            .clusters
+            .iter()
+            .all(|cluster| self.is_ready(cluster, snapshot))
+    }
+
     /// Returns true if the client has everything that it needs to send traffic to a cluster.
     fn is_ready(&self, cluster: &str, snapshot: &Snapshot) -> bool {
         let Some(clusters) = self.subscriptions.get(&Clusters) else {
             return true;
         };
         let has_answered = |kind| {
-            let held = self
-                .subscriptions
-                .get(&kind)
-                .and_then(|subscription| subscription.held.get(cluster));
-            held.is_some_and(|held| held.status != Delivery::Sent)
+            self.held(kind, cluster)
+                .is_some_and(|held| held.status != Delivery::Sent)
         };
         let is_rejected = clusters.has_rejected(cluster);
         let Some(resource) = snapshot.of(Clusters).get(cluster) else {
@@ -446,23 +450,26 @@ impl Session {
 
         // If the cluster was briefly removed, the client may have been sent an empty endpoint list
         // as a placeholder. The cluster is then not ready until the client has the real endpoints.
-        let held = self
-            .subscriptions
-            .get(&Endpoints)
-            .and_then(|subscription| subscription.held.get(cluster));
-        let placeholder = held
+        let placeholder = self
+            .held(Endpoints, cluster)
             .and_then(|held| held.resource.as_ref())
             .filter(|resource| resource.is_placeholder);
-        let current = snapshot
+        let current_version = snapshot
             .of(Endpoints)
             .get(cluster)
             .map(|resource| &resource.version);
         let has_endpoints = has_answered(Endpoints)
-            && placeholder.is_none_or(|resource| current == Some(&resource.version));
+            && placeholder.is_none_or(|placeholder| current_version == Some(&placeholder.version));
         let awaits_endpoints = resource.needs_endpoints && !has_endpoints && !is_rejected;
         has_answered(Clusters) && !awaits_endpoints
     }
 
+    /// Returns what the client was last sent under this type and name.
+    fn held(&self, kind: ResourceType, name: &str) -> Option<&Held> {
+        self.subscriptions.get(&kind)?.held.get(name)
+    }
+
+    /// Returns true if the client has accepted the snapshot's listeners and routes.
     fn has_current_routes(&self, snapshot: &Snapshot) -> bool {
         [Listeners, Routes]
             .into_iter()
@@ -478,4 +485,35 @@ impl Session {
                 None => snapshot.of(Listeners).is_empty() || snapshot.of(kind).is_empty(),
             })
     }
+}
+
+/// Forgets which versions of these resources the client has, so that they are sent again.
+fn mark_for_resending(subscription: &mut Subscription, names: &BTreeSet<String>) {
+    for (name, held) in subscription.held.iter_mut() {
+        if names.contains(name) {
+            held.version.clear();
+        }
+    }
+}
+
+/// Returns true if a partial snapshot shows that a listener no longer exists: the snapshot has all
+/// listeners with that name's prefix, and this one is not among them.
+fn is_deleted_listener(name: &str, snapshot: &Snapshot) -> bool {
+    let is_covered = snapshot
+        .listener_prefixes
+        .iter()
+        .any(|prefix| name.starts_with(prefix));
+    is_covered && !snapshot.of(Listeners).contains_key(name)
+}
+
+/// Estimates the memory of the names and versions that one subscription stores.
+fn subscription_bytes(subscription: &Subscription) -> usize {
+    /// The overhead of one string and its entry in a map.
+    const ITEM_BYTES: usize = 96;
+    let held_strings = subscription
+        .held
+        .iter()
+        .flat_map(|(name, held)| [name, &held.version]);
+    let strings = subscription.names.iter().chain(held_strings);
+    strings.map(|text| ITEM_BYTES + text.len()).sum()
 }

@@ -31,6 +31,8 @@ impl AccessLog {
     /// Fails if the file's directory is missing, or if the file exists and cannot be written.
     pub fn open(sink: Sink, format: Format) -> Result<AccessLog, SetupError> {
         sink.check()?;
+        // The queue of lines has one part for each core, so that threads rarely wait for each
+        // other.
         let shards = std::thread::available_parallelism().map_or(1, usize::from);
         Ok(AccessLog {
             writer: LineWriter::start(sink, shards)?,
@@ -39,6 +41,7 @@ impl AccessLog {
     }
 
     pub(crate) fn write(&self, summary: &Summary<'_>) {
+        // Each thread reuses one buffer to format its lines.
         thread_local!(static LINE: RefCell<Line> = RefCell::default());
         LINE.with_borrow_mut(|line| self.writer.write(line.format(summary, self.format)));
     }

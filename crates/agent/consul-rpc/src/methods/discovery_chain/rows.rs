@@ -1,4 +1,6 @@
 //! A discovery chain as Consul's agents read it: every field is present, and durations are numbers.
+//! A discovery chain is the graph of routers, splitters and resolvers that leads calls for a
+//! service to their targets. Each type here is converted from its counterpart in the HTTP API.
 //!
 //! Source: the recordings in `testdata/`, and the calls of Consul 1.8.7.
 

@@ -1,4 +1,5 @@
-//! The methods `Operator.*`. Each of them calls the corresponding route of the HTTP API.
+//! The RPC methods `Operator.*`, which Consul's agents call. Each of them calls the corresponding
+//! route of the HTTP API. A method without arguments takes `()`.
 //!
 //! Source: the recordings in `testdata/`, and recordings of Consul 1.8.7.
 
@@ -82,7 +83,9 @@ async fn configure_autopilot(context: Context, change: AutopilotChange) -> Resul
     if change.is_cas {
         request = request.param("cas", change.config.modify_index);
     }
-    Reply::of(&request.json(&change.config)?.send().await.json::<bool>()?)
+    let response = request.json(&change.config)?.send().await;
+    let is_applied = response.json::<bool>()?;
+    Reply::of(&is_applied)
 }
 
 #[derive(Serialize, Deserialize)]
