@@ -7,6 +7,7 @@
     reason = "helpers of tests count as tests"
 )]
 
+mod known_agents;
 mod log;
 mod own_cluster;
 mod serf;

@@ -251,3 +251,15 @@ fn autopilot_set_config_fails_if_another_change_came_first() {
         assert_eq!(code, expected_code, "{}", err.text());
     }
 }
+
+#[test]
+fn a_response_of_the_wrong_shape_does_not_count_as_an_empty_one() {
+    for (line, expected) in [
+        ("operator readmit node1", "is not a list"),
+        ("operator usage instances", "contains no datacenter"),
+    ] {
+        let (code, _, err) = run_with_answer("consul", line, r#"{"error":"from a proxy"}"#);
+        assert_eq!(code, 1, "{line}");
+        assert!(err.text().contains(expected), "{line}: {}", err.text());
+    }
+}

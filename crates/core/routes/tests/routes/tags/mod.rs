@@ -358,3 +358,20 @@ const KEYS: [&str; 16] = [
 /// Parts of values, with a semicolon between them.
 const PIECES: &str = "Host(`;HostRegexp(`;Path(`/;Query(\";`);\");`,`;&&;||;!;(;);{a;};:;/;*;\\;\
                       ü; ;=;,;1;a;true; allow=; weight=; redirect=301,; proto=tcp;$DC";
+
+#[test]
+fn only_a_hash_that_the_balancer_cannot_verify_gets_a_warning() {
+    for (user, is_verifiable) in [
+        ("user:$1$salt$ez2vlPGdaLYkJam5pWs/Y1", true),
+        ("user:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=", true),
+        ("user:$$apr1$$other", false),
+        ("user:password", false),
+    ] {
+        let declarations = declared(&[
+            "traefik.enable=true",
+            "traefik.http.routers.web.middlewares=login",
+            &format!("traefik.http.middlewares.login.basicauth.users={user}"),
+        ]);
+        assert_eq!(declarations.warnings.is_empty(), is_verifiable, "{user}");
+    }
+}
