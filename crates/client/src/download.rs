@@ -21,10 +21,12 @@ use crate::error::Error;
 pub struct Download {
     body: Incoming,
     path: String,
+    /// Keeps the connection open until the download is dropped.
     _connection: Connection,
 }
 
 impl Download {
+    /// Sends the request and waits for the response's headers. Any status but 200 is an error.
     pub(crate) fn open<'a>(
         transport: &'a Transport,
         call: &'a Call,
@@ -39,10 +41,10 @@ impl Download {
                     _connection: connection,
                 });
             }
-            let body = Limited::new(body, REFUSAL_BYTES_MAX).collect().await;
+            let collected = Limited::new(body, REFUSAL_BYTES_MAX).collect().await;
             // If the body cannot be read, the error still reports the status.
-            let body = body.map(|body| body.to_bytes()).unwrap_or_default();
-            Err(Error::refusal(head.status.as_u16(), &body))
+            let message = collected.map(|body| body.to_bytes()).unwrap_or_default();
+            Err(Error::refusal(head.status.as_u16(), &message))
         })
     }
 
@@ -66,6 +68,7 @@ impl Download {
                 url: self.path.clone(),
                 cause: error.into(),
             })?;
+            // A frame without data holds HTTP trailers, which are skipped.
             if let Ok(data) = frame.into_data() {
                 return Ok(Some(data));
             }

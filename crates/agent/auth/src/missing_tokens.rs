@@ -22,6 +22,7 @@ pub(super) async fn all(
     cluster: &dyn Cluster,
     local: &Local,
 ) -> Vec<String> {
+    // Services from configuration files use the `FILES` token unless they have their own.
     let needs_files_token = config
         .declared
         .expose()
@@ -29,27 +30,31 @@ pub(super) async fn all(
         .iter()
         .any(|service| service.definition.token.is_empty());
     let needs_dns_token = !config.network.dns.is_empty() || !config.balancers().is_empty();
+    let needs_agent_token = true;
     let mut missing = Vec::new();
-    for (kind, token, is_needed) in [
-        ("agent", &tokens.agent, true),
+    for (setting, configured, is_needed) in [
+        ("agent", &tokens.agent, needs_agent_token),
         ("dns", &tokens.dns, needs_dns_token),
         (FILES, &tokens.files, needs_files_token),
     ] {
         if !is_needed {
             continue;
         }
-        let token = token.or(&tokens.default);
-        if token.is_anonymous() || is_denied(cluster, &token, None).await {
-            missing.push(kind.to_owned());
+        let token = configured.or(&tokens.default);
+        let permission = None; // Any valid token will do.
+        if token.is_anonymous() || is_denied(cluster, &token, permission).await {
+            missing.push(setting.to_owned());
         }
     }
 
-    for item in local.registrations().await {
+    for registration in local.registrations().await {
         if missing.len() >= MISSING_MAX {
             break;
         }
-        if item.caller.is_anonymous() || is_refused(cluster, &config.node.name, &item).await {
-            missing.push(item.label);
+        if registration.caller.is_anonymous()
+            || is_refused(cluster, &config.node.name, &registration).await
+        {
+            missing.push(registration.label);
         }
     }
     missing

@@ -35,13 +35,14 @@ pub fn check(path: &str, value: &Value, complaints: &mut ErrorCollector) -> Json
     .object(CHECK, path, value)
 }
 
+// The names of the API's types in a `Schema`.
 const SERVICE: &str = "ServiceDefinition";
 const CHECK: &str = "CheckRegistration";
+const CHECK_OF_SERVICE: &str = "CheckDefinition";
+
 /// The API's field for a service's check. It holds only one check, but a configuration file may
 /// have several `check` blocks, which are then moved to the `Checks` list.
 const ONE_CHECK: &str = "Check";
-
-const CHECK_OF_SERVICE: &str = "CheckDefinition";
 
 /// Keys that only apply to a standalone check. In a check nested inside a service, they are
 /// accepted and have no effect.
@@ -57,67 +58,62 @@ const REMOVED_KEYS: [(&str, &str); 2] = [
     ("proxy_destination", "proxy.destination_service_name"),
 ];
 
+/// Converts values from a configuration file to the types that `schema` describes, and records each
+/// mistake in `complaints`. The `path` of a value, such as `service.check`, is used in messages.
 struct Reader<'r> {
     schema: &'static Schema,
     complaints: &'r mut ErrorCollector,
 }
 
 impl Reader<'_> {
-    fn object(&mut self, object: &str, path: &str, value: &Value) -> Json {
+    /// Converts a block to the JSON of the API's type `type_name`.
+    fn object(&mut self, type_name: &str, path: &str, value: &Value) -> Json {
         let mut converted = Map::new();
-        for member in self
-            .complaints
-            .object_members(path, value)
-            .unwrap_or_default()
-        {
-            let path = join(path, &member.key);
-            let key = match member.key.as_str() {
-                key if object == CHECK && is_same_field(key, "check_id") => "id",
-                key => key,
+        let members = self.complaints.object_members(path, value);
+        for member in members.unwrap_or_default() {
+            let member_path = join(path, &member.key);
+            let is_alias_of_id = type_name == CHECK && is_same_field(&member.key, "check_id");
+            let key = if is_alias_of_id {
+                "id"
+            } else {
+                member.key.as_str()
             };
-            let fields = self.schema.fields(object);
+            let fields = self.schema.fields(type_name);
             let field = fields
                 .iter()
                 .find(|field| is_same_field(api_name(field), key));
             let Some(field) = field else {
-                if !is_ignored_key(object, key) {
-                    let block = path.strip_suffix(&member.key).unwrap_or("");
-                    self.complaints.unknown(path.clone(), member.position, || {
-                        unknown_key_advice(block, key, fields)
-                    });
+                if !is_ignored_key(type_name, key) {
+                    let block = member_path.strip_suffix(&member.key).unwrap_or("");
+                    self.complaints
+                        .unknown(member_path.clone(), member.position, || {
+                            unknown_key_advice(block, key, fields)
+                        });
                 }
                 continue;
             };
 
-            let Some(json) = self.field(field, &path, &member.value) else {
-                continue;
-            };
-            // A repeated list or object is merged. Any other repeated value replaces the earlier
-            // one.
-            match (converted.get_mut(api_name(field)), json) {
-                (Some(Json::Array(earlier)), Json::Array(later)) => earlier.extend(later),
-                (Some(Json::Object(earlier)), Json::Object(later)) => earlier.extend(later),
-                (_, json) => {
-                    converted.insert(api_name(field).to_owned(), json);
-                }
+            if let Some(json) = self.field(field, &member_path, &member.value) {
+                insert_or_merge(&mut converted, api_name(field), json);
             }
         }
 
-        if object == SERVICE {
+        if type_name == SERVICE {
             converted = with_checks_in_one_list(converted);
         }
         Json::Object(converted)
     }
 
+    /// Converts the value of a field. Returns `None` if it is null or has the wrong type.
     fn field(&mut self, field: &Field, path: &str, value: &Value) -> Option<Json> {
         if value.data == Data::Null {
             return None;
         }
         Some(match &field.holds {
-            Type::Object(object) if api_name(field) == ONE_CHECK => {
-                self.objects(object, path, value)?
+            Type::Object(type_name) if api_name(field) == ONE_CHECK => {
+                self.objects(type_name, path, value)?
             }
-            Type::Object(object) => self.object(object, path, value),
+            Type::Object(type_name) => self.object(type_name, path, value),
             Type::Bool => self.complaints.scalar(GoType::Bool, path, value)?,
             Type::Whole(..) => self.complaints.scalar(GoType::Int, path, value)?,
             Type::Float => self.complaints.scalar(GoType::Float, path, value)?,
@@ -132,32 +128,34 @@ impl Reader<'_> {
                 text
             }
             Type::List(item) => match &**item {
-                Type::Object(object) => self.objects(object, path, value)?,
+                Type::Object(type_name) => self.objects(type_name, path, value)?,
                 _ => self.complaints.list(path, value)?,
             },
-            Type::Map(entry) => self.map(entry, path, value)?,
+            Type::Map(value_type) => self.map(value_type, path, value)?,
         })
     }
 
-    fn objects(&mut self, object: &str, path: &str, value: &Value) -> Option<Json> {
+    /// Converts one block, or a list of blocks, to a JSON list.
+    fn objects(&mut self, type_name: &str, path: &str, value: &Value) -> Option<Json> {
         let objects = self.complaints.objects(path, value)?.into_iter();
         Some(
             objects
-                .map(|(path, value)| self.object(object, &path, value))
+                .map(|(path, value)| self.object(type_name, &path, value))
                 .collect(),
         )
     }
 
-    fn map(&mut self, entry: &Type, path: &str, value: &Value) -> Option<Json> {
-        if *entry == Type::Text {
+    /// Converts a map whose values have the type `value_type`. Its keys keep their spelling.
+    fn map(&mut self, value_type: &Type, path: &str, value: &Value) -> Option<Json> {
+        if *value_type == Type::Text {
             return self.complaints.map(path, value);
         }
         let mut converted = Map::new();
         for member in self.complaints.object_members(path, value)? {
             let key = &member.key;
             let value = &member.value;
-            let json = match entry {
-                Type::Object(object) => self.object(object, &join(path, key), value),
+            let json = match value_type {
+                Type::Object(type_name) => self.object(type_name, &join(path, key), value),
                 Type::List(_) => self.complaints.list(&format!("{path}[{key}]"), value)?,
                 _ => value.to_json(),
             };
@@ -167,12 +165,24 @@ impl Reader<'_> {
     }
 }
 
-/// Whether a key that is not a field of `object` is accepted anyway, without any effect.
-fn is_ignored_key(object: &str, key: &str) -> bool {
+/// Sets a field of an object. A repeated list or object is merged with the earlier one, and any
+/// other repeated value replaces it.
+fn insert_or_merge(object: &mut Map<String, Json>, name: &str, json: Json) {
+    match (object.get_mut(name), json) {
+        (Some(Json::Array(earlier)), Json::Array(later)) => earlier.extend(later),
+        (Some(Json::Object(earlier)), Json::Object(later)) => earlier.extend(later),
+        (_, json) => {
+            object.insert(name.to_owned(), json);
+        }
+    }
+}
+
+/// Whether a key that is not a field of `type_name` is accepted anyway, without any effect.
+fn is_ignored_key(type_name: &str, key: &str) -> bool {
     if TENANCY.iter().any(|name| is_same_field(name, key)) {
         return true;
     }
-    object == CHECK_OF_SERVICE && CHECK_ONLY.iter().any(|name| is_same_field(name, key))
+    type_name == CHECK_OF_SERVICE && CHECK_ONLY.iter().any(|name| is_same_field(name, key))
 }
 
 /// Suggests what to write instead of an unknown key. `block` is the path in front of the key.
@@ -205,34 +215,35 @@ fn with_checks_in_one_list(mut service: Map<String, Json>) -> Map<String, Json> 
     service
 }
 
+/// Returns the name of a field as it is spelled in the HTTP API.
 fn api_name(field: &Field) -> &'static str {
     field.names.first().copied().unwrap_or_default()
 }
 
 /// Returns the name of the field that is most similar to `key`, if any is similar enough.
 fn nearest(key: &str, fields: &[Field]) -> Option<String> {
-    let names = fields.iter().map(file_name);
-    advice::most_like(&in_file_case(key), names)
+    let names = fields.iter().map(name_in_files);
+    advice::most_like(&to_snake_case(key), names)
 }
 
 /// Returns the name of a field as it is spelled in configuration files, in snake case.
-fn file_name(field: &Field) -> String {
+fn name_in_files(field: &Field) -> String {
     let snake_case = field.names.iter().find(|name| name.contains('_'));
-    snake_case.map_or_else(|| in_file_case(api_name(field)), |name| (*name).to_owned())
+    snake_case.map_or_else(|| to_snake_case(api_name(field)), |name| (*name).to_owned())
 }
 
 /// Converts a name to snake case: `OutputMaxSize` becomes `output_max_size`.
-fn in_file_case(name: &str) -> String {
-    let mut written = String::new();
+fn to_snake_case(name: &str) -> String {
+    let mut snake_case = String::new();
     let mut was_lower = false;
     for symbol in name.chars() {
         if symbol.is_uppercase() && was_lower {
-            written.push('_');
+            snake_case.push('_');
         }
         was_lower = symbol.is_lowercase();
-        written.extend(symbol.to_lowercase());
+        snake_case.extend(symbol.to_lowercase());
     }
-    written
+    snake_case
 }
 
 #[cfg(test)]
@@ -299,7 +310,8 @@ mod tests {
         assert_eq!(check.to_string(), r#"{"ID":"x","ScriptArgs":["a"]}"#);
     }
 
-    /// A value of a type, in the first spelling or the second, with text `1s` wherever it can be.
+    /// Builds a value with every field set, in the spelling of files or of the API. All strings are
+    /// `1s`, which is also a valid duration.
     fn full(schema: &Schema, of: &Type, in_file: bool, depth: usize) -> Json {
         match of {
             Type::Bool => json!(true),
@@ -312,7 +324,7 @@ mod tests {
                 let fields = schema.fields(name).iter().filter(|_| depth > 0);
                 let member = |field: &Field| {
                     let name = if in_file {
-                        file_name(field)
+                        name_in_files(field)
                     } else {
                         api_name(field).to_owned()
                     };
@@ -330,10 +342,12 @@ mod tests {
         T: serde::de::DeserializeOwned + Default + PartialEq + std::fmt::Debug,
     {
         let schema = Schema::of::<T>();
-        let sent = full(&schema, &schema.root, false, 6);
+        let in_file = false;
+        let depth = 6;
+        let sent = full(&schema, &schema.root, in_file, depth);
         let expected = from_value::<T>(sent.clone(), Unknown::Refuse).unwrap();
         for in_file in [false, true] {
-            let sent = full(&schema, &schema.root, in_file, 6).to_string();
+            let sent = full(&schema, &schema.root, in_file, depth).to_string();
             let mut complaints = ErrorCollector::default();
             let found = read(&json::parse(&sent).unwrap(), &mut complaints);
             assert_eq!(complaints.texts(), Vec::<String>::new(), "{sent}");

@@ -1,5 +1,6 @@
-//! The `filter` parameter. `tribune_state` applies it to replicated rows; this module applies it
-//! to rows that only the agent has.
+//! The `filter` parameter of HTTP requests, an expression that selects items of a list.
+//! `tribune_state` applies it to replicated rows; this module applies it to rows that only the
+//! agent has. A `Model` lists the fields that a filter may use, and a `Budget` limits its steps.
 
 use serde::Serialize;
 use tribune_state::filter::{Budget, CHECK, Filter, FilterError, Model};
@@ -11,45 +12,47 @@ use crate::{Call, HttpError};
 /// # Errors
 /// 500 with Consul's message if the filter is invalid; 400 if it exceeds a limit.
 pub fn filter(call: &Call, model: &'static Model) -> Result<Option<Filter>, HttpError> {
-    let text = call.params.find("filter").filter(|text| !text.is_empty());
-    Ok(text.map(|text| Filter::new(text, model)).transpose()?)
+    let Some(text) = call.params.find("filter").filter(|text| !text.is_empty()) else {
+        return Ok(None);
+    };
+    Ok(Some(Filter::new(text, model)?))
 }
 
-/// Collects the rows that match a filter, or all rows if there is none. `shown` converts a row to
-/// the JSON form against which the filter is evaluated.
+/// Collects the rows that match a filter, or all rows if there is none. `to_json_form` converts a
+/// row to the JSON form against which the filter is evaluated.
 ///
 /// # Errors
 /// 400 if the filter takes too many steps.
 pub fn matching<T, N: Serialize, L: FromIterator<T>>(
     filter: Option<Filter>,
     rows: impl IntoIterator<Item = T>,
-    shown: impl Fn(&T) -> N,
+    to_json_form: impl Fn(&T) -> N,
 ) -> Result<L, HttpError> {
-    with_matching(filter, rows, shown, |matches| matches.collect())
+    with_matching(filter, rows, to_json_form, |matches| matches.collect())
 }
 
-/// Filters rows like `matching`, but passes the matches to `take` as an iterator, so that they need
-/// not be collected.
+/// Filters rows like `matching`, but passes the matches to `consume` as an iterator, so that they
+/// need not be collected.
 ///
 /// # Errors
 /// 400 if the filter takes too many steps.
 pub fn with_matching<T, N: Serialize, R>(
     filter: Option<Filter>,
     rows: impl IntoIterator<Item = T>,
-    shown: impl Fn(&T) -> N,
-    take: impl FnOnce(&mut dyn Iterator<Item = T>) -> R,
+    to_json_form: impl Fn(&T) -> N,
+    consume: impl FnOnce(&mut dyn Iterator<Item = T>) -> R,
 ) -> Result<R, HttpError> {
     let budget = Budget::default();
-    let matches = |row: &T| {
+    let is_match = |row: &T| {
         filter
             .as_ref()
-            .is_none_or(|filter| filter.matches(&shown(row), &budget))
+            .is_none_or(|filter| filter.matches(&to_json_form(row), &budget))
     };
-    let found = take(&mut rows.into_iter().filter(matches));
+    let result = consume(&mut rows.into_iter().filter(is_match));
     if budget.is_exceeded() {
         Err(FilterError::TooCostly.into())
     } else {
-        Ok(found)
+        Ok(result)
     }
 }
 
@@ -61,13 +64,14 @@ pub fn with_matching<T, N: Serialize, R>(
 ///
 /// Source: transcripts agent/types.
 pub fn filter_of_checks(call: &Call) -> Result<Option<Filter>, HttpError> {
-    let text = call.params.find("filter").filter(|text| !text.is_empty());
-    text.map(|text| Filter::new(text, &CHECK))
-        .transpose()
-        .map_err(|error| match error {
-            FilterError::Limit { .. } => error.into(),
-            _ => HttpError::internal(error.to_string()),
-        })
+    let Some(text) = call.params.find("filter").filter(|text| !text.is_empty()) else {
+        return Ok(None);
+    };
+    match Filter::new(text, &CHECK) {
+        Ok(filter) => Ok(Some(filter)),
+        Err(error @ FilterError::Limit { .. }) => Err(error.into()),
+        Err(error) => Err(HttpError::internal(error.to_string())),
+    }
 }
 
 #[cfg(test)]

@@ -31,9 +31,14 @@ use tribune_state::{Command, Outcome, query};
 
 use crate::kv::audited_keys::ChangedKeys;
 
+/// The index that the response to a read-only transaction reports, whatever the state's index is.
+const READ_ONLY_INDEX: u64 = 1;
+
+/// Handles a transaction request. One with a write goes through the Raft log, and one without is
+/// answered as a query.
 pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
-    let write = options::write_of_keys(&call, &api.config)?;
+    let write_options = options::write_of_keys(&call, &api.config)?;
     let layout = api.layout(&call.params);
     let bytes_max = api
         .config
@@ -46,59 +51,64 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     check_sizes(&ops, api.config.limits.kv_value_bytes_max)?;
     name_operations(&call.notes, &ops);
     options::own_datacenter(&call.params, &api.config)?;
-    let plan = TxnOperations::of(ops, &api.config.node.datacenter);
-    if !plan.refused.is_empty() {
+    let txn = TxnOperations::of(ops, &api.config.node.datacenter);
+    if !txn.refused.is_empty() {
         let outcome = TxnOutcome {
-            errors: plan.refused,
+            errors: txn.refused,
             ..TxnOutcome::default()
         };
         // A rejected read-only transaction never ran, so its query metadata has default values.
-        let meta = (!plan.writes).then(wire::QueryMeta::default);
-        return Ok(print(&outcome, meta, layout));
+        let is_read_only = !txn.writes;
+        let meta = is_read_only.then(wire::QueryMeta::default);
+        return Ok(build_reply(&outcome, meta, layout));
     }
 
     // Record the state before the write, so that the audit log can list the keys that change.
-    let mut trees = Vec::new();
-    for op in &plan.ops {
+    let mut deleted_trees = Vec::new();
+    for op in &txn.ops {
         if let TxnOp::Kv(KvOp::Write(KvCommand::DeleteTree(prefix))) = op {
-            trees.push(ChangedKeys::before(&api, &call.notes, &call.caller, prefix).await);
+            deleted_trees.push(ChangedKeys::before(&api, &call.notes, &call.caller, prefix).await);
         }
     }
-    let cause = || end_cause(&plan.ops);
-    let ending = EndingSessions::before(&api, &call.notes, &call.caller, cause).await;
+    let cause = || end_cause(&txn.ops);
+    let ending_sessions = EndingSessions::before(&api, &call.notes, &call.caller, cause).await;
 
     let reads_trees = plan
         .ops
         .iter()
         .any(|op| matches!(op, TxnOp::Kv(KvOp::GetTree(_))));
-    let handle = api.clone();
+    // `api` moves into the future below, so keep a handle for use outside it.
+    let outer_api = api.clone();
     let transfer = call.transfer;
     let notes = call.notes;
-    let run = async move {
+    let reserve_and_execute = async move {
         // Reserve memory for the response first: a transaction that is rejected for lack of memory
         // must not have written anything.
-        let bytes = answer_bytes(&api, &write, &plan.ops).await?;
-        let handle = api.clone();
-        let work = async move {
-            if plan.writes {
-                commit(&api, plan.ops, write, layout, &notes).await
+        let response_bytes = answer_bytes(&api, &write_options, &txn.ops).await?;
+        let reserving_api = api.clone();
+        let execute = async move {
+            if txn.writes {
+                commit(&api, txn.ops, write_options, layout, &notes).await
             } else {
-                read(&api, &plan.ops, &options, layout, &notes).await
+                read(&api, &txn.ops, &options, layout, &notes).await
             }
         };
-        handle.make_answer(&transfer, bytes, work).await
+        reserving_api
+            .make_answer(&transfer, response_bytes, execute)
+            .await
     };
     // A `get-tree` may return so many rows that even counting their bytes is slow.
     let reply = if reads_trees {
-        handle.long_work.run(run).await??
+        outer_api.long_work.run(reserve_and_execute).await??
     } else {
-        run.await?
+        reserve_and_execute.await?
     };
 
-    for keys in trees {
-        keys.name(&handle).await;
+    // Add the keys that the transaction has changed to its line in the audit log.
+    for changed_keys in deleted_trees {
+        changed_keys.name(&outer_api).await;
     }
-    ending.name_keys(&handle).await;
+    ending_sessions.name_keys(&outer_api).await;
     Ok(reply)
 }
 
@@ -118,6 +128,7 @@ fn end_cause(ops: &[TxnOp]) -> Option<EndCause> {
     Some(EndCause::Nodes(nodes))
 }
 
+/// Runs a transaction that writes, and builds its response.
 async fn commit(
     api: &Api,
     ops: Vec<TxnOp>,
@@ -126,7 +137,8 @@ async fn commit(
     notes: &AuditNotes,
 ) -> Result<Reply, HttpError> {
     let caller = write.caller.clone();
-    let sent = if api.config.security.acl_enabled {
+    // The operations are needed again only to explain a denial by ACLs.
+    let ops_for_denial = if api.config.security.acl_enabled {
         ops.clone()
     } else {
         Vec::new()
@@ -140,14 +152,16 @@ async fn commit(
             if outcome.is_denied() {
                 notes.denied();
             }
-            let reply = print(&outcome, None, layout);
-            Ok(with_txn_reason(api, &caller, &sent, &outcome, reply).await)
+            let meta = None;
+            let reply = build_reply(&outcome, meta, layout);
+            Ok(with_txn_reason(api, &caller, &ops_for_denial, &outcome, reply).await)
         }
         Outcome::Refused(refusal) => Err(HttpError::internal(refusal.to_string())),
         other => Err(HttpError::internal(format!("unexpected outcome {other:?}"))),
     }
 }
 
+/// Runs a read-only transaction, and builds its response. It never waits for a change.
 async fn read(
     api: &Api,
     ops: &[TxnOp],
@@ -164,22 +178,22 @@ async fn read(
         notes.denied();
     }
     let status = api.cluster.status();
-    let stale = options.read.consistency == Consistency::Stale;
+    let is_stale = options.read.consistency == Consistency::Stale;
     let is_filtered = outcome.shared().answer().is_filtered;
     let meta = wire::QueryMeta {
         results_filtered_by_acls: is_filtered,
-        index: 1,
-        last_contact: if stale { status.last_contact_ms } else { 0 },
+        index: READ_ONLY_INDEX,
+        last_contact: if is_stale { status.last_contact_ms } else { 0 },
         known_leader: status.leader.is_some(),
         ..wire::QueryMeta::default()
     };
-    let reply = mark_filtered(print(&outcome, Some(meta), layout), is_filtered);
+    let reply = mark_filtered(build_reply(&outcome, Some(meta), layout), is_filtered);
     Ok(with_txn_reason(api, &options.read.caller, ops, &outcome, reply).await)
 }
 
 /// Builds the response to a transaction as Consul does. The status is 409 if any operation failed.
 /// `meta` is the query metadata, which only a read-only transaction has.
-fn print(outcome: &TxnOutcome, meta: Option<wire::QueryMeta>, layout: Layout) -> Reply {
+fn build_reply(outcome: &TxnOutcome, meta: Option<wire::QueryMeta>, layout: Layout) -> Reply {
     let failed = !outcome.errors.is_empty();
     let (results, errors) = if failed {
         (None, Some(outcome.errors.iter().map(error).collect()))
@@ -201,7 +215,9 @@ fn print(outcome: &TxnOutcome, meta: Option<wire::QueryMeta>, layout: Layout) ->
     }
     match known_leader {
         None => reply,
-        Some(known) => reply.with(KNOWN_LEADER, flag(known)).with(INDEX, 1_u64),
+        Some(known) => reply
+            .with(KNOWN_LEADER, flag(known))
+            .with(INDEX, READ_ONLY_INDEX),
     }
 }
 
@@ -221,7 +237,7 @@ struct ResultsJson<'a>(&'a [TxnResult]);
 
 impl Serialize for ResultsJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.0.iter().map(result))
+        serializer.collect_seq(self.0.iter().map(result_json))
     }
 }
 
@@ -229,6 +245,7 @@ impl Serialize for ResultsJson<'_> {
 enum ResultJson<'a> {
     #[serde(rename = "KV")]
     Row(RowJson<'a>),
+    /// The result for a key that does not exist.
     #[serde(rename = "KV")]
     Empty(tribune_api::kv::KvPair),
     Node(Node),
@@ -236,7 +253,7 @@ enum ResultJson<'a> {
     Check(HealthCheck),
 }
 
-fn result(result: &TxnResult) -> ResultJson<'_> {
+fn result_json(result: &TxnResult) -> ResultJson<'_> {
     match result {
         TxnResult::Kv(row) => ResultJson::Row(RowJson(row)),
         TxnResult::NoKv(missing) => ResultJson::Empty(tribune_api::kv::KvPair {

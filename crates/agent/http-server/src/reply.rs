@@ -1,4 +1,10 @@
-//! Responses: a status, headers and a body, whole or as a stream.
+//! HTTP responses: a status, headers and a body, whole or as a stream.
+//!
+//! A body stays in memory until the client has read it, so large bodies share a memory budget. A
+//! `Reservation` is one body's share of that budget. `held` attaches it to the body's bytes, so
+//! that it is released when they are dropped. Requests with the same query result may share one
+//! body.
+//!
 //! Invariant: a body has one Content-Type; compressing changes neither it nor the status.
 
 use std::io::{self, Write};
@@ -88,6 +94,7 @@ pub enum ErrorCause {
 #[derive(Debug)]
 pub struct PackedBody {
     pub answer: Arc<SharedAnswer>,
+    /// The key under which `answer` caches the compressed bytes.
     pub form: usize,
 }
 
@@ -154,11 +161,11 @@ impl Reply {
     /// Creates the reply `true` or `false`, which most writes return. It gets few headers, so the
     /// header map is not preallocated: a small one is quicker to allocate.
     pub fn flag(value: bool, layout: Layout) -> Reply {
-        let text = if value { "true\n" } else { "false\n" };
+        let line = if value { "true\n" } else { "false\n" };
         let text = if layout == Layout::Pretty {
-            text
+            line
         } else {
-            text.trim_end()
+            line.trim_end()
         };
         Reply {
             body: text.into(),
@@ -172,6 +179,7 @@ impl Reply {
         Reply::bytes(StatusCode::OK, TYPE_JSON, body)
     }
 
+    /// Sets a header.
     #[must_use]
     pub fn with(mut self, name: HeaderName, value: impl Into<HeaderValue>) -> Reply {
         self.headers.insert(name, value.into());
@@ -197,16 +205,16 @@ impl Reply {
         }
 
         // If compression fails, the result is empty and the body is sent uncompressed.
-        let packed = match &self.packed {
+        let compressed = match &self.packed {
             Some(cached) => cached
                 .answer
                 .encoded(cached.form, |_| gzip(&self.body).unwrap_or_default()),
             None => gzip(&self.body).unwrap_or_default(),
         };
-        if !packed.is_empty() {
+        if !compressed.is_empty() {
             self.headers
                 .insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
-            self.body = packed;
+            self.body = compressed;
         }
         self
     }
@@ -219,6 +227,7 @@ impl Reply {
         // is finished, so release it.
         self.packed = None;
         if let Some(reading) = self.reading.take() {
+            // The function `shared` has already attached a reservation to this body.
             self.body = held(mem::take(&mut self.body), reading);
             return true;
         }
@@ -230,7 +239,7 @@ impl Reply {
                 reservation
             }
             None if bytes <= ANSWER_BYTES_FREE => return true,
-            None if bytes <= SHARED_BYTES_FREE && !self.body.is_unique() => return true,
+            None if bytes <= SHARED_BYTES_FREE && self.shares_body() => return true,
             None => {
                 let mut reservation = budget.reservation(transfer);
                 let has_room = reservation
@@ -244,6 +253,11 @@ impl Reply {
         };
         self.body = held(mem::take(&mut self.body), reservation);
         true
+    }
+
+    /// True if something else, such as another response, refers to the same bytes as `body`.
+    fn shares_body(&self) -> bool {
+        !self.body.is_unique()
     }
 
     pub fn into_response(self) -> Response<ReplyBody> {
@@ -277,8 +291,9 @@ pub fn shared(body: Bytes, reservation: Option<Reservation>) -> (Bytes, Option<R
         return (body, None);
     };
     reservation.server_is_done(body.len());
-    let memory = Arc::new(reservation);
-    (held(body, memory.clone()), Some(Reading(memory)))
+    let reservation = Arc::new(reservation);
+    let body = held(body, reservation.clone());
+    (body, Some(Reading(reservation)))
 }
 
 pub fn gzip(body: &[u8]) -> io::Result<Bytes> {

@@ -9,28 +9,30 @@ use std::fmt::Write as _;
 use tribune_metrics::{Labels, QUANTILES, Reading, Snapshot};
 use tribune_os::machine::process::Process;
 
+/// Renders all metrics. `prefix` is put before the name of each, except for those of the process.
 pub(super) fn text(snapshot: &Snapshot, prefix: &str) -> String {
     let mut page = Page {
         text: String::new(),
         last_header: String::new(),
     };
     for gauge in &snapshot.gauges {
-        let name = name(prefix, gauge.name);
+        let name = metric_name(prefix, gauge.name);
         page.header(&name, "gauge");
-        page.row(&name, &gauge.labels, None, gauge.value);
+        page.row(&name, &gauge.labels, gauge.value);
     }
     for reading in &snapshot.counters {
-        let name = name(prefix, reading.name);
+        let name = metric_name(prefix, reading.name);
         page.header(&name, "counter");
-        page.row(&name, &reading.labels, None, reading.total_sum);
+        page.row(&name, &reading.labels, reading.total_sum);
     }
     for reading in &snapshot.samples {
-        page.summary(&name(prefix, reading.name), reading);
+        page.summary(&metric_name(prefix, reading.name), reading);
     }
     page.process(&tribune_os::machine::process());
     page.text
 }
 
+/// The text that is being written for Prometheus.
 struct Page {
     text: String,
     /// The metric whose `HELP` and `TYPE` lines were written last.
@@ -46,11 +48,23 @@ impl Page {
         }
     }
 
-    fn row(&mut self, name: &str, labels: &Labels, quantile: Option<f64>, value: f64) {
-        let quantile = quantile.map(|quantile| ("quantile", quantile.to_string()));
+    fn row(&mut self, name: &str, labels: &Labels, value: f64) {
+        let quantile = None;
+        self.row_with_quantile(name, labels, quantile, value);
+    }
+
+    /// Writes one line: `name{labels} value`. A quantile is added as the last label.
+    fn row_with_quantile(
+        &mut self,
+        name: &str,
+        labels: &Labels,
+        quantile: Option<f64>,
+        value: f64,
+    ) {
+        let quantile_label = quantile.map(|quantile| ("quantile", quantile.to_string()));
         let labels: Vec<String> = labels
             .iter()
-            .chain(&quantile)
+            .chain(&quantile_label)
             .map(|(name, value)| label(name, value))
             .collect();
         let _ = if labels.is_empty() {
@@ -60,12 +74,15 @@ impl Page {
         };
     }
 
+    /// Writes a sample as a summary: a line for each quantile, then its sum and its count.
     fn summary(&mut self, name: &str, reading: &Reading) {
         self.header(name, "summary");
-        for (at, quantile) in QUANTILES.iter().enumerate() {
+        for (position, quantile) in QUANTILES.iter().enumerate() {
             // A sample without recent values has no quantiles, which Prometheus represents as NaN.
-            let value = reading.quantiles.and_then(|values| values.get(at).copied());
-            self.row(
+            let value = reading
+                .quantiles
+                .and_then(|values| values.get(position).copied());
+            self.row_with_quantile(
                 name,
                 &reading.labels,
                 Some(*quantile),
@@ -73,15 +90,11 @@ impl Page {
             );
         }
         let count = tribune_metrics::count_as_f64(reading.total_count);
-        self.row(
-            &format!("{name}_sum"),
-            &reading.labels,
-            None,
-            reading.total_sum,
-        );
-        self.row(&format!("{name}_count"), &reading.labels, None, count);
+        self.row(&format!("{name}_sum"), &reading.labels, reading.total_sum);
+        self.row(&format!("{name}_count"), &reading.labels, count);
     }
 
+    /// Writes those metrics of the process that the operating system provides.
     fn process(&mut self, process: &Process) {
         let rows = [
             ("process_cpu_seconds_total", "counter", process.cpu_s),
@@ -102,7 +115,7 @@ impl Page {
         for (name, kind, value) in rows {
             let Some(value) = value else { continue };
             self.header(name, kind);
-            self.row(name, &Labels::new(), None, value);
+            self.row(name, &Labels::new(), value);
         }
     }
 }
@@ -117,7 +130,7 @@ fn label(name: &str, value: &str) -> String {
 }
 
 /// Builds a Prometheus metric name: `consul` and `raft.commitTime` become `consul_raft_commitTime`.
-fn name(prefix: &str, name: &str) -> String {
+fn metric_name(prefix: &str, name: &str) -> String {
     cleaned(&super::joined(&[prefix, name]))
 }
 

@@ -1,4 +1,8 @@
 //! `why` and `why service`: explain the agent's answers. Consul has no such commands.
+//!
+//! The agent sends the explanation as a `Why`, and this file formats it as one block of text for
+//! each instance. An instance is "in" if a health query, DNS or a load balancer uses it, and else
+//! "out".
 
 use std::collections::HashMap;
 
@@ -46,11 +50,11 @@ there is no such service.
             "Explain the answers to clients that ask for this tag; may be repeated.",
         ),
     ],
-    run: Run::Flags(service),
+    run: Run::Flags(explain_service),
     ..Command::FOR_SERVERS
 };
 
-fn service(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+fn explain_service(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let [name] = flags.words.as_slice() else {
         return Err(Failure::with_usage(
             "A single service name must be specified",
@@ -58,12 +62,12 @@ fn service(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     };
     let as_json = wants_json(flags)?;
     let client = console.client(flags)?;
-    let mut read = client.agent().why(name);
+    let mut request = client.agent().why(name);
     for tag in flags.list("tag") {
-        read = read.option("tag", tag);
+        request = request.option("tag", tag);
     }
-    let why = console.wait(read, "Error explaining the service")?;
-    show(console, as_json, &why, text);
+    let why = console.wait(request, "Error explaining the service")?;
+    show(console, as_json, &why, format_instances);
     if why.known {
         return Ok(());
     }
@@ -88,10 +92,10 @@ struct IndexedBalancer<'a> {
 impl<'a> IndexedBalancer<'a> {
     fn new(balancer: &'a BalancedService) -> IndexedBalancer<'a> {
         let mut instances = HashMap::new();
-        for known in &balancer.instances {
+        for instance in &balancer.instances {
             instances
-                .entry((known.node.as_str(), known.id.as_str()))
-                .or_insert(known);
+                .entry((instance.node.as_str(), instance.id.as_str()))
+                .or_insert(instance);
         }
         IndexedBalancer {
             balancer,
@@ -100,23 +104,24 @@ impl<'a> IndexedBalancer<'a> {
     }
 }
 
-fn text(why: &Why) -> String {
+fn format_instances(why: &Why) -> String {
     let balancers: Vec<_> = why.balancers.iter().map(IndexedBalancer::new).collect();
-    let blocks = why
+    let blocks: Vec<String> = why
         .instances
         .iter()
-        .map(|found| instance(found, &balancers));
-    let blocks: Vec<String> = blocks.collect();
+        .map(|instance| format_instance(instance, &balancers))
+        .collect();
     blocks.join("\n")
 }
 
-fn instance(instance: &WhyInstance, balancers: &[IndexedBalancer<'_>]) -> String {
+/// Formats the block of one instance: its address, who uses it, and its checks.
+fn format_instance(instance: &WhyInstance, balancers: &[IndexedBalancer<'_>]) -> String {
     let mut lines = vec![format!(
         "{} on {}, {}:{}",
         instance.id, instance.node, instance.address, instance.port
     )];
     for (label, eligibility) in [("passing:", &instance.passing), ("DNS:    ", &instance.dns)] {
-        lines.push(format!("  {label} {}", outcome(eligibility)));
+        lines.push(format!("  {label} {}", in_or_out(eligibility)));
         for note in &eligibility.notes {
             lines.push(format!("           but {note}"));
         }
@@ -125,10 +130,10 @@ fn instance(instance: &WhyInstance, balancers: &[IndexedBalancer<'_>]) -> String
         lines.push("           with weight 0, which clients that use weights avoid".to_owned());
     }
     for balancer in balancers {
-        lines.push(balanced(instance, balancer));
+        lines.push(balancer_line(instance, balancer));
     }
     for check in &instance.checks {
-        lines.extend(self::check(check));
+        lines.extend(check_lines(check));
     }
     // Escape control characters, so that text from checks, agents or operators cannot add lines.
     lines
@@ -138,23 +143,27 @@ fn instance(instance: &WhyInstance, balancers: &[IndexedBalancer<'_>]) -> String
 }
 
 /// Returns a line that says whether a load balancer uses an instance, with its request statistics.
-fn balanced(instance: &WhyInstance, indexed: &IndexedBalancer<'_>) -> String {
+fn balancer_line(instance: &WhyInstance, indexed: &IndexedBalancer<'_>) -> String {
     let balancer = indexed.balancer;
-    let found = indexed
+    let in_balancer = indexed
         .instances
         .get(&(instance.node.as_str(), instance.id.as_str()))
         .copied();
-    let text = match found {
+    // `BalancedInstance::out` is the reason why the instance gets no requests, or else is empty.
+    let verdict = match in_balancer {
         None if balancer.filter.is_empty() => "out: it has other tags".to_owned(),
         None => format!("out: it does not match {}", balancer.filter),
-        Some(known) if known.out.is_empty() => "in".to_owned(),
-        Some(known) => format!("out: {}", known.out),
+        Some(balanced) if balanced.out.is_empty() => "in".to_owned(),
+        Some(balanced) => format!("out: {}", balanced.out),
     };
-    let statistics = match found {
-        Some(known) if known.requests > 0 => request_statistics(known),
+    let statistics = match in_balancer {
+        Some(balanced) if balanced.requests > 0 => request_statistics(balanced),
         _ => String::new(),
     };
-    format!("  load balancer at {}: {text}{statistics}", balancer.listen)
+    format!(
+        "  load balancer at {}: {verdict}{statistics}",
+        balancer.listen
+    )
 }
 
 fn request_statistics(instance: &BalancedInstance) -> String {
@@ -171,15 +180,15 @@ fn request_statistics(instance: &BalancedInstance) -> String {
     format!("; {requests} requests, {errors} failed, {open} open, p50 {p50}, p99 {p99}")
 }
 
-fn outcome(eligibility: &WhyEligibility) -> String {
+fn in_or_out(eligibility: &WhyEligibility) -> String {
     if eligibility.r#in {
         return "in".to_owned();
     }
-    let reasons: Vec<String> = eligibility.reasons.iter().map(reason).collect();
+    let reasons: Vec<String> = eligibility.reasons.iter().map(reason_text).collect();
     format!("out: {}", reasons.join("; "))
 }
 
-fn reason(reason: &Reason) -> String {
+fn reason_text(reason: &Reason) -> String {
     match reason {
         Reason::NodeMaintenance { notes } => format!("its node is in maintenance ({notes})"),
         Reason::ServiceMaintenance { notes } => format!("it is in maintenance ({notes})"),
@@ -193,7 +202,8 @@ fn reason(reason: &Reason) -> String {
     }
 }
 
-fn check(check: &WhyCheck) -> Vec<String> {
+/// Formats a check: its status, the first line of its output, and its recent runs.
+fn check_lines(check: &WhyCheck) -> Vec<String> {
     let scope = if check.service_id.is_empty() {
         ", of the node"
     } else {
@@ -227,6 +237,7 @@ fn check(check: &WhyCheck) -> Vec<String> {
     lines
 }
 
+/// Summarizes the recent and the upcoming runs of a check in one line.
 fn runs_text(runs: &WhyRuns, kind: &str) -> String {
     let mut parts = Vec::new();
     match (&runs.last, kind) {
@@ -241,7 +252,7 @@ fn runs_text(runs: &WhyRuns, kind: &str) -> String {
         (None, TTL) => parts.push("no report yet".to_owned()),
         (None, _) => parts.push("has not run yet".to_owned()),
     }
-    for (text, span) in [
+    for (label, span) in [
         ("running for", runs.running_for),
         ("next in", runs.next_due_in),
         ("expires in", runs.expires_in),
@@ -249,7 +260,7 @@ fn runs_text(runs: &WhyRuns, kind: &str) -> String {
         ("its service is removed in", runs.removal_in),
     ] {
         if span.0 > 0 {
-            parts.push(format!("{text} {}", short(span)));
+            parts.push(format!("{label} {}", short(span)));
         }
     }
     match runs.failures_in_a_row {
@@ -271,15 +282,21 @@ fn runs_text(runs: &WhyRuns, kind: &str) -> String {
 /// Rounds a duration for display: to whole seconds from 10 s, to tenths of a second from 1 s, to
 /// milliseconds from 1 ms, and to microseconds below that.
 fn short(span: GoDuration) -> GoDuration {
-    let unit = match span.0 {
-        10_000_000_000.. => 1_000_000_000,
-        1_000_000_000.. => 100_000_000,
-        1_000_000.. => 1_000_000,
-        _ => 1_000,
+    const MICROSECOND: i64 = 1_000;
+    const MILLISECOND: i64 = 1_000 * MICROSECOND;
+    const SECOND: i64 = 1_000 * MILLISECOND;
+    const TEN_SECONDS: i64 = 10 * SECOND;
+
+    let nanos = span.0;
+    let unit = match nanos {
+        TEN_SECONDS.. => SECOND,
+        SECOND.. => SECOND / 10,
+        MILLISECOND.. => MILLISECOND,
+        _ => MICROSECOND,
     };
     // Round half up, but keep the exact duration if it would round to zero.
-    let rounded = span.0.saturating_add(unit / 2) / unit * unit;
-    GoDuration(if rounded == 0 { span.0 } else { rounded })
+    let rounded = nanos.saturating_add(unit / 2) / unit * unit;
+    GoDuration(if rounded == 0 { nanos } else { rounded })
 }
 
 /// The kind of a TTL check, which waits for the application to report instead of running a probe.
@@ -316,7 +333,7 @@ mod tests {
                 runs: Some(runs),
                 ..WhyCheck::default()
             };
-            super::check(&check).pop().unwrap()
+            check_lines(&check).pop().unwrap()
         };
         let maintenance = shown(
             "_service_maintenance:web1",
@@ -395,7 +412,7 @@ mod tests {
             }],
             ..WhyInstance::default()
         };
-        let shown = instance(&explained, &[IndexedBalancer::new(&balancer)]);
+        let shown = format_instance(&explained, &[IndexedBalancer::new(&balancer)]);
         let expected = "web1 on n, 127.0.0.1:80\n  passing: out: check c is critical\n  \
             DNS:     in\n           but its name has a dash\n           \
             with weight 0, which clients that use weights avoid\n  \

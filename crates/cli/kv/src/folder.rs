@@ -47,22 +47,23 @@ pub(super) fn is_hidden(name: &str) -> bool {
 /// Returns the files below `root`, and a list of the hidden files that were skipped. That list
 /// leaves out Git's and Tribune's own files, because nobody expects them to become keys.
 pub(super) fn read(root: &Path) -> Result<(Files, BTreeSet<String>), ReadError> {
+    let failed = |name: &str, problem| ReadError {
+        path: root.join(name),
+        problem,
+    };
     let mut hidden = BTreeSet::new();
     let mut files = Files::new();
-    let mut bytes = 0;
+    let mut total_bytes = 0;
+    // The folders still to read, as prefixes of relative paths: `a/b/`, or empty for `root` itself.
     let mut folders = vec![String::new()];
     while let Some(folder) = folders.pop() {
-        let failed = |name: &str, problem| ReadError {
-            path: root.join(name),
-            problem,
-        };
-        let entries =
-            fs::read_dir(root.join(&folder)).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        for entry in entries.map_err(|error| failed(&folder, Problem::Io(error)))? {
+        let entries = list_entries(&root.join(&folder))
+            .map_err(|error| failed(&folder, Problem::Io(error)))?;
+        for entry in entries {
             let name = format!("{folder}{}", entry.file_name().to_string_lossy());
             if is_hidden(&name) {
                 let file_name = &name[folder.len()..];
-                if !file_name.starts_with(".git") && !file_name.starts_with(".tribune-") {
+                if !belongs_to_git_or_tribune(file_name) {
                     hidden.insert(name);
                 }
                 continue;
@@ -83,8 +84,8 @@ pub(super) fn read(root: &Path) -> Result<(Files, BTreeSet<String>), ReadError> 
             if !metadata.is_file() {
                 return Err(failed(&name, Problem::NotRegular));
             }
-            bytes += metadata.len();
-            if bytes > BYTES_MAX || files.len() >= FILES_MAX {
+            total_bytes += metadata.len();
+            if total_bytes > BYTES_MAX || files.len() >= FILES_MAX {
                 return Err(failed("", Problem::TooLarge));
             }
             let content =
@@ -93,4 +94,12 @@ pub(super) fn read(root: &Path) -> Result<(Files, BTreeSet<String>), ReadError> 
         }
     }
     Ok((files, hidden))
+}
+
+fn list_entries(folder: &Path) -> std::io::Result<Vec<fs::DirEntry>> {
+    fs::read_dir(folder)?.collect()
+}
+
+fn belongs_to_git_or_tribune(file_name: &str) -> bool {
+    file_name.starts_with(".git") || file_name.starts_with(".tribune-")
 }

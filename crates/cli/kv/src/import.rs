@@ -1,4 +1,8 @@
 //! `kv import`: sets the keys that `kv export` printed.
+//!
+//! The whole export is parsed and validated before the first write. The keys are then written in
+//! order, in batches of one transaction each. A batch that the server refuses is halved and sent
+//! again, so that the import gets as far as the first key that cannot be written.
 
 use std::time::Duration;
 
@@ -54,19 +58,12 @@ pub(super) struct Entry {
 }
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let Some(word) = one_word(&flags.words)?.filter(|word| !word.is_empty()) else {
-        return Err(Failure::text("Error! Missing DATA argument"));
-    };
-    let bytes = load(console, word).map_err(|text| Failure::text(format!("Error! {text}")))?;
-    let unreadable = |error: String| Failure::text(format!("Cannot unmarshal data: {error}"));
-    let text = text::read(&bytes).map_err(|error| unreadable(error.to_string()))?;
-    let entries = parse(text.as_bytes()).map_err(|error| {
-        let is_path = !word.starts_with('@') && std::path::Path::new(word).exists();
-        let advice = format!(". To import the file, write @{word}");
-        unreadable(format!("{error}{}", if is_path { &advice } else { "" }))
-    })?;
+    let entries = read_entries(console, flags)?;
     entries.iter().try_for_each(require_default_tenancy)?;
-    let values = entries.iter().map(value).collect::<Result<Vec<_>, _>>()?;
+    let values = entries
+        .iter()
+        .map(decode_value)
+        .collect::<Result<Vec<_>, _>>()?;
     let client = console.client(flags)?;
     let prefix = flags.text_or("prefix", "");
     let mut keys = Vec::new();
@@ -79,15 +76,41 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             body_bytes,
         });
     }
-    if let Some(number) = keys.iter().position(|entry| entry.key.is_empty()) {
-        let number = number + 1;
+    if let Some(position) = keys.iter().position(|entry| entry.key.is_empty()) {
+        let number = position + 1;
         return Err(Failure::text(format!(
             "Error! Entry {number} has no key. {NOTHING_IMPORTED}"
         )));
     }
-    // An export may contain keys that start with a slash or have a control character, which do not
-    // fit in an ordinary URL. They are imported too, but with a warning.
-    for Key { key, .. } in &keys {
+    warn_of_unusual_keys(console, &keys);
+
+    let write = async |batch: &[Key]| write_batch(&client, batch).await;
+    let print_imported = |key: &str| console.line(&format!("Imported: {key}"));
+    runtime()?.block_on(write_all(&keys, write, print_imported))
+}
+
+/// Loads and parses the export that the command's argument contains or names.
+fn read_entries(console: &mut Console, flags: &Parsed) -> Result<Vec<Entry>, Failure> {
+    let Some(argument) = one_word(&flags.words)?.filter(|word| !word.is_empty()) else {
+        return Err(Failure::text("Error! Missing DATA argument"));
+    };
+    let bytes = load(console, argument).map_err(|text| Failure::text(format!("Error! {text}")))?;
+    let unreadable = |error: String| Failure::text(format!("Cannot unmarshal data: {error}"));
+    let text = text::read(&bytes).map_err(|error| unreadable(error.to_string()))?;
+    parse(text.as_bytes()).map_err(|error| {
+        let is_path = !argument.starts_with('@') && std::path::Path::new(argument).exists();
+        if is_path {
+            unreadable(format!("{error}. To import the file, write @{argument}"))
+        } else {
+            unreadable(error.to_string())
+        }
+    })
+}
+
+/// Warns of keys that start with a slash or have a control character, because they do not fit in an
+/// ordinary URL. They are imported nevertheless.
+fn warn_of_unusual_keys(console: &mut Console, keys: &[Key]) {
+    for Key { key, .. } in keys {
         if key.starts_with('/') || key.contains(char::is_control) {
             console.error(&format!(
                 "Warning: most clients cannot read the key {key:?}, because it begins with a \
@@ -95,9 +118,6 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             ));
         }
     }
-    let write = async |batch: &[Key]| write(&client, batch).await;
-    let lines = |key: &str| console.line(&format!("Imported: {key}"));
-    runtime()?.block_on(write_all(&keys, write, lines))
 }
 
 /// A key to write.
@@ -113,23 +133,25 @@ struct Key {
 async fn write_all(
     keys: &[Key],
     write: impl AsyncFn(&[Key]) -> Result<(), Error>,
-    mut imported: impl FnMut(&str),
+    mut on_imported: impl FnMut(&str),
 ) -> Result<(), Failure> {
     let mut rest = keys;
+    // The number of keys to try next. It doubles after each success, up to `server_count_max`.
     let mut count_max = TXN_OPS_MAX;
-    let mut limit = TXN_OPS_MAX;
+    // The number of keys that the server is assumed to accept in one transaction.
+    let mut server_count_max = TXN_OPS_MAX;
     while !rest.is_empty() {
-        let (batch, others) = rest.split_at(batch_len(rest, count_max));
+        let (batch, after_batch) = rest.split_at(batch_len(rest, count_max));
         match write_with_retries(&write, batch).await {
             Ok(()) => {
-                batch.iter().for_each(|entry| imported(&entry.key));
-                rest = others;
-                count_max = limit.min(2 * count_max);
+                batch.iter().for_each(|entry| on_imported(&entry.key));
+                rest = after_batch;
+                count_max = server_count_max.min(2 * count_max);
             }
             Err(error) if batch.len() > 1 && !error.is_transient() => {
                 count_max = batch.len() / 2;
                 if error.status() == Some(TOO_LARGE) {
-                    limit = count_max;
+                    server_count_max = count_max;
                 }
             }
             Err(error) => return Err(failure(keys, rest, batch, &error)),
@@ -163,10 +185,10 @@ fn failure(keys: &[Key], rest: &[Key], batch: &[Key], error: &Error) -> Failure 
     let first = rest.first().map_or("", |entry| &entry.key);
     let done = keys.len() - rest.len();
     let total = keys.len();
-    let unknown = batch.len();
-    let others = if error.is_transient() {
+    let in_doubt = batch.len();
+    let state_of_rest = if error.is_transient() {
         // The write may have succeeded although its response was lost.
-        format!("of the next {unknown}, from {first:?}, either all are or none")
+        format!("of the next {in_doubt}, from {first:?}, either all are or none")
     } else {
         format!("the others, from {first:?}, are not")
     };
@@ -179,7 +201,7 @@ fn failure(keys: &[Key], rest: &[Key], batch: &[Key], error: &Error) -> Failure 
     };
     let cause = escape_message(&format!("{FAILED} for key {first}: {error}"));
     Failure::multiline(format!(
-        "{cause}\n{done} of {total} keys are imported; {others}. {advice}"
+        "{cause}\n{done} of {total} keys are imported; {state_of_rest}. {advice}"
     ))
 }
 
@@ -197,9 +219,10 @@ fn batch_len(keys: &[Key], count_max: usize) -> usize {
     count.max(1)
 }
 
-async fn write(client: &Client, batch: &[Key]) -> Result<(), Error> {
+/// Writes a batch as one transaction. A single key is written with a plain request if possible.
+async fn write_batch(client: &Client, batch: &[Key]) -> Result<(), Error> {
     if let [only] = batch
-        && (is_plain(&only.key) || only.body_bytes > TXN_BYTES_MAX)
+        && (fits_in_url(&only.key) || only.body_bytes > TXN_BYTES_MAX)
     {
         // A plain write accepts a larger value than a transaction does.
         return client.kv().put(&only.key, only.value.clone()).await;
@@ -223,7 +246,7 @@ async fn write(client: &Client, batch: &[Key]) -> Result<(), Error> {
 
 /// Returns true if every agent accepts the key in a URL path. Other keys are written with a
 /// transaction where possible, because it carries the key in the request body.
-fn is_plain(key: &str) -> bool {
+fn fits_in_url(key: &str) -> bool {
     let is_usual = |symbol: char| matches!(symbol, ' '..='~') || symbol.is_alphanumeric();
     !key.starts_with(['/', ' ']) && !key.ends_with(' ') && key.chars().all(is_usual)
 }
@@ -296,7 +319,7 @@ fn require_default_tenancy(entry: &Entry) -> Result<(), Failure> {
 
 /// Decodes an entry's value. All values are decoded before the first write, so that a bad entry
 /// changes nothing.
-fn value(entry: &Entry) -> Result<Value, Failure> {
+fn decode_value(entry: &Entry) -> Result<Value, Failure> {
     let bytes = decode_base64(&entry.value).map_err(|error| {
         Failure::text(format!(
             "Error base 64 decoding value for key {}: {error}",
@@ -306,6 +329,7 @@ fn value(entry: &Entry) -> Result<Value, Failure> {
     Ok(Value::from(bytes).flags(entry.flags))
 }
 
+/// Joins a prefix and a key with a slash, unless the prefix is empty or already ends with one.
 fn joined(prefix: &str, key: &str) -> String {
     if prefix.is_empty() || prefix.ends_with('/') {
         return format!("{prefix}{key}");

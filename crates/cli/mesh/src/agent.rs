@@ -1,4 +1,5 @@
-//! A client for the agent whose requests block until their response arrives.
+//! A synchronous client for the agent's HTTP API, which the mesh commands use. Each method runs one
+//! request to its end.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -8,6 +9,7 @@ use tribune_cli_base::console::{Runtime, runtime};
 use tribune_cli_base::{Console, Failure, Parsed, decode};
 use tribune_client::{Client, raw};
 
+/// The query parameters of a request, as names and values.
 pub(crate) type Params<'a> = &'a [(&'static str, &'a str)];
 
 pub(crate) struct Agent {
@@ -41,19 +43,21 @@ impl Agent {
         })
     }
 
+    /// Sends a GET request, and decodes the response.
     pub fn get<T: DeserializeOwned>(
         &self,
         route: &str,
         name: &str,
         params: Params<'_>,
     ) -> Result<T, RequestError> {
-        Ok(decode::answer(&self.read(route, name, params)?)?)
+        let response = self.read(route, name, params)?;
+        Ok(decode::answer(&response)?)
     }
 
+    /// Sends a GET request, and returns the response as untyped JSON.
     pub fn read(&self, route: &str, name: &str, params: Params<'_>) -> Result<Value, RequestError> {
-        Ok(self
-            .runtime
-            .block_on(raw::get(&self.client, route, name, params))?)
+        let request = raw::get(&self.client, route, name, params);
+        Ok(self.runtime.block_on(request)?)
     }
 
     /// Like [`Agent::get`], but returns `None` for the status 404.
@@ -74,11 +78,11 @@ impl Agent {
     pub fn write(
         &self,
         method: &'static str,
-        path: (&str, &str),
+        route_and_name: (&str, &str),
         params: Params<'_>,
         body: &impl Serialize,
     ) -> Result<bool, RequestError> {
-        self.send(method, path, params, &json!(body))
+        self.send(method, route_and_name, params, &json!(body))
     }
 
     pub fn register(&self, service: &ServiceDefinition) -> Result<(), RequestError> {
@@ -89,13 +93,13 @@ impl Agent {
     fn send(
         &self,
         method: &'static str,
-        path: (&str, &str),
+        route_and_name: (&str, &str),
         params: Params<'_>,
         body: &Value,
     ) -> Result<bool, RequestError> {
-        let response =
-            self.runtime
-                .block_on(raw::send_with(&self.client, method, path, params, body))?;
-        Ok(response.as_bool().unwrap_or(true))
+        let request = raw::send_with(&self.client, method, route_and_name, params, body);
+        let response = self.runtime.block_on(request)?;
+        let is_refused = response.as_bool() == Some(false);
+        Ok(!is_refused)
     }
 }

@@ -1,5 +1,5 @@
-//! The working directory of a migration, which holds its journals, its snapshot, and the
-//! configuration files that it generates for servers.
+//! The working directory of a migration, which holds its journals (saved progress), its snapshot,
+//! and the configuration files that it generates for servers.
 //!
 //! Invariants: one command at a time uses it, only its owner can read it, and after a crash each
 //! file has either its old content or its new one.
@@ -24,19 +24,22 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
+    /// Opens the directory that `-dir` names, and locks it against other `migrate` commands.
     pub fn open(flags: &Parsed) -> Result<Directory, Failure> {
         let path = Path::new(flags.given("dir").unwrap_or("tribune-migration"));
-        let shown = path.display();
+        let path_text = path.display();
         let lock = DirLock::acquire(path).map_err(|error| match error {
             LockError::Held { pid, .. } => {
                 let process = pid
                     .map(|pid| format!(" (process {pid})"))
                     .unwrap_or_default();
                 Failure::text(format!(
-                    "Another migrate command{process} is using {shown}. Wait until it ends"
+                    "Another migrate command{process} is using {path_text}. Wait until it ends"
                 ))
             }
-            LockError::Io { source, .. } => Failure::text(format!("Cannot use {shown}: {source}")),
+            LockError::Io { source, .. } => {
+                Failure::text(format!("Cannot use {path_text}: {source}"))
+            }
         })?;
         Ok(Directory {
             path: path.to_owned(),
@@ -56,10 +59,11 @@ impl Directory {
     }
 
     pub fn write(&self, name: &str, content: &[u8]) -> Result<(), Failure> {
-        let cannot = format!("Cannot save {name}");
-        private_file::write(&self.path(name), content).map_err(failed(cannot))
+        let context = format!("Cannot save {name}");
+        private_file::write(&self.path(name), content).map_err(failed(context))
     }
 
+    /// Deletes the file `name`, if it exists.
     pub fn remove(&self, name: &str) -> Result<(), Failure> {
         match std::fs::remove_file(self.path(name)) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(Failure::text(format!(
@@ -70,6 +74,7 @@ impl Directory {
         }
     }
 
+    /// Parses the JSON file `name`. Returns `None` if the file does not exist.
     pub fn load<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Failure> {
         let Some(bytes) = self.read(name)? else {
             return Ok(None);
@@ -83,10 +88,9 @@ impl Directory {
             .map_err(failed(damaged))
     }
 
+    /// Saves `journal` as JSON in the file `name`.
     pub fn store(&self, name: &str, journal: &impl Serialize) -> Result<(), Failure> {
-        self.write(
-            name,
-            tribune_cli_base::output::indented(journal, "  ")?.as_bytes(),
-        )
+        let json = tribune_cli_base::output::indented(journal, "  ")?;
+        self.write(name, json.as_bytes())
     }
 }

@@ -2,6 +2,8 @@
 //! this client exclude each other: a flag value marks the key as a lock, and a session with a TTL
 //! holds it. Semaphores are not supported.
 //!
+//! Points in time, such as deadlines, are `Duration`s on the clock of `clock::now`.
+//!
 //! Invariant: a [`LockGuard`] reports the lock as lost before another program can acquire it, and
 //! as soon as a response shows that its session no longer holds the key.
 //!
@@ -159,13 +161,7 @@ impl Lock {
     /// # Errors
     /// Fails for the same reasons as [`Lock::acquire`].
     pub async fn try_acquire(mut self, patience: Duration) -> Result<Option<LockGuard>, Error> {
-        // Refuse a key that a URL path cannot express, such as `a//b`. It cannot be watched, so the
-        // holder would not notice losing the lock. `exact::transaction` is called only for its
-        // error: it always fails for a blocking query.
-        let blocking_query = Kv(&self.transport).get(&self.key).after(1).call;
-        if !exact::is_clean(&blocking_query.path) {
-            exact::transaction(&blocking_query)?;
-        }
+        self.require_watchable_key()?;
 
         let deadline = clock::now() + patience.min(FOREVER);
         self.session.ttl = GoDuration::from(self.ttl).to_string();
@@ -181,6 +177,18 @@ impl Lock {
         }
     }
 
+    /// Refuses a key that a URL path cannot express, such as `a//b`. It cannot be watched with a
+    /// blocking query, so the holder would not notice losing the lock.
+    fn require_watchable_key(&self) -> Result<(), Error> {
+        let any_index = 1;
+        let blocking_query = Kv(&self.transport).get(&self.key).after(any_index).call;
+        if !exact::is_clean(&blocking_query.path) {
+            // This is called only for its error: a blocking query can never be a transaction.
+            exact::transaction(&blocking_query)?;
+        }
+        Ok(())
+    }
+
     /// Creates a session, and competes for the lock with it until the deadline.
     async fn compete(
         &self,
@@ -192,8 +200,8 @@ impl Lock {
             result = self.wait_until_held(session.id(), deadline, failures) => result?,
             () = session.alive.lost() => return Err(Error::SessionLost(session.id().to_owned())),
         };
-        if let Some(sent) = confirmed_at {
-            session.hold(sent);
+        if let Some(sent_at) = confirmed_at {
+            session.hold(sent_at);
             return Ok(Some(LockGuard { session }));
         }
         // If the session cannot be destroyed now, a background task keeps trying.
@@ -209,14 +217,14 @@ impl Lock {
         deadline: Duration,
         failures: &mut Failures,
     ) -> Result<Option<Duration>, Error> {
-        let mut contest = LockWaiter::default();
-        while let Some(query) = contest.next_query(deadline.saturating_sub(clock::now())) {
-            match self.attempt(session, &mut contest, query).await {
-                Ok(None) => failures.reset(),
-                Ok(Some(sent)) => return Ok(Some(sent)),
+        let mut waiter = LockWaiter::default();
+        while let Some(query) = waiter.next_query(deadline.saturating_sub(clock::now())) {
+            match self.attempt(session, &mut waiter, query).await {
+                Ok(Attempt::NotHeld) => failures.reset(),
+                Ok(Attempt::Held { sent_at }) => return Ok(Some(sent_at)),
                 Err(error @ Error::SessionLost(_)) => return Err(error),
                 Err(error) if failures.allow_retry(clock::now(), deadline, &error) => {
-                    contest.failed();
+                    waiter.failed();
                     sleep(RETRY_PAUSE).await;
                 }
                 Err(error) => return Err(error),
@@ -225,35 +233,32 @@ impl Lock {
         Ok(None)
     }
 
-    /// Reads the key, and tries to acquire it if it is free. If the session then holds the key,
-    /// returns the time at which the request that proved this was sent.
+    /// Reads the key, and tries to acquire it if it is free.
     async fn attempt(
         &self,
         session: &str,
-        contest: &mut LockWaiter,
+        waiter: &mut LockWaiter,
         query: KeyQuery,
-    ) -> Result<Option<Duration>, Error> {
+    ) -> Result<Attempt, Error> {
         let kv = Kv(&self.transport);
-        let mut sent = clock::now();
+        let sent_at = clock::now();
         let mut read = kv.get(&self.key).consistent().timeout(REQUEST_TIME_MAX);
         if query.index > 0 {
             read = read.after(query.index).wait(query.wait);
         }
         let answer = read.answer().await?;
-        if answer
-            .value
-            .as_ref()
-            .is_some_and(|pair| pair.flags != LOCK_FLAGS)
-        {
+        let pair = answer.value.as_ref();
+        let is_ordinary_key = pair.is_some_and(|pair| pair.flags != LOCK_FLAGS);
+        if is_ordinary_key {
             return Err(Error::LockConflict(self.key.clone()));
         }
-        match contest.see(answer.value.as_ref(), answer.meta.index, session) {
-            Holder::This => return Ok(Some(sent)),
-            Holder::Other => return Ok(None),
+        match waiter.see(pair, answer.meta.index, session) {
+            Holder::This => return Ok(Attempt::Held { sent_at }),
+            Holder::Other => return Ok(Attempt::NotHeld),
             Holder::Nobody => {}
         }
 
-        sent = clock::now();
+        let sent_at = clock::now();
         let value = self.value.clone().flags(LOCK_FLAGS);
         let is_held = kv
             .acquire(&self.key, value, session)
@@ -261,14 +266,23 @@ impl Lock {
             .await
             .map_err(|error| detect_lost_session(error, session))?;
         if is_held {
-            return Ok(Some(sent));
+            return Ok(Attempt::Held { sent_at });
         }
-        contest.refused();
+        waiter.refused();
         // The pause prevents a busy loop. If the key does not exist, its index may rise with every
         // unrelated write, so the next blocking query could return at once.
         sleep(REFUSED_PAUSE).await;
-        Ok(None)
+        Ok(Attempt::NotHeld)
     }
+}
+
+/// The result of one attempt to acquire a lock's key.
+enum Attempt {
+    /// The session holds the key. `sent_at` is when the request that proved this was sent.
+    Held {
+        sent_at: Duration,
+    },
+    NotHeld,
 }
 
 /// Converts the agent's error about an invalid session into `Error::SessionLost`, so that the
@@ -284,6 +298,7 @@ fn detect_lost_session(error: Error, session: &str) -> Error {
     }
 }
 
+/// The pause after the servers have refused to lock a key that seemed to be free.
 const REFUSED_PAUSE: Duration = Duration::from_millis(50);
 
 /// A held lock. Dropping the guard releases the lock in the background, which works only while the

@@ -2,6 +2,10 @@
 //! one that needs no feature of rustls. If this crate enabled rustls's `ring` feature, a program
 //! that enables another provider would fail until it chose between the two explicitly.
 //!
+//! The built-in provider depends on this crate's features. With `curves` it is ring with more
+//! curves, and with `ring` it is plain ring. Otherwise it is Graviola (a pure Rust library) if that
+//! feature is on and the processor can run it, or else the minimal provider of the module `basic`.
+//!
 //! Invariant: this crate reads the process-wide default provider, but never sets it.
 
 use std::sync::Arc;
@@ -15,9 +19,10 @@ use super::curves::provider as built_in;
 
 /// Returns the crypto provider for the client's connections.
 pub fn provider() -> Arc<CryptoProvider> {
-    CryptoProvider::get_default()
-        .cloned()
-        .unwrap_or_else(|| Arc::new(built_in()))
+    match CryptoProvider::get_default() {
+        Some(installed) => Arc::clone(installed),
+        None => Arc::new(built_in()),
+    }
 }
 
 #[cfg(all(feature = "ring", not(feature = "curves")))]
@@ -34,6 +39,7 @@ fn built_in() -> CryptoProvider {
 /// available, and otherwise the basic provider.
 #[cfg(any(test, not(feature = "ring")))]
 fn without_ring(can_run_graviola: bool) -> CryptoProvider {
+    // This is a `match` so that the first arm can be left out of builds without Graviola.
     match can_run_graviola {
         #[cfg(all(
             feature = "graviola",
@@ -84,7 +90,7 @@ mod tests {
 
     /// Connects to an agent that wants a certificate, and sends data both ways.
     async fn talk(
-        client: CryptoProvider,
+        client_provider: CryptoProvider,
         pair: &KeyPair,
         key: PrivateKeyDer<'static>,
         group: NamedGroup,
@@ -94,26 +100,28 @@ mod tests {
         let mut roots = RootCertStore::empty();
         roots.add(chain[0].clone()).unwrap();
         let roots = Arc::new(roots);
-        let client = ClientConfig::builder_with_provider(Arc::new(client))
+        let client_config = ClientConfig::builder_with_provider(Arc::new(client_provider))
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_root_certificates(roots.clone())
             .with_client_auth_cert(chain.clone(), key)
             .unwrap();
-        let mut agent = built_in();
-        agent.kx_groups.retain(|offered| offered.name() == group);
-        let agent = Arc::new(agent);
-        let clients = WebPkiClientVerifier::builder_with_provider(roots, agent.clone());
-        let agent = ServerConfig::builder_with_provider(agent)
+        let mut agent_provider = built_in();
+        agent_provider
+            .kx_groups
+            .retain(|offered| offered.name() == group);
+        let agent_provider = Arc::new(agent_provider);
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots, agent_provider.clone());
+        let agent_config = ServerConfig::builder_with_provider(agent_provider)
             .with_safe_default_protocol_versions()
             .unwrap()
-            .with_client_cert_verifier(clients.build().unwrap())
+            .with_client_cert_verifier(verifier.build().unwrap())
             .with_single_cert(chain, PrivatePkcs8KeyDer::from(pair.serialize_der()).into())
             .unwrap();
-        let (near, far) = tokio::io::duplex(1 << 16);
+        let (client_end, agent_end) = tokio::io::duplex(1 << 16);
         let asking = async {
             let name = ServerName::try_from("agent").unwrap();
-            let connecting = TlsConnector::from(Arc::new(client)).connect(name, near);
+            let connecting = TlsConnector::from(Arc::new(client_config)).connect(name, client_end);
             let mut stream = connecting.await.unwrap();
             stream.write_all(&DATA).await.unwrap();
             stream.flush().await.unwrap();
@@ -122,8 +130,8 @@ mod tests {
             assert!(answer == DATA);
         };
         let answering = async {
-            let mut stream = TlsAcceptor::from(Arc::new(agent))
-                .accept(far)
+            let mut stream = TlsAcceptor::from(Arc::new(agent_config))
+                .accept(agent_end)
                 .await
                 .unwrap();
             let mut request = vec![0; DATA.len()];
@@ -150,7 +158,9 @@ mod tests {
                 talk(provider(), pair, key.into(), NamedGroup::X25519).await;
             }
             // The key within PKCS #8, as `openssl ecparam -genkey` writes it.
-            let key = PrivateSec1KeyDer::from(pairs[0].serialize_der().split_off(29));
+            let pkcs8_header_bytes = 29;
+            let key =
+                PrivateSec1KeyDer::from(pairs[0].serialize_der().split_off(pkcs8_header_bytes));
             talk(provider(), &pairs[0], key.into(), NamedGroup::secp256r1).await;
         }
         assert!(

@@ -1,6 +1,8 @@
-//! The file of registrations. The power can fail during any write, so saved bytes are never
-//! overwritten: new lines are appended, or a complete new file replaces the old one by a rename.
+//! Reads and writes the file in which the agent saves its services and checks (its registrations).
 //! The agent reads the file at the start, and the `journal` module defines its contents.
+//!
+//! The power can fail during any write, so saved bytes are never overwritten: new lines are
+//! appended, or a complete new file replaces the old one by a rename.
 //!
 //! Invariant: after a crash the file is the old or the new one, and at most the last line is torn.
 
@@ -50,19 +52,25 @@ impl Save {
     /// If the disk fails.
     pub fn write_to(&self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         match self {
-            // If the file was removed or moved, the next start would not find the appended bytes.
-            Save::Append(_) if !disk.is_in_place(REGISTRATIONS_FILE) => Err(DiskError::Removed),
-            Save::Append(bytes) => {
-                let end = disk.len(REGISTRATIONS_FILE)?;
-                let written = disk.write(REGISTRATIONS_FILE, end, bytes);
-                let written = written.and_then(|()| disk.sync(REGISTRATIONS_FILE));
-                if written.is_err() {
-                    // A partial line would damage the file once more lines follow.
-                    disk.truncate(REGISTRATIONS_FILE, end)?;
-                }
-                written
-            }
+            Save::Append(bytes) => append(disk, bytes),
             Save::Replace(bytes) => replace_file(disk, REGISTRATIONS_FILE, bytes),
         }
     }
+}
+
+/// Appends bytes to the file and syncs it. If that fails, the file is cut back to its old length.
+fn append(disk: &mut dyn Disk, bytes: &[u8]) -> Result<(), DiskError> {
+    // If the file was removed or moved, the next start would not find the appended bytes.
+    if !disk.is_in_place(REGISTRATIONS_FILE) {
+        return Err(DiskError::Removed);
+    }
+    let old_len = disk.len(REGISTRATIONS_FILE)?;
+    let result = disk
+        .write(REGISTRATIONS_FILE, old_len, bytes)
+        .and_then(|()| disk.sync(REGISTRATIONS_FILE));
+    if result.is_err() {
+        // A partial line would damage the file once more lines follow.
+        disk.truncate(REGISTRATIONS_FILE, old_len)?;
+    }
+    result
 }

@@ -1,9 +1,11 @@
-//! Revokes the global tokens of logins in all datacenters.
+//! Revokes the global tokens of logins in all datacenters. A login creates a token through an auth
+//! method. A global token belongs to the primary datacenter, and the secondaries replicate it.
 //!
 //! A secondary may remove such a token while the primary still has it: either the secondary deletes
 //! the auth method that issued the token, or it served a logout while it was the primary. The
-//! secondary then keeps asking the primary to delete the token. When the primary deletes an auth
-//! method, a secondary also drops those tokens of the method that the primary no longer has.
+//! secondary records this difference as a `Conflict`, whose field `other` is the primary's token,
+//! and keeps asking the primary to delete the token. When the primary deletes an auth method, a
+//! secondary also drops those tokens of the method that the primary no longer has.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -46,18 +48,17 @@ pub enum RemainingTokens {
 /// here runs an older version of Tribune.
 pub fn remaining_tokens(context: ServerContext<'_>, method: &str) -> Option<RemainingTokens> {
     let copies = context.view.copies();
-    let primary = copies.guarded(&CopyScope::Access)?.settings.source.clone();
-    let is_of_method = |conflict: &Conflict| {
-        let row = conflict.other.as_ref().map(|token| &token.row);
-        matches!(row, Some(CopiedRow::Acl(row)) if row.method().eq_ignore_ascii_case(method))
-    };
+    // Only a datacenter that replicates its ACL objects from the primary is affected.
+    let acl_replication = copies.guarded(&CopyScope::Access)?;
+    let primary = acl_replication.settings.source.clone();
     let count = pending_revocations(copies)
-        .filter(|(_, conflict)| is_of_method(conflict))
+        .filter(|(_, conflict)| is_about_token_of(conflict, method))
         .count();
     if count > 0 {
         return Some(RemainingTokens::AwaitingPrimary { count, primary });
     }
-    if context.view.system().level >= LEVEL_EXPIRY {
+    let are_all_servers_upgraded = context.view.system().level >= LEVEL_EXPIRY;
+    if are_all_servers_upgraded {
         return None;
     }
     let count = issued_tokens(copies, context.view.acl(), method).len();
@@ -65,6 +66,14 @@ pub fn remaining_tokens(context: ServerContext<'_>, method: &str) -> Option<Rema
         return None;
     }
     Some(RemainingTokens::EarlierVersion { count })
+}
+
+/// Returns true if the primary's row in `conflict` was issued by the auth method `method`.
+fn is_about_token_of(conflict: &Conflict, method: &str) -> bool {
+    let Some(token) = &conflict.other else {
+        return false;
+    };
+    matches!(&token.row, CopiedRow::Acl(row) if row.method().eq_ignore_ascii_case(method))
 }
 
 /// Returns the next batch of token deletions to send to the primary.
@@ -92,6 +101,7 @@ pub(crate) fn awaits_primary(copies: &CopyTables, conflict: &Conflict) -> bool {
             .is_some_and(|token| was_revoked_here(copies, token))
 }
 
+/// Returns the login tokens that were revoked here, and that the primary has yet to delete.
 fn pending_revocations(copies: &CopyTables) -> impl Iterator<Item = (&RowId, &Conflict)> {
     copies
         .conflicts(&CopyScope::Access)
@@ -105,13 +115,13 @@ pub(crate) fn tokens_of_methods_deleted_there(
     seen: &Lineage,
     answer: &SourceChanges,
 ) -> BTreeSet<RowId> {
-    let mut deletions = BTreeSet::new();
+    let mut deleted_methods = BTreeSet::new();
     for (id, write) in &answer.deleted {
         if matches!(id, RowId::Acl(AclKind::Method, _)) && !seen.knows(id, *write) {
-            deletions.insert(id);
+            deleted_methods.insert(id);
         }
     }
-    if deletions.is_empty() {
+    if deleted_methods.is_empty() {
         return BTreeSet::new();
     }
 
@@ -121,8 +131,9 @@ pub(crate) fn tokens_of_methods_deleted_there(
             continue;
         };
         let created = token.version.created;
-        let is_from_source = created.epoch == UNKNOWN_EPOCH || answer.head.is_own(created);
-        if is_from_source && deletions.contains(&RowId::acl(AclKind::Method, row.method())) {
+        // A token of unknown origin is assumed to have been created in the primary.
+        let is_from_primary = created.epoch == UNKNOWN_EPOCH || answer.head.is_own(created);
+        if is_from_primary && deleted_methods.contains(&RowId::acl(AclKind::Method, row.method())) {
             tokens.insert(token.row.id());
         }
     }

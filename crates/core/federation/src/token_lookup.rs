@@ -1,7 +1,11 @@
-//! Decides what a secondary does when a request presents a token that it does not know.
+//! Decides what a secondary datacenter does when a request presents a token that it does not know.
 //!
 //! The secondary asks the primary, because the copy of the token may not have arrived yet. A
 //! datacenter without token replication gets global tokens in no other way.
+//!
+//! A point in the primary's log is an index and an epoch, which is a stretch of the log between two
+//! elections, restores or recoveries. Indexes can be compared only within one epoch. The `cursor`
+//! is the point up to which this datacenter has replicated the primary's ACL objects.
 
 use tribune_state::acl::{AclCommand, AclKind, AclRow, CopyChange, Grant};
 use tribune_state::copies::{CopyCommand, CopyScope, RowId, SourceChanges};
@@ -19,6 +23,7 @@ pub enum Lookup {
     /// Wait for replication from the primary, which will deliver the unknown token or a policy that
     /// the token needs.
     Wait,
+    /// Store the token in this datacenter by proposing this command.
     Store(Command),
     /// Ask the primary for the token again. Replication has already delivered changes that are
     /// newer than the primary's answer, so the token may have been deleted since that answer.
@@ -27,9 +32,11 @@ pub enum Lookup {
 
 /// Returns true if a request must wait until its token has been looked up in the primary.
 pub fn is_needed(context: ServerContext<'_>, caller: &Caller) -> bool {
-    matches!(caller, Caller::Token(secret) if context.view.acl().token(secret).is_none())
-        && !context.is_primary()
-        && !context.has_own_tokens()
+    let Caller::Token(secret) = caller else {
+        return false;
+    };
+    let is_unknown = context.view.acl().token(secret).is_none();
+    is_unknown && !context.is_primary() && !context.has_own_tokens()
 }
 
 /// Decides the next step, given the primary's answer about the caller's token.
@@ -48,31 +55,38 @@ pub fn step(context: ServerContext<'_>, answer: &SourceChanges) -> Lookup {
         };
     };
     let id = token.row.id();
-    let position = answer.head.position;
-    if context.view.copied_row(&id).is_some() || copies.conflict(&id).is_some() || stream.is_foreign
-    {
+    let is_already_replicated =
+        context.view.copied_row(&id).is_some() || copies.conflict(&id).is_some();
+    if is_already_replicated || stream.is_foreign {
         return Lookup::Done;
     }
+
+    // Wait until replication has reached the epoch of the answer, and the token's last change.
+    let answered_at = answer.head.position;
     let Some(cursor) = stream
         .cursor
-        .filter(|cursor| cursor.epoch == position.epoch)
+        .filter(|cursor| cursor.epoch == answered_at.epoch)
     else {
         return Lookup::Wait;
     };
-    let changed = token.version.changed;
-    if changed.epoch == cursor.epoch && changed.index > cursor.index {
+    let changed_at = token.version.changed;
+    if changed_at.epoch == cursor.epoch && changed_at.index > cursor.index {
         return Lookup::Wait;
     }
-    if !stream.settings.lacks_tokens || is_local_here(context, &id) {
+
+    // If all tokens are replicated, this one would have arrived by now.
+    let replicates_all_tokens = !stream.settings.lacks_tokens;
+    if replicates_all_tokens || is_id_in_use(context, &id) {
         return Lookup::Done;
     }
-    if cursor.index > position.index {
+    if cursor.index > answered_at.index {
         return Lookup::AskAgain;
     }
-    Lookup::Store(command(CopyCommand::Token(token.clone(), position)))
+    Lookup::Store(command(CopyCommand::Token(token.clone(), answered_at)))
 }
 
-fn is_local_here(context: ServerContext<'_>, id: &RowId) -> bool {
+/// Returns true if this datacenter has an ACL object with this id, such as a local token.
+fn is_id_in_use(context: ServerContext<'_>, id: &RowId) -> bool {
     let RowId::Acl(kind, id) = id else {
         return false;
     };
@@ -84,12 +98,12 @@ fn is_local_here(context: ServerContext<'_>, id: &RowId) -> bool {
 /// a missing one may deny something.
 pub fn earlier_step(context: ServerContext<'_>, token: &AclRow) -> Lookup {
     let tables = context.view.acl();
-    let is_missing =
+    let is_missing_link =
         |grant: &Grant| matches!(grant, Grant::Link { .. }) && tables.linked(grant).is_none();
-    let is_free = tables.get(AclKind::Token, &token.id).is_none();
-    if !token.is_global() || !is_free || !context.view.has_acl_copies() {
+    let is_id_taken = tables.get(AclKind::Token, &token.id).is_some();
+    if !token.is_global() || is_id_taken || !context.view.has_acl_copies() {
         Lookup::Done
-    } else if token.grants().iter().any(is_missing) {
+    } else if token.grants().iter().any(is_missing_link) {
         Lookup::Wait
     } else {
         let put = CopyChange::Put(Box::new(token.as_stored()));

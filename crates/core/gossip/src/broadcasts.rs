@@ -25,6 +25,7 @@ pub(crate) struct Broadcasts {
 #[derive(Debug)]
 struct Broadcast {
     message: Vec<u8>,
+    /// The node whose liveness the message is about. `None` for other messages.
     subject: Option<NodeName>,
 }
 
@@ -32,8 +33,11 @@ struct Broadcast {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
     topic: Topic,
+    /// How often the message has been sent.
     sent: u32,
+    /// The length of the message, reversed so that longer messages go first.
     bytes: Reverse<usize>,
+    /// Reversed so that newer messages go first.
     id: Reverse<u64>,
 }
 
@@ -82,15 +86,17 @@ impl Broadcasts {
     /// Queues a message that is not about liveness. If too many such messages are queued, the one
     /// with the lowest priority is dropped first.
     pub fn push_other(&mut self, topic: Topic, message: Vec<u8>) -> BroadcastId {
-        if self.queue.len() - self.subjects.len() >= OTHERS_MAX {
-            let last = self
+        let other_count = self.queue.len() - self.subjects.len();
+        if other_count >= OTHERS_MAX {
+            let lowest_priority = self
                 .queue
                 .last_where(|position| position.topic < Topic::OldLiveness);
-            if let Some((&position, _)) = last {
+            if let Some((&position, _)) = lowest_priority {
                 self.remove(&position);
             }
         }
-        self.push(topic, message, None)
+        let subject = None;
+        self.push(topic, message, subject)
     }
 
     fn push(&mut self, topic: Topic, message: Vec<u8>, subject: Option<NodeName>) -> BroadcastId {
@@ -105,41 +111,18 @@ impl Broadcasts {
         BroadcastId(self.last_id)
     }
 
-    /// Returns the next messages that fit into `free` bytes, counting a length prefix for each.
+    /// Returns the next messages that fit into `free_bytes`, counting a length prefix for each.
     ///
-    /// Each message has a category, its `Topic`. Categories are sent in the order of that enum, up
-    /// to and including `last`. A message leaves the queue once it has been sent as many times as
-    /// `sends_max` returns for its category.
+    /// Topics are sent in the order of the enum `Topic`, up to and including `last_topic`. A
+    /// message leaves the queue once it has been sent as many times as `sends_max` returns for its
+    /// topic.
     pub fn take(
         &mut self,
-        mut free: usize,
-        last: Topic,
+        free_bytes: usize,
+        last_topic: Topic,
         sends_max: impl Fn(Topic) -> u32,
     ) -> Vec<Vec<u8>> {
-        let mut selected = Vec::new();
-        let mut from: Bound<Position> = Bound::Unbounded;
-        while let Some((position, _)) = self.queue.iter_from(from.as_ref()).next()
-            && position.topic <= last
-        {
-            let position = *position;
-            let bytes_max = free.saturating_sub(PART_BYTES);
-            if position.bytes.0 <= bytes_max {
-                free -= position.bytes.0 + PART_BYTES;
-                selected.push(position);
-                from = Bound::Excluded(position);
-            } else {
-                // This message does not fit into the remaining space. The queue is sorted by
-                // category, send count and descending length, so jump past the neighbors that do
-                // not fit either.
-                let first = Position {
-                    bytes: Reverse(bytes_max),
-                    id: Reverse(u64::MAX),
-                    ..position
-                };
-                from = Bound::Included(first);
-            }
-        }
-
+        let selected = self.select(free_bytes, last_topic);
         let mut messages = Vec::new();
         for position in &selected {
             if let Some(message) = self.count_send(position, sends_max(position.topic)) {
@@ -147,6 +130,35 @@ impl Broadcasts {
             }
         }
         messages
+    }
+
+    /// Walks the queue in order, and picks each message that still fits into `free_bytes`.
+    fn select(&self, mut free_bytes: usize, last_topic: Topic) -> Vec<Position> {
+        let mut selected = Vec::new();
+        let mut search_from: Bound<Position> = Bound::Unbounded;
+        while let Some((position, _)) = self.queue.iter_from(search_from.as_ref()).next()
+            && position.topic <= last_topic
+        {
+            let position = *position;
+            let Reverse(message_bytes) = position.bytes;
+            let bytes_max = free_bytes.saturating_sub(PART_BYTES);
+            if message_bytes <= bytes_max {
+                free_bytes -= message_bytes + PART_BYTES;
+                selected.push(position);
+                search_from = Bound::Excluded(position);
+            } else {
+                // This message does not fit into the remaining space. The queue is sorted by topic,
+                // send count and descending length, so jump past the neighbors that do not fit
+                // either.
+                let first_that_fits = Position {
+                    bytes: Reverse(bytes_max),
+                    id: Reverse(u64::MAX),
+                    ..position
+                };
+                search_from = Bound::Included(first_that_fits);
+            }
+        }
+        selected
     }
 
     /// Returns a queued message, and requeues it unless it has now been sent `sends_max` times.
@@ -168,7 +180,9 @@ impl Broadcasts {
     }
 
     pub fn contains(&self, id: BroadcastId) -> bool {
-        self.queue.keys().any(|position| position.id.0 == id.0)
+        self.queue
+            .keys()
+            .any(|position| position.id == Reverse(id.0))
     }
 
     fn insert(&mut self, position: Position, broadcast: Broadcast) {

@@ -1,4 +1,8 @@
-//! Finds out what a plan depends on, and computes it once all of that has been read.
+//! Computes the plan of a mesh proxy: its listeners, routes, targets and intentions.
+//!
+//! A plan depends on cluster data, mainly configuration entries, which arrives asynchronously.
+//! `read` subscribes to a piece of that data, and returns `None` until it is there. The planner
+//! then returns `None` too, and its caller tries again once more data has arrived.
 
 use std::sync::Arc;
 
@@ -30,6 +34,7 @@ pub struct AgentFacts {
 pub(crate) struct Planner<'a> {
     pub subscriptions: &'a mut Subscriptions,
     pub facts: &'a AgentFacts,
+    /// Whose ACL token the data is read with: the proxy's or the agent's.
     pub reader: Reader,
 }
 
@@ -44,11 +49,14 @@ pub(crate) struct Planned {
 #[derive(Default)]
 struct Scope {
     services: Vec<String>,
+    /// A gateway's own configuration entry. Empty if it has none, and for a sidecar.
     gateway_entry: Vec<Arc<EntryRow>>,
+    /// The services that `*` stands for in `gateway_entry`.
     wildcard: Vec<String>,
 }
 
 impl Planner<'_> {
+    /// Computes the complete configuration of a proxy whose token has these permissions.
     pub fn of_proxy(&mut self, proxy: &Registration, permissions: &Permissions) -> Option<Planned> {
         // A terminating gateway holds the certificates of its services, so it needs write access.
         let is_gateway = proxy.kind == ProxyKind::TerminatingGateway;
@@ -109,28 +117,31 @@ impl Planner<'_> {
         Some(Planned { plan, forbidden })
     }
 
+    /// Reads the data that a proxy needs, and builds its plan. The services that `may_use` rejects
+    /// are left out, and are reported as forbidden.
     fn plan(&mut self, proxy: &Registration, may_use: &dyn Fn(&str) -> bool) -> Option<Planned> {
         // `read` starts a subscription, and returns `None` until its data arrives. Do not apply `?`
         // yet, because returning here would delay the subscriptions below.
-        let policy = self.read(Topic::DefaultPolicy);
+        let default_policy = self.read(Topic::DefaultPolicy);
         let Scope {
             services,
             gateway_entry,
             wildcard,
         } = self.scope(proxy)?;
-        let (chains, forbidden): (Vec<_>, Vec<_>) =
+        let (allowed, forbidden): (Vec<_>, Vec<_>) =
             services.into_iter().partition(|name| may_use(name));
+        // The services for which this proxy accepts calls, and whose intentions it therefore needs.
         let destinations = match proxy.kind {
             ProxyKind::Sidecar => vec![proxy.service.clone()],
             ProxyKind::IngressGateway => Vec::new(),
-            ProxyKind::TerminatingGateway => chains.clone(),
+            ProxyKind::TerminatingGateway => allowed.clone(),
         };
         let related = self.entries(EntryQuery::Related {
-            chains,
+            chains: allowed,
             destinations,
         })?;
         let rows = [gateway_entry, related].concat();
-        let Reading::DefaultPolicy { allows } = policy? else {
+        let Reading::DefaultPolicy { allows } = default_policy? else {
             return None;
         };
 
@@ -157,11 +168,12 @@ impl Planner<'_> {
     /// Computes the routes and targets with which an xDS client reaches the service `name`
     /// directly, without a sidecar.
     pub fn of_service(&mut self, name: &str, permissions: &Permissions) -> Option<Plan> {
+        // The one service ends up either in `allowed` or in `forbidden`.
         let services = [DirectName::parse(name).service.to_owned()].into_iter();
-        let (chains, forbidden): (Vec<_>, Vec<_>) =
+        let (allowed, forbidden): (Vec<_>, Vec<_>) =
             services.partition(|service| permissions.allows(Resource::Service.read(service)));
         let rows = self.entries(EntryQuery::Related {
-            chains,
+            chains: allowed,
             destinations: Vec::new(),
         })?;
         let inputs = PlanInputs {
@@ -176,6 +188,8 @@ impl Planner<'_> {
         Some(plan::direct(name, inputs))
     }
 
+    /// Finds the services that a proxy deals with. A sidecar's registration names them, and a
+    /// gateway's configuration entry does.
     fn scope(&mut self, proxy: &Registration) -> Option<Scope> {
         if proxy.kind == ProxyKind::Sidecar {
             return Some(Scope {
@@ -215,6 +229,7 @@ impl Planner<'_> {
         }
     }
 
+    /// Subscribes to `topic`, and returns its data if that has already arrived.
     pub fn read(&mut self, topic: Topic) -> Option<Reading> {
         self.subscriptions.want(self.reader, topic).reading.clone()
     }

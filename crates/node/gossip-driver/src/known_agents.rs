@@ -59,15 +59,18 @@ impl KnownServer {
 
 /// Returns the addresses of up to `AGENTS_MAX` other live agents in the pool, with servers first.
 pub fn others(members: &Members, own_name: &str) -> Vec<SocketAddr> {
-    let others = members.values().filter(|member| {
+    let live_others = members.values().filter(|member| {
         member.status == MemberStatus::Alive && !member.name.eq_ignore_ascii_case(own_name)
     });
-    let mut others: Vec<_> = others
-        .map(|member| (!agents::is_server(member), member.address))
-        .collect();
-    others.order();
-    others.truncate(AGENTS_MAX);
-    others.into_iter().map(|(_, address)| address).collect()
+    // `false` sorts before `true`, so the servers come first.
+    let mut ranked = Vec::new();
+    for member in live_others {
+        let is_client = !agents::is_server(member);
+        ranked.push((is_client, member.address));
+    }
+    ranked.order();
+    ranked.truncate(AGENTS_MAX);
+    ranked.into_iter().map(|(_, address)| address).collect()
 }
 
 /// Reads the stored addresses from a data directory. A missing or damaged file gives an empty list.
@@ -90,18 +93,18 @@ pub fn read_removed(data_dir: &Path) -> Result<Vec<String>, DiskError> {
 
 /// Reads a list that [`write`] has stored. A missing or damaged file gives an empty list.
 pub fn read_list<T: DeserializeOwned>(data_dir: &Path, file: &str) -> Result<Vec<T>, DiskError> {
-    let bytes = read_file(&FileDisk::open_existing(data_dir)?, file)?;
-    Ok(bytes
-        .and_then(|bytes| serde_json::from_slice(&bytes).ok())
-        .unwrap_or_default())
+    let Some(bytes) = read_file(&FileDisk::open_existing(data_dir)?, file)? else {
+        return Ok(Vec::new());
+    };
+    Ok(serde_json::from_slice(&bytes).unwrap_or_default())
 }
 
 /// Replaces a stored list in a data directory.
 ///
 /// # Errors
 /// Fails if the list cannot be encoded or written. The previous list is then left intact.
-pub fn write<T: Serialize>(data_dir: &Path, file: &str, agents: &[T]) -> Result<(), DiskError> {
-    let json = serde_json::to_vec(agents).map_err(|error| DiskError::Io {
+pub fn write<T: Serialize>(data_dir: &Path, file: &str, list: &[T]) -> Result<(), DiskError> {
+    let json = serde_json::to_vec(list).map_err(|error| DiskError::Io {
         call: "encoding",
         name: file.to_owned(),
         text: error.to_string(),

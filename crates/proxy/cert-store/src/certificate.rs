@@ -1,4 +1,4 @@
-//! One certificate with its key, and what decides whether a client gets it.
+//! A TLS certificate with its private key, and the host names and times for which it is valid.
 
 use std::sync::Arc;
 
@@ -17,6 +17,7 @@ pub(crate) struct Certificate {
 }
 
 impl Certificate {
+    /// Loads a certificate and its key. One without DNS names covers the name in its subject.
     pub fn read(pair: &FilePair) -> Result<Certificate, StoreError> {
         let files = TlsFiles {
             cert_file: Some(pair.cert_file.clone()),
@@ -44,15 +45,16 @@ impl Certificate {
     }
 }
 
+/// Returns the DNS names among the subject alternative names of a DER certificate, in lower case.
 fn dns_names(leaf: &[u8]) -> Vec<String> {
     let Ok((_, parsed)) = x509_parser::parse_x509_certificate(leaf) else {
         return Vec::new();
     };
     let extension = parsed.subject_alternative_name().ok().flatten();
-    let all = extension
+    let alternative_names = extension
         .iter()
         .flat_map(|extension| &extension.value.general_names);
-    let names = all.filter_map(|name| match name {
+    let names = alternative_names.filter_map(|name| match name {
         GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
         _ => None,
     });

@@ -1,4 +1,9 @@
 //! A load balancer without a table of routes. It follows each service with a query of its own.
+//!
+//! Starting it, or changing its settings, takes two steps. `Ready::new` checks the settings and
+//! reads the certificates. The resulting `Ready` then starts a `Plain`, or updates a running
+//! one. The proxy requests each service that it needs over a channel, and `follow_all` keeps the
+//! instances of that service up to date.
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -21,9 +26,10 @@ use super::draining::Draining;
 use super::lifecycle::{Balancer, Description, PreparedSettings, RouteSource, Stopping, downcast};
 use super::observers::PlainObserver;
 
+/// A running load balancer without a table of routes.
 struct Plain {
     /// The contents of the TLS files, kept so that a reload can tell whether they have changed.
-    files: Vec<Vec<u8>>,
+    tls_contents: Vec<Vec<u8>>,
     proxy: Proxy,
     /// The task that keeps the instances up to date. This field is declared after `proxy` so that
     /// it is dropped later: the last requests still need instances.
@@ -32,7 +38,7 @@ struct Plain {
 
 /// The settings of a balancer, with all files read, so that they can be applied.
 pub(super) struct Ready {
-    files: Vec<Vec<u8>>,
+    tls_contents: Vec<Vec<u8>>,
     rules: Rules,
     follower: JoinSet<()>,
 }
@@ -71,7 +77,7 @@ impl Ready {
         own_place: Instance,
         api: Arc<dyn AgentApi>,
     ) -> Result<Ready, Failure> {
-        let files = read_files(settings)?;
+        let tls_contents = read_tls_files(settings)?;
         let (mut rules, services) =
             Rules::new(settings.clone(), &tls_configs(settings)?, own_place)?;
         if !settings.instance_skip_verify {
@@ -80,7 +86,7 @@ impl Ready {
         let mut follower = JoinSet::new();
         follower.spawn(boxed(follow_all(settings.clone(), services, api)));
         Ok(Ready {
-            files,
+            tls_contents,
             rules,
             follower,
         })
@@ -91,7 +97,7 @@ impl PreparedSettings for Ready {
     fn start(self: Box<Self>, sockets: &[TcpListener]) -> Result<Box<dyn Balancer>, Failure> {
         let socket = sockets.first().ok_or("a load balancer has no address")?;
         Ok(Box::new(Plain {
-            files: self.files,
+            tls_contents: self.tls_contents,
             proxy: start_proxy(self.rules, socket)?,
             follower: self.follower,
         }))
@@ -102,8 +108,8 @@ impl Balancer for Plain {
     /// True if a certificate has changed. A file that cannot be read counts as a change, so that
     /// the reload reports it.
     fn needs_reload(&self, settings: &LoadBalancer) -> bool {
-        match read_files(settings) {
-            Ok(files) => files != self.files,
+        match read_tls_files(settings) {
+            Ok(contents) => contents != self.tls_contents,
             Err(_) => true,
         }
     }
@@ -116,7 +122,7 @@ impl Balancer for Plain {
         _draining: &mut Draining,
     ) -> Result<(), Failure> {
         let ready = downcast::<Ready>(settings)?;
-        self.files = ready.files;
+        self.tls_contents = ready.tls_contents;
         self.proxy.change(ready.rules);
         // `follower` holds the task that keeps the lists of service instances up to date. Detach
         // the old task instead of aborting it, because requests that started before this change of
@@ -132,6 +138,7 @@ impl Balancer for Plain {
 
     fn stop(self: Box<Self>) -> Stopping {
         Stopping {
+            // This kind of balancer holds no locks.
             release_locks: boxed(std::future::ready(())),
             listeners: self,
         }
@@ -139,7 +146,7 @@ impl Balancer for Plain {
 }
 
 /// Reads the certificate, key and CA files that the settings name.
-fn read_files(settings: &LoadBalancer) -> Result<Vec<Vec<u8>>, Failure> {
+fn read_tls_files(settings: &LoadBalancer) -> Result<Vec<Vec<u8>>, Failure> {
     let files = [
         &settings.cert_file,
         &settings.key_file,
@@ -211,6 +218,7 @@ async fn follow_all(
 ) {
     let mut followers = JoinSet::new();
     while let Some(service) = services.recv().await {
+        // Free the tasks that have finished.
         while followers.try_join_next().is_some() {}
         let source = Source::of_service(service.service(), &settings);
         let api = api.clone();

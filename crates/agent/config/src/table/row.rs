@@ -1,4 +1,9 @@
-//! One row of the table, and the macros that declare rows.
+//! Describes one configuration key as a `Row`: its name, type, default and documentation.
+//!
+//! The macros `keys!` and `settings!` declare rows in the form
+//! `field "key" Type "default" marks : "documentation";`, for example
+//! `json "log_json" Bool "false" flag("log-json") : "write logs as JSON";`. The field is optional.
+//! Each mark, here `flag("log-json")`, becomes a call of the method of `Row` with that name.
 
 use serde_json::{Value as Json, json};
 use tribune_api::duration;
@@ -76,6 +81,7 @@ pub struct Row {
     pub flag: Option<&'static str>,
     /// Whether the key has an effect. An unused key is accepted, but the agent warns if it is set.
     pub used: bool,
+    /// Whether a reload of the configuration applies a new value without a restart.
     pub reloadable: bool,
     /// For a deprecated key, the key that replaces it.
     pub alias_of: Option<&'static str>,
@@ -113,10 +119,11 @@ impl Row {
     /// Whether the value of an unused key asks for behaviour that the agent lacks, and so deserves
     /// a warning. The default value, an empty value and a value that turns a feature off do not.
     pub fn asks_for_change(&self, value: &Json) -> bool {
-        let default = parse(self.kind, self.default)
-            .ok()
-            .flatten()
-            .unwrap_or_default();
+        let default = match parse(self.kind, self.default) {
+            Ok(Some(default)) => default,
+            Ok(None) | Err(_) => Json::Null,
+        };
+        // JSON distinguishes `1` from `1.0`, so numbers are also compared as floats.
         let number = value.as_f64();
         let is_default_number = number.is_some() && number == default.as_f64();
         let is_default = *value == default || is_default_number;
@@ -133,6 +140,7 @@ impl Row {
         !is_default && !is_disabled_port && !is_empty
     }
 
+    /// Sets the default that applies under `-dev`.
     pub(super) const fn dev(self, default: &'static str) -> Row {
         Row {
             dev_default: Some(default),
@@ -199,6 +207,7 @@ impl Row {
         }
     }
 
+    /// Marks a security setting that the agent lacks, and so refuses to start with.
     pub(super) const fn refused(self, advice: &'static str) -> Row {
         Row {
             guard: Guard::Refused(advice),
@@ -206,6 +215,7 @@ impl Row {
         }
     }
 
+    /// Marks a security setting that the agent can safely ignore.
     pub(super) const fn idle(self, reason: &'static str) -> Row {
         Row {
             guard: Guard::Idle(reason),
@@ -264,7 +274,7 @@ pub(super) use settings;
 /// # Errors
 /// If the string is not a value of that type. The message matches that of Go's `flag` package.
 pub fn parse(kind: KeyType, text: &str) -> Result<Option<Json>, ValueError> {
-    Ok(Some(match kind {
+    let value: Json = match kind {
         KeyType::Bool => parse_bool(text).ok_or(ValueError::Malformed)?.into(),
         KeyType::Int | KeyType::Count | KeyType::Bytes => text
             .parse::<i64>()
@@ -274,6 +284,7 @@ pub fn parse(kind: KeyType, text: &str) -> Result<Option<Json>, ValueError> {
             .parse::<f64>()
             .map_err(|_| ValueError::Malformed)?
             .into(),
+        // For all the remaining types, an empty string means that there is no value.
         _ if text.is_empty() => return Ok(None),
         KeyType::Duration => {
             duration::parse(text)?;
@@ -282,13 +293,14 @@ pub fn parse(kind: KeyType, text: &str) -> Result<Option<Json>, ValueError> {
         KeyType::Text | KeyType::Path | KeyType::Level | KeyType::Secret => text.into(),
         KeyType::List | KeyType::Cidrs => json!([text]),
         KeyType::Map | KeyType::Durations => {
-            let (name, value) = text.split_once(':').unwrap_or((text, ""));
-            json!({ name: value })
+            let (name, entry) = text.split_once(':').unwrap_or((text, ""));
+            json!({ name: entry })
         }
         KeyType::Object | KeyType::Objects | KeyType::Services | KeyType::Checks => {
             return Err(ValueError::NeedsBlock);
         }
-    }))
+    };
+    Ok(Some(value))
 }
 
 /// Why a string is not a value of a key's type.

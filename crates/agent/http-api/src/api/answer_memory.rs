@@ -1,4 +1,8 @@
 //! Accounts for the memory of a response while it is built, if its size is not known in advance.
+//!
+//! Large responses share one memory budget. The first `ANSWER_BYTES_FREE` bytes of a response do
+//! not count. Beyond that, the response reserves memory as it grows, and is refused if there is
+//! none.
 
 use std::sync::Arc;
 
@@ -20,8 +24,10 @@ pub struct AnswerMemory {
     budgets: Budgets,
     transfer: Arc<Transfer>,
     layout: Layout,
-    bytes: usize,
+    used_bytes: usize,
+    /// How far `used_bytes` may grow before more memory must be reserved.
     reserved_bytes: usize,
+    /// `None` while the response is small enough to need no reservation.
     reservation: Option<Reservation>,
 }
 
@@ -31,7 +37,7 @@ impl AnswerMemory {
             budgets: api.budgets.clone(),
             transfer: call.transfer.clone(),
             layout: api.layout(&call.params),
-            bytes: 0,
+            used_bytes: 0,
             reserved_bytes: ANSWER_BYTES_FREE,
             reservation: None,
         }
@@ -43,13 +49,14 @@ impl AnswerMemory {
     /// # Errors
     /// 429 if other requests hold the memory; 400 if the response is too large even without them.
     pub fn add(&mut self, bytes: usize) -> Result<(), HttpError> {
-        self.bytes += bytes;
-        if self.bytes <= self.reserved_bytes {
+        self.used_bytes += bytes;
+        if self.used_bytes <= self.reserved_bytes {
             return Ok(());
         }
 
-        let bytes_max = ANSWERS_BYTES_MAX.max(tribune_os::machine::allowance::bytes() / 3);
-        if self.bytes > bytes_max {
+        let agent_memory_bytes = tribune_os::machine::allowance::bytes();
+        let bytes_max = ANSWERS_BYTES_MAX.max(agent_memory_bytes / 3);
+        if self.used_bytes > bytes_max {
             return Err(HttpError::bad(format!(
                 "the response would need more than {} MiB of memory, {OVER_LIMIT} for this \
                  agent: ask for less, or give the agent more memory",
@@ -57,12 +64,14 @@ impl AnswerMemory {
             )));
         }
 
-        self.reserved_bytes = self.bytes + ANSWER_BYTES_FREE;
+        // Reserve more than is needed now, so that the next calls can return early.
+        self.reserved_bytes = self.used_bytes + ANSWER_BYTES_FREE;
         let reservation = self
             .reservation
             .get_or_insert_with(|| self.budgets.answer_reservation(&self.transfer));
-        let bytes = self.reserved_bytes;
-        let has_grown = reservation.grow_alone_to(bytes) || reservation.grow_to(bytes);
+        // `grow_alone_to` may exceed the budget, but only if no other response holds any memory.
+        let has_grown = reservation.grow_alone_to(self.reserved_bytes)
+            || reservation.grow_to(self.reserved_bytes);
         if !has_grown {
             return Err(HttpError::busy(ANSWERS_BUSY));
         }
@@ -98,31 +107,36 @@ impl AnswerMemory {
     ) -> Result<Reply, HttpError> {
         let mut parts = Vec::new();
         for (key, item) in items {
+            // Encoding the item inside a list gives it the right indentation in the pretty layout.
             let singleton = to_json(&[item], self.layout);
-            parts.push((key, self.part(&singleton)?));
+            parts.push((key, self.extract_item(&singleton)?));
         }
         parts.order_by(|(one, _), (other, _)| one.cmp(other));
-        self.joined(parts.into_iter().map(|(_, part)| part).collect())
+        self.join_into_list(parts.into_iter().map(|(_, part)| part).collect())
     }
 
     /// Extracts the JSON of an item from a list with only that item, and accounts for its memory.
-    fn part(&mut self, singleton: &[u8]) -> Result<Box<[u8]>, HttpError> {
+    fn extract_item(&mut self, singleton: &[u8]) -> Result<Box<[u8]>, HttpError> {
         /// The memory that each item of a JSON list needs in addition to its JSON: a sort key, and
         /// an entry in the vector of encoded items.
         const PART_BYTES: usize = 128;
+        let start = "[".len();
         let end = singleton.len().saturating_sub(list_end(self.layout).len());
-        let part = singleton.get(1..end).unwrap_or_default();
+        let part = singleton.get(start..end).unwrap_or_default();
         // Reserve memory for the item's JSON twice, because it is copied once more when all items
         // are joined into the response body.
         self.add(PART_BYTES + 2 * part.len())?;
         Ok(part.into())
     }
 
-    fn joined(self, parts: Vec<Box<[u8]>>) -> Result<Reply, HttpError> {
+    /// Joins encoded items into a JSON list. `extract_item` has already accounted for its memory.
+    fn join_into_list(self, parts: Vec<Box<[u8]>>) -> Result<Reply, HttpError> {
         if parts.is_empty() {
-            return self.json(&[(); 0]);
+            let empty_list: [(); 0] = [];
+            return self.json(&empty_list);
         }
         let end = list_end(self.layout);
+        // Each item is preceded by one byte: the opening bracket, or a comma.
         let length: usize = parts.iter().map(|part| 1 + part.len()).sum();
         let mut body = Vec::with_capacity(length + end.len());
         for part in parts {

@@ -1,4 +1,9 @@
 //! `DebugConfig` of `/v1/agent/self`: the settings that Consul shows, with the current values.
+//!
+//! It is built in three layers. `DEFAULTS` supplies every field. The fields listed in `KEYS` are
+//! then copied from the configuration. Finally, the fields that must be computed are overwritten;
+//! each of those is addressed by a JSON pointer such as `/TLS/NodeName`.
+//!
 //! Invariant: secrets never appear.
 
 use std::time::Duration;
@@ -24,44 +29,48 @@ const DEFAULTS: &str = include_str!("debug_config.json");
 /// nested in the same way as `DEFAULTS`.
 const KEYS: &str = include_str!("debug_config_keys.json");
 
+/// The port number that is shown for a listener that is turned off.
+const PORT_DISABLED: i32 = -1;
+
 pub fn debug_config(api: &Api) -> Map<String, Value> {
-    let mut shown: Value = serde_json::from_slice(DEFAULTS.as_bytes()).unwrap_or_default();
+    let mut document: Value = serde_json::from_slice(DEFAULTS.as_bytes()).unwrap_or_default();
     let keys: Value = serde_json::from_slice(KEYS.as_bytes()).unwrap_or_default();
-    fill_in(&mut shown, &keys, &api.config);
+    fill_in(&mut document, &keys, &api.config);
     let computed = [
         identity(api),
         addresses(&api.config),
-        definitions(&api.config),
+        gossip_addresses(&api.config),
+        reformatted(&api.config),
     ];
     for (path, value) in computed.into_iter().flatten() {
-        if let Some(place) = shown.pointer_mut(path) {
-            *place = value;
+        if let Some(field) = document.pointer_mut(path) {
+            *field = value;
         }
     }
-    let Value::Object(mut shown) = shown else {
+    let Value::Object(mut document) = document else {
         return Map::new();
     };
     // Consul has no `ServeConsulAgents` field, so it appears only when it is enabled.
     if api.config.join.serves_consul_agents {
-        shown.insert("ServeConsulAgents".to_owned(), true.into());
+        document.insert("ServeConsulAgents".to_owned(), true.into());
     }
-    shown
+    document
 }
 
-/// Overwrites the default values in `shown` with the configured ones. `keys` is a JSON tree of the
-/// same shape as `shown`. Each of its leaves names the configuration key for the field at that
-/// position.
-fn fill_in(shown: &mut Value, keys: &Value, config: &RuntimeConfig) {
+/// Overwrites the default values in `document` with the configured ones. `keys` is a JSON tree of
+/// the same shape as `document`. Each of its leaves names the configuration key for the field at
+/// that position.
+fn fill_in(document: &mut Value, keys: &Value, config: &RuntimeConfig) {
     match keys {
         Value::String(key) => {
             if let Some(value) = setting(&config.settings, key) {
-                *shown = value;
+                *document = value;
             }
         }
         Value::Object(keys) => {
-            for (name, keys) in keys {
-                if let Some(shown) = shown.get_mut(name) {
-                    fill_in(shown, keys, config);
+            for (name, inner_keys) in keys {
+                if let Some(field) = document.get_mut(name) {
+                    fill_in(field, inner_keys, config);
                 }
             }
         }
@@ -70,17 +79,17 @@ fn fill_in(shown: &mut Value, keys: &Value, config: &RuntimeConfig) {
 }
 
 /// Values for `DebugConfig`, each with the JSON pointer of the field that it replaces.
-type Shown = Vec<(&'static str, Value)>;
+type Overrides = Vec<(&'static str, Value)>;
 
 /// Returns the fields that describe the agent's identity, role and version.
-fn identity(api: &Api) -> Shown {
+fn identity(api: &Api) -> Overrides {
     let node = &api.config.node;
     let role = &api.config.role;
     let locality = match (&*node.region, &*node.zone) {
         ("", "") => Value::Null,
         (region, zone) => json!({ "Region": region, "Zone": zone }),
     };
-    let scaled = |millis: u64| -> Value {
+    let raft_timeout = |millis: u64| -> Value {
         let span = Duration::from_millis(millis) * role.raft_multiplier;
         GoDuration::from(span).to_string().into()
     };
@@ -100,9 +109,9 @@ fn identity(api: &Api) -> Shown {
             "/ConnectEnabled",
             api.config.security.connect_enabled.into(),
         ),
-        ("/ConsulRaftElectionTimeout", scaled(1000)),
-        ("/ConsulRaftHeartbeatTimeout", scaled(1000)),
-        ("/ConsulRaftLeaderLeaseTimeout", scaled(500)),
+        ("/ConsulRaftElectionTimeout", raft_timeout(1000)),
+        ("/ConsulRaftHeartbeatTimeout", raft_timeout(1000)),
+        ("/ConsulRaftLeaderLeaseTimeout", raft_timeout(500)),
         ("/Datacenter", node.datacenter.as_str().into()),
         ("/DevMode", api.config.dev.into()),
         ("/LeaveOnTerm", role.leave_on_terminate.into()),
@@ -123,19 +132,19 @@ fn identity(api: &Api) -> Shown {
 }
 
 /// Where the agent listens, and where others reach it.
-fn addresses(config: &RuntimeConfig) -> Shown {
+fn addresses(config: &RuntimeConfig) -> Overrides {
     let network = &config.network;
-    let tcp = |addresses: &[ListenAddress]| -> Value {
+    let tcp_urls = |addresses: &[ListenAddress]| -> Value {
         addresses
             .iter()
             .map(|address| format!("tcp://{address}"))
             .collect()
     };
-    let urls = |address| ["tcp", "udp"].map(|kind| format!("{kind}://{address}"));
-    let port = |addresses| Value::from(first_port(addresses).map_or(-1, i32::from));
+    let tcp_and_udp_urls = |address| ["tcp", "udp"].map(|kind| format!("{kind}://{address}"));
+    let port = |addresses| Value::from(first_port(addresses).map_or(PORT_DISABLED, i32::from));
     let advertise = network.advertise;
     let advertise_wan = network.advertise_wan;
-    let mut shown = vec![
+    vec![
         ("/AdvertiseAddrLAN", advertise.to_string().into()),
         ("/AdvertiseAddrWAN", advertise_wan.to_string().into()),
         ("/BindAddr", network.bind.to_string().into()),
@@ -143,26 +152,29 @@ fn addresses(config: &RuntimeConfig) -> Shown {
             "/ClientAddrs",
             network.client.iter().map(ToString::to_string).collect(),
         ),
-        ("/DNSAddrs", network.dns.iter().flat_map(urls).collect()),
+        (
+            "/DNSAddrs",
+            network.dns.iter().flat_map(tcp_and_udp_urls).collect(),
+        ),
         (
             "/DNSPort",
             network
                 .dns
                 .first()
-                .map_or(-1, |address| i32::from(address.port()))
+                .map_or(PORT_DISABLED, |address| i32::from(address.port()))
                 .into(),
         ),
         (
             "/DNSRecursors",
             network.recursors.iter().map(ToString::to_string).collect(),
         ),
-        ("/GRPCAddrs", tcp(&network.grpc)),
+        ("/GRPCAddrs", tcp_urls(&network.grpc)),
         ("/GRPCPort", port(&network.grpc)),
-        ("/GRPCTLSAddrs", tcp(&network.grpc_tls)),
+        ("/GRPCTLSAddrs", tcp_urls(&network.grpc_tls)),
         ("/GRPCTLSPort", port(&network.grpc_tls)),
-        ("/HTTPAddrs", tcp(&network.http)),
+        ("/HTTPAddrs", tcp_urls(&network.http)),
         ("/HTTPPort", port(&network.http)),
-        ("/HTTPSAddrs", tcp(&network.https)),
+        ("/HTTPSAddrs", tcp_urls(&network.https)),
         ("/HTTPSPort", port(&network.https)),
         (
             "/RPCAdvertiseAddr",
@@ -171,31 +183,41 @@ fn addresses(config: &RuntimeConfig) -> Shown {
         ("/RPCBindAddr", format!("tcp://{}", network.server).into()),
         ("/ServerPort", network.server.port().into()),
         ("/TaggedAddresses", json!(tagged_addresses(config))),
-    ];
+    ]
+}
+
+/// The advertised address, the bound address and the port of LAN gossip and of WAN gossip.
+fn gossip_addresses(config: &RuntimeConfig) -> Overrides {
+    let network = &config.network;
     let lan_paths = ["/SerfAdvertiseAddrLAN", "/SerfBindAddrLAN", "/SerfPortLAN"];
     let wan_paths = ["/SerfAdvertiseAddrWAN", "/SerfBindAddrWAN", "/SerfPortWAN"];
-    for (gossip, reached_at, [advertised, bound, port]) in [
-        (network.serf_lan, advertise, lan_paths),
-        (network.serf_wan, advertise_wan, wan_paths),
+    let mut overrides = Overrides::new();
+    for (bound, advertised_ip, paths) in [
+        (network.serf_lan, network.advertise, lan_paths),
+        (network.serf_wan, network.advertise_wan, wan_paths),
     ] {
-        let number = gossip.map_or(-1, |address| i32::from(address.port()));
-        shown.push((advertised, format!("tcp://{reached_at}:{number}").into()));
-        let url = gossip.map(|address| format!("tcp://{address}"));
-        shown.push((bound, url.unwrap_or_default().into()));
-        shown.push((port, number.into()));
+        let [advertise_path, bind_path, port_path] = paths;
+        let port = bound.map_or(PORT_DISABLED, |address| i32::from(address.port()));
+        let bind_url = bound.map(|address| format!("tcp://{address}"));
+        overrides.push((
+            advertise_path,
+            format!("tcp://{advertised_ip}:{port}").into(),
+        ));
+        overrides.push((bind_path, bind_url.unwrap_or_default().into()));
+        overrides.push((port_path, port.into()));
     }
-    shown
+    overrides
 }
 
 /// Returns the fields whose format in `DebugConfig` differs from that in the configuration.
-fn definitions(config: &RuntimeConfig) -> Shown {
+fn reformatted(config: &RuntimeConfig) -> Overrides {
     let declared = config.declared.expose();
     let services: Vec<_> = declared
         .services
         .iter()
         .map(|service| &service.definition)
         .collect();
-    let prefixes = |sign: char| -> Value {
+    let metric_prefixes = |sign: char| -> Value {
         config
             .telemetry
             .prefix_filter
@@ -204,13 +226,18 @@ fn definitions(config: &RuntimeConfig) -> Shown {
             .collect()
     };
     let raw = |key: &str| config.settings.get::<Value>(key);
-    let suites = |block: &str| -> Value {
+    let cipher_suites = |block: &str| -> Value {
         let key = format!("tls.{block}.tls_cipher_suites");
-        let shown = setting(&config.settings, &key).unwrap_or_default();
-        let names = shown.as_str().unwrap_or_default().split(',').map(str::trim);
+        let configured = setting(&config.settings, &key).unwrap_or_default();
+        let names = configured
+            .as_str()
+            .unwrap_or_default()
+            .split(',')
+            .map(str::trim);
         names.filter(|name| !name.is_empty()).collect()
     };
-    let mode = match raw("limits.request_limits.mode").as_str() {
+    // Consul shows this mode as a number, in which 0 means disabled.
+    let request_limits_mode = match raw("limits.request_limits.mode").as_str() {
         Some("permissive") => 1,
         Some("enforcing") => 2,
         _ => 0,
@@ -218,21 +245,22 @@ fn definitions(config: &RuntimeConfig) -> Shown {
     let segment_mb = raw("raft_logstore.wal.segment_size_mb")
         .as_u64()
         .unwrap_or_default();
-    let mut shown = vec![
+    let segment_bytes = segment_mb << 20;
+    let mut overrides = vec![
         ("/Checks", redacted(&declared.checks)),
         ("/DNSAltDomain", config.dns.alt_domain.as_str().into()),
         ("/DNSDomain", config.dns.domain.as_str().into()),
-        (
-            "/RaftLogStoreConfig/WAL/SegmentSize",
-            (segment_mb << 20).into(),
-        ),
-        ("/RequestLimitsMode", mode.into()),
+        ("/RaftLogStoreConfig/WAL/SegmentSize", segment_bytes.into()),
+        ("/RequestLimitsMode", request_limits_mode.into()),
         ("/Services", redacted(&services)),
         ("/TLS/Domain", config.dns.domain.as_str().into()),
-        ("/TLS/GRPC/CipherSuites", suites("grpc")),
-        ("/TLS/HTTPS/CipherSuites", suites("https")),
-        ("/TLS/InternalRPC/CipherSuites", suites("internal_rpc")),
-        ("/Telemetry/AllowedPrefixes", prefixes('+')),
+        ("/TLS/GRPC/CipherSuites", cipher_suites("grpc")),
+        ("/TLS/HTTPS/CipherSuites", cipher_suites("https")),
+        (
+            "/TLS/InternalRPC/CipherSuites",
+            cipher_suites("internal_rpc"),
+        ),
+        ("/Telemetry/AllowedPrefixes", metric_prefixes('+')),
         (
             "/UIConfig/ContentPath",
             config.ui.content_path.as_str().into(),
@@ -248,13 +276,13 @@ fn definitions(config: &RuntimeConfig) -> Shown {
         ),
     ] {
         if let Some(value) = setting(&config.settings, key) {
-            shown.push((path, value));
+            overrides.push((path, value));
         }
     }
     if config.settings.is_set("telemetry.prefix_filter") {
-        shown.push(("/Telemetry/BlockedPrefixes", prefixes('-')));
+        overrides.push(("/Telemetry/BlockedPrefixes", metric_prefixes('-')));
     }
-    shown
+    overrides
 }
 
 /// Converts definitions of services, checks or watches to JSON, with their secrets hidden.

@@ -1,4 +1,7 @@
-//! `migrate back`: the command, its journal, the preparation of Consul's servers, and the undo.
+//! `migrate back` moves a datacenter from Tribune's servers back to Consul's. This file has the
+//! command, its `-prepare` and `-undo` steps, and the journal, which is the file that saves its
+//! progress. The move itself is in `driver`. A `report` is Tribune's answer about its mode (whether
+//! it accepts writes) and about the Consul servers in its gossip pool.
 //!
 //! Agents use any Consul server in their pool, so the returning servers start empty and apart from
 //! it, and join only once they have Tribune's data. To keep them apart, they gossip on a port that
@@ -136,6 +139,7 @@ struct Journal {
     progress: Progress,
 }
 
+/// Chooses what to do from the flags, the journal of an earlier run, and Tribune's mode.
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     flags.no_words()?;
     if flags.bool("prepare") && flags.bool("undo") {
@@ -151,14 +155,16 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             .map(|journal| journal.progress)
             .unwrap_or_default();
         let report = report(&tribune, progress).await?;
+        if flags.bool("prepare") {
+            return prepare(console, flags, &directory, journal, &tribune, &report).await;
+        }
+        // True if Tribune's servers are hidden from the agents, and Consul's are in the pool.
         let has_returned =
             report.mode == Mode::Withdrawn && !servers::alive_in_pool(&report).is_empty();
         match journal {
-            _ if flags.bool("prepare") => {
-                prepare(console, flags, &directory, journal, &tribune, &report).await
-            }
             Some(journal) if flags.bool("undo") => {
-                let tribune = tribune.with_retries(crate::timeout(flags, false)?);
+                let is_manual = false;
+                let tribune = tribune.with_retries(crate::timeout(flags, is_manual)?);
                 undo(console, flags, &directory, journal, &tribune, &consul).await
             }
             // An earlier run has verified the migration, so only the cleanup is left.
@@ -265,6 +271,7 @@ pub(crate) async fn forget_if_joined(
     }
 }
 
+/// Asks Tribune for its mode until the answer is reliable enough for this stage of the migration.
 async fn report(tribune: &Tribune, progress: Progress) -> Result<ModeReport, Failure> {
     tribune
         .believable_report(|report| decision::can_believe(report, progress))
@@ -293,6 +300,30 @@ async fn refuse_tribune_clients(tribune: &Tribune, report: &ModeReport) -> Resul
     )))
 }
 
+/// Fails if any Consul server in Tribune's gossip pool is still running.
+async fn refuse_running_consul_servers(flags: &Parsed, report: &ModeReport) -> Result<(), Failure> {
+    // Probe the servers directly, because gossip takes a few seconds to notice that one stopped.
+    let mut alive = servers::probe(&servers::alive_in_pool(report), flags.list("stopped")).await;
+    alive.retain(|_, liveness| *liveness != Liveness::Stopped);
+    if alive.is_empty() {
+        return Ok(());
+    }
+    let names = listed(alive.keys());
+    Err(Failure::text(format!(
+        "Stop these Consul servers in the pool first: {names}"
+    )))
+}
+
+/// Returns the oldest version of Consul that a member runs, or the newest known one if none does.
+fn oldest_consul_version(members: &[consul::Member], report: &ModeReport) -> ConsulVersion {
+    members
+        .iter()
+        .filter(|member| !report.tribune_agents.contains(&member.name))
+        .filter_map(|member| member.version().parse::<ConsulVersion>().ok())
+        .min()
+        .unwrap_or(ConsulVersion::NEWEST)
+}
+
 fn show_losses(console: &mut Console, losses: &[String]) {
     if !losses.is_empty() {
         console.line("Consul cannot store all of Tribune's data:");
@@ -302,16 +333,18 @@ fn show_losses(console: &mut Console, losses: &[String]) {
     }
 }
 
+/// `migrate back -prepare`: checks that the migration can begin, lists the data that it would lose,
+/// and writes the journal and the configuration file for Consul's servers.
 async fn prepare(
     console: &mut Console,
     flags: &Parsed,
     directory: &Directory,
-    earlier: Option<Journal>,
+    earlier_journal: Option<Journal>,
     tribune: &Tribune,
     report: &ModeReport,
 ) -> Result<(), Failure> {
     if report.mode != Mode::Serving {
-        let message = match earlier {
+        let message = match earlier_journal {
             Some(_) => "A way back is under way. Continue it without -prepare, or add -undo".into(),
             None => not_serving(report),
         };
@@ -319,15 +352,7 @@ async fn prepare(
     }
     refuse_tribune_clients(tribune, report).await?;
     tribune.refuse_other_clusters().await?;
-    // Probe the servers directly, because gossip takes a few seconds to notice that one stopped.
-    let mut alive = servers::probe(&servers::alive_in_pool(report), flags.list("stopped")).await;
-    alive.retain(|_, liveness| *liveness != Liveness::Stopped);
-    if !alive.is_empty() {
-        let names = listed(alive.keys());
-        return Err(Failure::text(format!(
-            "Stop these Consul servers in the pool first: {names}"
-        )));
-    }
+    refuse_running_consul_servers(flags, report).await?;
 
     let id = uuid::Uuid::new_v4().simple().to_string();
     let old_data_dir = crate::run::old_data_dir(directory)?;
@@ -338,14 +363,8 @@ async fn prepare(
     };
 
     let members = consul::members(&tribune.client).await?;
-    let consul_agents = members
-        .iter()
-        .filter(|member| !report.tribune_agents.contains(&member.name));
-    let oldest = consul_agents
-        .filter_map(|member| member.version().parse().ok())
-        .min();
+    let version = oldest_consul_version(&members, report);
     let archive = tribune.snapshot().await?;
-    let version = oldest.unwrap_or(ConsulVersion::NEWEST);
     let losses = tribune_archive::losses_for_consul(&mut &archive[..], version)
         .map_err(failed("Cannot read Tribune's snapshot"))?;
     show_losses(console, &losses);
@@ -354,10 +373,12 @@ async fn prepare(
     let temporary_key = info.stats.is_gossip_encrypted().then(new_key);
     let old_addresses = crate::run::old_gossip_addresses(directory)?;
     let old_ports = old_addresses.iter().map(SocketAddr::port);
-    let used = old_ports
+    let used_ports = old_ports
         .chain(members.iter().map(|member| member.port))
         .collect_set();
-    let gossip_port = choose_port(flags.given("gossip-port"), &used)?;
+    let gossip_port = choose_port(flags.given("gossip-port"), &used_ports)?;
+    // The keyring file is switched on only if gossip is encrypted, and otherwise not mentioned.
+    let disable_keyring_file = temporary_key.is_some().then_some(false);
     let settings = Settings {
         data_dir,
         ports: Ports {
@@ -367,7 +388,7 @@ async fn prepare(
             .iter()
             .map(|old| SocketAddr::new(old.ip(), gossip_port))
             .collect(),
-        disable_keyring_file: temporary_key.is_some().then_some(false),
+        disable_keyring_file,
         encrypt: temporary_key.clone(),
     };
 
@@ -466,8 +487,8 @@ const MAY_HAVE_WRITES: &str = "Consul's servers have joined the pool or do not a
 
 /// Judges from Tribune's gossip pool alone whether Consul's new servers have joined it.
 fn contact_in_pool(report: &ModeReport, new_servers: &Servers) -> Contact {
-    let mut listed = report.consul_servers.iter();
-    if listed.any(|server| server.alive || new_servers.contains_key(&server.name)) {
+    let mut servers_in_pool = report.consul_servers.iter();
+    if servers_in_pool.any(|server| server.alive || new_servers.contains_key(&server.name)) {
         Contact::Joined
     } else {
         Contact::Silent
@@ -489,6 +510,8 @@ fn check_undo(
     }
 }
 
+/// `migrate back -undo`: stops Consul's servers and lets Tribune's accept writes again, provided
+/// that no write to Consul can be lost.
 async fn undo(
     console: &mut Console,
     flags: &Parsed,
@@ -513,6 +536,8 @@ async fn undo(
         tribune.refuse_other_clusters().await?;
     }
 
+    // Ask Consul's servers whether they have joined the pool. If they do not answer, only Tribune's
+    // view of the pool is left.
     let contact = match fresh::is_apart(consul, &report).await {
         Ok(true) => Contact::Apart,
         Ok(false) => Contact::Joined,
@@ -529,51 +554,20 @@ async fn undo(
         let found = fresh::find(consul, directory, &report, journal.gossip_port).await?;
         journal.servers.extend(found);
     }
-    // The loop below watches for the servers in `watched` to appear in the gossip pool. Leave out
-    // the names that the pool already lists. Such an entry may belong to a failed, older server
-    // with the same name, so it does not show that the new server has joined.
+    // The undo fails if a server in `watched` appears in the gossip pool while it is being stopped.
+    // Leave out the names that the pool already lists. Such an entry may belong to a failed, older
+    // server with the same name, so it does not show that the new server has joined.
     let mut watched = journal.servers.clone();
     watched.retain(|name, _| {
         report
             .consul_servers
             .iter()
-            .all(|known| known.name != *name)
+            .all(|in_pool| in_pool.name != *name)
     });
     journal.servers.extend(servers::alive_in_pool(&report));
     directory.store(JOURNAL, &journal)?;
 
-    console.line(if journal.servers.is_empty() {
-        "Found no running Consul server. If you have started any, stop them yourself."
-    } else {
-        "Stopping Consul's servers"
-    });
-    let mut stops = Requests::new(flags.given("stop-command"), "stop");
-    let began = Instant::now();
-    let time_max = crate::timeout(flags, stops.is_manual())?;
-    let is_stopped = |_: &String, liveness| liveness == Liveness::Stopped;
-    let stopping = async {
-        loop {
-            let running = stops
-                .ask_for_rest(console, &journal.servers, flags.list("stopped"), is_stopped)
-                .await?;
-            // Check on every iteration that Consul cannot have accepted writes. Once its servers
-            // have the gossip key of the agents' pool, any agent can join them to that pool for as
-            // long as they are running.
-            let report = self::report(tribune, journal.progress).await?;
-            let contact = contact_in_pool(&report, &watched);
-            check_undo(flags, report.mode, contact, journal.progress)?;
-            let Some(names) = running else { return Ok(()) };
-            if began.elapsed() > time_max {
-                let message = format!("The undo is not complete: {names} may still run");
-                return Err(Failure::text(message));
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-    };
-    if let Err(failure) = crate::interruptible(stopping).await {
-        stops.cancel();
-        return Err(failure);
-    }
+    let mut stops = stop_consul_servers(console, flags, tribune, &journal, &watched).await?;
 
     let stopped = journal.servers.keys().chain(flags.list("stopped"));
     tribune
@@ -585,4 +579,51 @@ async fn undo(
     crate::interruptible(tribune.await_offer()).await?;
     console.line("Tribune's servers serve the datacenter. Keep all of Consul's servers stopped.");
     Ok(())
+}
+
+/// Has the Consul servers in `journal` stopped, and waits until none of them runs. Fails if one in
+/// `watched` joins the gossip pool meanwhile. Returns the stop commands, which may still be
+/// running.
+async fn stop_consul_servers(
+    console: &mut Console,
+    flags: &Parsed,
+    tribune: &Tribune,
+    journal: &Journal,
+    watched: &Servers,
+) -> Result<Requests, Failure> {
+    console.line(if journal.servers.is_empty() {
+        "Found no running Consul server. If you have started any, stop them yourself."
+    } else {
+        "Stopping Consul's servers"
+    });
+    let mut stops = Requests::new(flags.given("stop-command"), "stop");
+    let began = Instant::now();
+    let time_max = crate::timeout(flags, stops.is_manual())?;
+    let is_stopped = |_: &String, liveness| liveness == Liveness::Stopped;
+    let stopping = async {
+        loop {
+            let still_running = stops
+                .ask_for_rest(console, &journal.servers, flags.list("stopped"), is_stopped)
+                .await?;
+            // Check on every iteration that Consul cannot have accepted writes. Once its servers
+            // have the gossip key of the agents' pool, any agent can join them to that pool for as
+            // long as they are running.
+            let report = self::report(tribune, journal.progress).await?;
+            let contact = contact_in_pool(&report, watched);
+            check_undo(flags, report.mode, contact, journal.progress)?;
+            let Some(names) = still_running else {
+                return Ok(());
+            };
+            if began.elapsed() > time_max {
+                let message = format!("The undo is not complete: {names} may still run");
+                return Err(Failure::text(message));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    if let Err(failure) = crate::interruptible(stopping).await {
+        stops.cancel();
+        return Err(failure);
+    }
+    Ok(stops)
 }

@@ -1,4 +1,5 @@
-//! Reads what the checks need from a running Consul datacenter. `findings` evaluates the result.
+//! Collects the facts about a running Consul datacenter that decide whether it can be migrated to
+//! Tribune. The module `findings` evaluates them.
 
 use std::net::SocketAddr;
 
@@ -20,6 +21,7 @@ pub(crate) struct Survey {
     pub raft: RaftConfiguration,
     pub members: Vec<Member>,
     pub datacenters: Vec<String>,
+    /// True if Consul's autopilot reports all servers as healthy.
     pub is_healthy: bool,
     /// The operator's token. `None` if the datacenter has no access control.
     pub token: Option<OwnToken>,
@@ -27,6 +29,7 @@ pub(crate) struct Survey {
     pub gossip_keys: Vec<String>,
 }
 
+/// A client for the HTTP API of Consul's leader, and what the leader reports about itself.
 #[derive(Debug)]
 pub(crate) struct ReachedLeader {
     pub client: Client,
@@ -96,14 +99,7 @@ impl<'a> NewToken<'a> {
 impl Survey {
     pub async fn read(routes: &Routes) -> Result<Survey, Failure> {
         let client = &routes.entry;
-        let entry = consul::get::<AgentInfo>(client, "/v1/agent/self").await;
-        let entry = entry.map_err(|error| match error.status() {
-            Some(403) => Failure::text(format!("Give a management token of Consul: {error}")),
-            _ => failed(format!(
-                "Cannot reach Consul at {}",
-                consul::address(client)
-            ))(error),
-        })?;
+        let entry = read_agent_info(client).await?;
         let token = if entry.debug_config.acls_enabled {
             Some(consul::read::<OwnToken>(client, "/v1/acl/token/self").await?)
         } else {
@@ -133,11 +129,14 @@ impl Survey {
 
     /// Fills in `gossip_keys` by asking a server, since client agents do not list the keys. The
     /// server queries every agent for this, so only `migrate plan` calls it.
-    pub async fn read_gossip_keys(&mut self, entry: &Client) -> Result<(), Failure> {
+    pub async fn read_gossip_keys(&mut self, entry_client: &Client) -> Result<(), Failure> {
+        if !self.entry.stats.is_gossip_encrypted() {
+            self.gossip_keys = Vec::new();
+            return Ok(());
+        }
         self.gossip_keys = match &self.leader {
-            _ if !self.entry.stats.is_gossip_encrypted() => Vec::new(),
             Ok(leader) => consul::gossip_keys(&leader.client).await?,
-            Err(_) if self.entry.config.server => consul::gossip_keys(entry).await?,
+            Err(_) if self.entry.config.server => consul::gossip_keys(entry_client).await?,
             Err(error) => return Err(Failure::text(error.to_string())),
         };
         Ok(())
@@ -161,6 +160,22 @@ impl Survey {
     pub fn clients(&self) -> impl Iterator<Item = &Member> {
         self.agents().filter(|member| !member.is_server())
     }
+}
+
+/// Asks an agent about itself. As the first request of a survey, this is the one that reveals a
+/// wrong address or token.
+async fn read_agent_info(client: &Client) -> Result<AgentInfo, Failure> {
+    let info = consul::get::<AgentInfo>(client, "/v1/agent/self").await;
+    info.map_err(|error| {
+        if error.status() == Some(403) {
+            return Failure::text(format!("Give a management token of Consul: {error}"));
+        }
+        let to_failure = failed(format!(
+            "Cannot reach Consul at {}",
+            consul::address(client)
+        ));
+        to_failure(error)
+    })
 }
 
 async fn reach_leader(

@@ -2,6 +2,8 @@
 //!
 //! Being alive in the pool does not show that. Consul's servers pass messages on between members
 //! that cannot reach each other, until the move stops them.
+//!
+//! The test has each new server ask all members for their gossip keys, and counts the replies.
 
 use tribune_cli_base::Failure;
 use tribune_client::Client;
@@ -12,12 +14,18 @@ use crate::roll_call::{self, Replies};
 use crate::servers::{ServerApis, Servers};
 use crate::{consul, listed};
 
+/// Whether the members of the pool answer one new server.
 enum TestResult {
     AllAnswer,
-    SomeAreSilent { silent: usize, alive: usize },
+    SomeAreSilent {
+        silent: usize,
+        alive: usize,
+    },
+    /// The server's HTTP API cannot be used, or gossip is not encrypted.
     Untested,
 }
 
+/// Tests all new servers at once, and reports those that have failed or could not be tested.
 pub(super) async fn check(
     consul_leader: &Client,
     new_servers: &Servers,
@@ -27,12 +35,12 @@ pub(super) async fn check(
         .keys()
         .map(|name| test_server(consul_leader, apis.get(name)));
     let results = join_all(tests).await;
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     let mut untested = Vec::new();
     for (name, result) in new_servers.keys().zip(results) {
         match result? {
             TestResult::AllAnswer => {}
-            TestResult::SomeAreSilent { silent, alive } => found.push(Finding::change(format!(
+            TestResult::SomeAreSilent { silent, alive } => findings.push(Finding::change(format!(
                 "{silent} of {alive} agents do not answer {name} by UDP. Open its gossip port to \
                  all agents and servers."
             ))),
@@ -40,13 +48,13 @@ pub(super) async fn check(
         }
     }
     if !untested.is_empty() {
-        found.push(Finding::unchecked(format!(
+        findings.push(Finding::unchecked(format!(
             "Check that all agents reach the gossip port of {} by UDP. This command can test that \
              only if gossip is encrypted, and if it reaches the server's HTTP API.",
             listed(untested)
         )));
     }
-    Ok(found)
+    Ok(findings)
 }
 
 async fn test_server(consul_leader: &Client, api: Option<&Client>) -> Result<TestResult, Failure> {
@@ -58,16 +66,16 @@ async fn test_server(consul_leader: &Client, api: Option<&Client>) -> Result<Tes
         Replies::WithKeys(count) => count >= alive_before,
         Replies::Failures(_) => true,
     };
-    let Ok(Replies::WithKeys(replies)) = roll_call::repeat_until(api, is_decided).await else {
+    let Ok(Replies::WithKeys(answered)) = roll_call::repeat_until(api, is_decided).await else {
         return Ok(TestResult::Untested);
     };
     // Count the members again, since an agent that had just stopped may be listed as failed by now.
     let alive = count_alive(consul_leader).await?.min(alive_before);
-    if replies >= alive {
+    if answered >= alive {
         return Ok(TestResult::AllAnswer);
     }
     Ok(TestResult::SomeAreSilent {
-        silent: alive - replies,
+        silent: alive - answered,
         alive,
     })
 }

@@ -1,4 +1,10 @@
-//! `migrate run`: the command, and its undo.
+//! `migrate run` moves a datacenter from Consul's servers to Tribune's. This file has the command
+//! and its `-undo`. `checks` decides whether the move can begin, and `driver` carries it out.
+//!
+//! The journal is a file that saves the move's progress, so that an interrupted command can
+//! continue. It is kept afterwards, because `migrate back` needs to know about the old Consul
+//! servers. A `report` is Tribune's answer about its mode, which is `Serving` once it accepts
+//! writes.
 
 mod agents;
 mod arrival;
@@ -83,6 +89,9 @@ If the command is interrupted, run it again to continue, or add -undo.
     ..Command::FOR_AGENT
 };
 
+/// An empty list of the servers that a probe may assume to be switched off if they do not answer.
+const NONE_SWITCHED_OFF: &[String] = &[];
+
 /// The data directory that Consul's leader had before the last migration to Tribune.
 pub(crate) fn old_data_dir(directory: &Directory) -> Result<Option<String>, Failure> {
     let journal = directory.load::<Journal>(JOURNAL)?;
@@ -163,12 +172,13 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             crate::back::forget_if_joined(&directory, &routes.entry).await?;
             directory.store(JOURNAL, &journal)?;
         }
-        let tribune = tribune.with_retries(crate::timeout(flags, false)?);
-        let entry = routes.entry.clone();
+        let is_manual = false;
+        let tribune = tribune.with_retries(crate::timeout(flags, is_manual)?);
+        let consul_agent = routes.entry.clone();
         Driver::new(flags, &directory, journal, &tribune, routes)?
             .run(console)
             .await?;
-        await_agents(console, flags, &directory, &tribune, &entry).await?;
+        await_agents(console, flags, &directory, &tribune, &consul_agent).await?;
         console.line("Tribune's servers serve the datacenter. Keep Consul's servers stopped.");
         Ok(())
     })
@@ -177,14 +187,15 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 /// True if `journal` records an unfinished migration that has already stopped a Consul server. Only
 /// then does `migrate run` resume without repeating its preliminary checks.
 async fn has_stopped_servers(journal: &Journal, report: &ModeReport) -> bool {
-    if journal.mode_index != report.index {
+    let is_of_earlier_move = journal.mode_index != report.index;
+    if is_of_earlier_move {
         return false;
     }
     match journal.stage {
         Stage::Idle | Stage::Complete => false,
         Stage::Switching => true,
         Stage::UnderWay => {
-            let probed = servers::probe(&journal.servers, &[]).await;
+            let probed = servers::probe(&journal.servers, NONE_SWITCHED_OFF).await;
             probed
                 .values()
                 .any(|liveness| *liveness != Liveness::Running)
@@ -198,12 +209,12 @@ async fn await_agents(
     flags: &Parsed,
     directory: &Directory,
     tribune: &Tribune,
-    entry: &Client,
+    consul_agent: &Client,
 ) -> Result<(), Failure> {
     let mut journal = directory.load::<Journal>(JOURNAL)?.unwrap_or_default();
     interruptible(async {
         tribune.await_offer().await?;
-        arrival::verify(console, flags, tribune, entry, &journal.agents).await
+        arrival::verify(console, flags, tribune, consul_agent, &journal.agents).await
     })
     .await?;
     if journal.agents.is_empty() {
@@ -218,11 +229,12 @@ async fn await_agents(
 /// Called when Tribune already accepts writes. Checks that a migration has really finished: none of
 /// Consul's servers is running, and Tribune has restored a snapshot.
 async fn require_finished_move(report: &ModeReport) -> Result<(), Failure> {
-    let servers = servers::probe(&servers::alive_in_pool(report), &[]).await;
-    let alive = servers
+    let probed = servers::probe(&servers::alive_in_pool(report), NONE_SWITCHED_OFF).await;
+    let alive: Vec<_> = probed
         .into_iter()
-        .filter(|(_, liveness)| *liveness != Liveness::Stopped);
-    let alive: Vec<_> = alive.map(|(name, _)| name).collect();
+        .filter(|(_, liveness)| *liveness != Liveness::Stopped)
+        .map(|(name, _)| name)
+        .collect();
     if !alive.is_empty() {
         return Err(Failure::text(Halt::BothRun(alive).to_string()));
     }
@@ -232,6 +244,7 @@ async fn require_finished_move(report: &ModeReport) -> Result<(), Failure> {
     Ok(())
 }
 
+/// `migrate run -undo`: starts Consul's servers again, unless Tribune may have accepted writes.
 async fn undo(
     console: &mut Console,
     flags: &Parsed,
@@ -240,6 +253,7 @@ async fn undo(
     tribune: &Tribune,
     routes: &Routes,
 ) -> Result<(), Failure> {
+    // The undo may be possible although Tribune does not answer, so its error is only printed.
     let report = tribune.report().await;
     if let Err(failure) = &report
         && let Some(message) = &failure.text
@@ -271,6 +285,22 @@ async fn undo(
     directory.remove(SNAPSHOT)?;
     console.line("Starting Consul's servers");
     let mut starts = Requests::new(flags.given("start-command"), "start");
+    start_consul_servers(console, flags, &mut starts, &journal.servers, &routes.entry).await?;
+    journal.stage = Stage::Idle;
+    directory.store(JOURNAL, &journal)?;
+    console.line("Consul's servers serve the datacenter again. Tribune stays in standby.");
+    Ok(())
+}
+
+/// Has `servers` started, except those named with `-stopped`. Waits until they run, and until
+/// `consul_agent` confirms that Consul has a leader.
+async fn start_consul_servers(
+    console: &mut Console,
+    flags: &Parsed,
+    starts: &mut Requests,
+    servers: &Servers,
+    consul_agent: &Client,
+) -> Result<(), Failure> {
     let began = Instant::now();
     let time_max = crate::timeout(flags, starts.is_manual())?;
     let switched_off = flags.list("stopped");
@@ -278,12 +308,12 @@ async fn undo(
         |name: &String, liveness| liveness == Liveness::Running || switched_off.contains(name);
     loop {
         let not_running = starts
-            .ask_for_rest(console, &journal.servers, &[], is_started)
+            .ask_for_rest(console, servers, NONE_SWITCHED_OFF, is_started)
             .await?;
         let reason = match not_running {
             Some(names) => format!("these servers do not run: {names}"),
-            None => match consul::confirm_leader(&routes.entry).await {
-                Ok(()) => break,
+            None => match consul::confirm_leader(consul_agent).await {
+                Ok(()) => return Ok(()),
                 Err(error) => format!("Consul has no leader yet: {error}"),
             },
         };
@@ -292,8 +322,4 @@ async fn undo(
         }
         sleep(10 * POLL_INTERVAL).await;
     }
-    journal.stage = Stage::Idle;
-    directory.store(JOURNAL, &journal)?;
-    console.line("Consul's servers serve the datacenter again. Tribune stays in standby.");
-    Ok(())
 }

@@ -1,4 +1,11 @@
-//! The SWIM messages that travel in UDP packets: probes, and claims about the liveness of a node.
+//! Encodes and decodes the gossip (SWIM) messages that travel in UDP packets: probes, and claims
+//! about the liveness of a node.
+//!
+//! A message is one type byte followed by a MessagePack map, with the field names that Consul's
+//! gossip library, memberlist, uses. `Writer::map` takes the number of fields that follow.
+//! `Reader::record` calls a closure for each field, so a field that is missing keeps its default
+//! value. An incarnation is a counter that a node raises to refute a claim that it is suspect or
+//! dead.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -56,6 +63,7 @@ pub struct Alive<'a> {
     pub incarnation: u32,
     pub node: &'a str,
     pub address: SocketAddr,
+    /// The node's tags, encoded.
     pub meta: &'a [u8],
     pub versions: Versions,
 }
@@ -75,10 +83,17 @@ impl<'a> Message<'a> {
         Ok(match kind {
             PING => Message::Ping(Ping::read(reader)?),
             INDIRECT_PING => Message::IndirectPing(IndirectPing::read(reader)?),
-            ACK => Message::Ack(sequence(&mut reader.clone())?, payload(reader)?),
+            ACK => {
+                // Each call consumes the whole map, so the first one reads from a copy.
+                let sequence = sequence(&mut reader.clone())?;
+                Message::Ack(sequence, read_payload(reader)?)
+            }
             NACK => Message::Nack(sequence(reader)?),
             SUSPECT => Message::Suspect(Accusation::read(reader)?),
-            ALIVE => Message::Alive(Alive::read(reader)?.0),
+            ALIVE => {
+                let (alive, _state) = Alive::read(reader)?;
+                Message::Alive(alive)
+            }
             DEAD => Message::Dead(Accusation::read(reader)?),
             tag::USER => Message::User(rest),
             _ => return Err(WireError::UnknownType(kind)),
@@ -88,29 +103,9 @@ impl<'a> Message<'a> {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(64);
         match self {
-            Message::Ping(ping) => {
-                out.push(PING);
-                let writer = &mut Writer::new(&mut out);
-                writer.map(2 + ping.source_fields());
-                writer
-                    .text("Node")
-                    .text(ping.node)
-                    .text("SeqNo")
-                    .unsigned(ping.sequence);
-                ping.write_source(writer);
-            }
+            Message::Ping(ping) => ping.write(&mut out),
             Message::IndirectPing(request) => request.write(&mut out),
-            Message::Ack(sequence, payload) => {
-                out.push(ACK);
-                let writer = &mut Writer::new(&mut out);
-                writer.map(2).text("Payload");
-                let writer = if payload.is_empty() {
-                    writer.nil()
-                } else {
-                    writer.bytes(payload)
-                };
-                writer.text("SeqNo").unsigned(*sequence);
-            }
+            Message::Ack(sequence, payload) => write_ack(*sequence, payload, &mut out),
             Message::Nack(sequence) => {
                 out.push(NACK);
                 Writer::new(&mut out)
@@ -122,7 +117,8 @@ impl<'a> Message<'a> {
             Message::Dead(accusation) => accusation.write(DEAD, &mut out),
             Message::Alive(alive) => {
                 out.push(ALIVE);
-                alive.write(&mut out, None);
+                let state = None; // Only a push/pull message has a state field.
+                alive.write(&mut out, state);
             }
             Message::User(bytes) => {
                 out.push(tag::USER);
@@ -162,11 +158,23 @@ impl<'a> Ping<'a> {
         Ok(ping)
     }
 
-    /// Returns the number of map entries that `write_source` writes.
-    fn source_fields(&self) -> usize {
-        2 * usize::from(self.source.is_some()) + usize::from(!self.source_node.is_empty())
+    fn write(&self, out: &mut Vec<u8>) {
+        out.push(PING);
+        let writer = &mut Writer::new(out);
+        writer.map(2 + self.source_fields());
+        writer.text("Node").text(self.node);
+        writer.text("SeqNo").unsigned(self.sequence);
+        self.write_source(writer);
     }
 
+    /// Returns the number of map entries that `write_source` writes.
+    fn source_fields(&self) -> usize {
+        let address_and_port = if self.source.is_some() { 2 } else { 0 };
+        let node_name = usize::from(!self.source_node.is_empty());
+        address_and_port + node_name
+    }
+
+    /// Writes the fields that describe the sender, in the alphabetical order of their names.
     fn write_source(&self, writer: &mut Writer<'_>) {
         if let Some(source) = self.source {
             write_ip(writer.text("SourceAddr"), source.ip());
@@ -182,6 +190,7 @@ impl<'a> Ping<'a> {
 
 impl<'a> IndirectPing<'a> {
     fn read(reader: &mut Reader<'a>) -> Result<Self, WireError> {
+        // The map has the fields of a ping and three more, so it is read twice.
         let ping = Ping::read(&mut reader.clone())?;
         let mut ip = None;
         let mut port = 0;
@@ -206,15 +215,10 @@ impl<'a> IndirectPing<'a> {
     fn write(&self, out: &mut Vec<u8>) {
         out.push(INDIRECT_PING);
         let writer = &mut Writer::new(out);
-        writer
-            .map(5 + self.ping.source_fields())
-            .text("Nack")
-            .boolean(self.wants_nack);
-        writer
-            .text("Node")
-            .text(self.ping.node)
-            .text("Port")
-            .unsigned(self.target.port());
+        writer.map(5 + self.ping.source_fields());
+        writer.text("Nack").boolean(self.wants_nack);
+        writer.text("Node").text(self.ping.node);
+        writer.text("Port").unsigned(self.target.port());
         writer.text("SeqNo").unsigned(self.ping.sequence);
         self.ping.write_source(writer);
         write_ip(writer.text("Target"), self.target.ip());
@@ -243,12 +247,10 @@ impl<'a> Accusation<'a> {
     fn write(&self, kind: u8, out: &mut Vec<u8>) {
         out.push(kind);
         let writer = &mut Writer::new(out);
-        writer.map(3).text("From").text(self.from);
-        writer
-            .text("Incarnation")
-            .unsigned(self.incarnation)
-            .text("Node")
-            .text(self.node);
+        writer.map(3);
+        writer.text("From").text(self.from);
+        writer.text("Incarnation").unsigned(self.incarnation);
+        writer.text("Node").text(self.node);
     }
 }
 
@@ -292,17 +294,18 @@ impl<'a> Alive<'a> {
 
     /// Writes a node for an alive message, or for a push/pull message if `state` is given.
     pub(super) fn write(&self, out: &mut Vec<u8>, state: Option<u8>) {
+        let is_push_pull = state.is_some();
+        let (field_count, name_key) = if is_push_pull {
+            (7, "Name")
+        } else {
+            (6, "Node")
+        };
         let writer = &mut Writer::new(out);
-        writer.map(if state.is_some() { 7 } else { 6 });
+        writer.map(field_count);
         write_ip(writer.text("Addr"), self.address.ip());
-        writer
-            .text("Incarnation")
-            .unsigned(self.incarnation)
-            .text("Meta")
-            .bytes(self.meta);
-        writer
-            .text(if state.is_some() { "Name" } else { "Node" })
-            .text(self.node);
+        writer.text("Incarnation").unsigned(self.incarnation);
+        writer.text("Meta").bytes(self.meta);
+        writer.text(name_key).text(self.node);
         writer.text("Port").unsigned(self.address.port());
         if let Some(state) = state {
             writer.text("State").unsigned(state);
@@ -311,11 +314,24 @@ impl<'a> Alive<'a> {
     }
 }
 
+fn write_ack(sequence: u32, payload: &[u8], out: &mut Vec<u8>) {
+    out.push(ACK);
+    let writer = &mut Writer::new(out);
+    writer.map(2);
+    if payload.is_empty() {
+        writer.text("Payload").nil();
+    } else {
+        writer.text("Payload").bytes(payload);
+    }
+    writer.text("SeqNo").unsigned(sequence);
+}
+
 /// Returns true if an encoded message is a ping.
 pub fn is_ping(bytes: &[u8]) -> bool {
     bytes.first() == Some(&PING)
 }
 
+/// Reads the sequence number of a message, and skips all other fields.
 pub(super) fn sequence(reader: &mut Reader<'_>) -> Result<u32, WireError> {
     let mut sequence = 0;
     reader.record(|key, value| {
@@ -328,7 +344,8 @@ pub(super) fn sequence(reader: &mut Reader<'_>) -> Result<u32, WireError> {
     Ok(sequence)
 }
 
-fn payload<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], WireError> {
+/// Reads the field `Payload` of an ack, and skips all others.
+fn read_payload<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], WireError> {
     let mut payload = &[][..];
     reader.record(|key, value| {
         match key {
@@ -362,6 +379,7 @@ fn write_ip(writer: &mut Writer<'_>, ip: IpAddr) {
     };
 }
 
+// The type byte of each message.
 pub(super) const PING: u8 = 0;
 const INDIRECT_PING: u8 = 1;
 pub(super) const ACK: u8 = 2;

@@ -1,3 +1,5 @@
+//! The leader's read lease: the time during which it answers reads without asking its followers.
+//!
 //! A leader may have been replaced without knowing it, but asking the followers for each read is
 //! slow. After a heartbeat, the followers elect nobody else for an election timeout. So for a part
 //! of that time, called the lease, the leader answers default reads on its own.
@@ -16,9 +18,16 @@ use std::time::Duration;
 pub(crate) struct Lease {
     /// The lease lasts half of the election timeout. The other half is a margin for clock drift.
     length: Duration,
+    /// When the lease ends. It is zero if there is no lease.
     until: Duration,
-    /// The number of the heartbeat that will renew the lease, and the time at which it was sent.
-    renewal: Option<(u64, Duration)>,
+    renewal: Option<Renewal>,
+}
+
+/// A heartbeat that will renew the lease once a majority has acknowledged it.
+#[derive(Clone, Copy, Debug)]
+struct Renewal {
+    number: u64,
+    sent_at: Duration,
 }
 
 impl Lease {
@@ -30,24 +39,27 @@ impl Lease {
         }
     }
 
-    /// True if a heartbeat must renew the lease.
+    /// True if less than half of the lease is left, and no renewal is under way.
     pub fn is_renewal_due(&self, now: Duration) -> bool {
         self.renewal.is_none() && self.until < now + self.length / 2
     }
 
     /// Records that the heartbeat with this number is being sent to renew the lease.
     pub fn renew(&mut self, number: u64, now: Duration) {
-        self.renewal = Some((number, now));
+        self.renewal = Some(Renewal {
+            number,
+            sent_at: now,
+        });
     }
 
     /// Records that a majority acknowledged the heartbeat with this number. Returns true if that
     /// heartbeat was sent to renew the lease.
     pub fn acknowledge(&mut self, number: u64) -> bool {
-        let renewal = self.renewal.take_if(|(pending, _)| *pending == number);
-        if let Some((_, sent)) = renewal {
-            self.until = sent + self.length;
-        }
-        renewal.is_some()
+        let Some(renewal) = self.renewal.take_if(|pending| pending.number == number) else {
+            return false;
+        };
+        self.until = renewal.sent_at + self.length;
+        true
     }
 
     /// Revokes the lease, because leadership was lost or the clock has jumped.

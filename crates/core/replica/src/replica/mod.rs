@@ -1,11 +1,14 @@
-//! The replica of a server, behind one function: [`Replica::step`].
+//! The replica, which is the core of a server. It does no I/O: [`Replica::step`] takes inputs, such
+//! as requests and messages, and returns effects, which are the actions that its caller carries
+//! out.
 //!
-//! A server does four things, and each has a part: it keeps the replicated log, it knows the other
-//! servers, it holds its clients' requests until the leader has answered, and it may lead. This
-//! file passes each input to its part, and puts the effects in order. The modules that take the
-//! whole `ReplicaState` make the decisions that involve several parts.
+//! `ReplicaState` has four main parts: `log` is the replicated log, `membership` knows the other
+//! servers, `requests` holds clients' requests until they are answered, and `leadership` has the
+//! leader's tasks. A step passes each input to its part, runs the timers, and then runs Raft until
+//! it is idle. Decisions that involve several parts are made in the submodules.
 //!
-//! Invariant: a step publishes its state before it answers a client or sends to another server.
+//! Invariant: a step publishes its state (makes it visible to readers) before it answers a client
+//! or sends to another server.
 
 mod autopilot;
 mod cluster;
@@ -43,7 +46,7 @@ use crate::clock::{Clock, ClockSkew};
 use crate::config::ReplicaConfig;
 use crate::consensus::lease::Lease;
 use crate::consensus::members::Members;
-use crate::consensus::message::MessageKind;
+use crate::consensus::message::{MessageKind, RaftMessage};
 use crate::consensus::reads::Reads;
 use crate::effect::{Effect, Notice, Role, StateUpdate};
 use crate::fatal::Fatal;
@@ -61,6 +64,7 @@ use crate::request_types::LeaderWork;
 /// The replica of one server.
 pub struct Replica {
     pub(crate) state: ReplicaState,
+    /// True after a fatal error. Further steps then do nothing.
     is_stopped: bool,
 }
 
@@ -80,10 +84,13 @@ impl Replica {
         let mut entropy = ChaCha12Rng::seed_from_u64(config.seed);
         let log = ReplicatedLog::restore(&config, restored, hard_state, entries, &mut entropy)?;
         let clock = Clock::new(now, config.raft_multiplier);
-        let process = entropy.next_u64();
+        let process_id = entropy.next_u64();
         let reads = Reads::new(entropy.next_u64());
         let early = early_requests::EarlyRequests::default();
-        let hello = config.hello.clone().map(|hello| Hello { process, ..hello });
+        let hello = config.hello.clone().map(|hello| Hello {
+            process: process_id,
+            ..hello
+        });
         let writes = Writes::new(Admission::new(entropy, config.wall_ms, config.acl.clone()));
         let mut leader = Leader::new(writes);
         leader.pool.may_have_stale_catalog = config.was_down_long;
@@ -91,7 +98,7 @@ impl Replica {
             log,
             membership: Membership::new(hello),
             requests: OpenRequests {
-                forwarding: Forwarding::new(process),
+                forwarding: Forwarding::new(process_id),
                 reads,
                 early,
             },
@@ -155,6 +162,28 @@ impl Replica {
         if self.is_stopped {
             return effects;
         }
+        self.advance_clocks(now, wall_ms, &mut effects);
+
+        // After the first fatal error, `and_then` skips all further work that can fail.
+        let mut result = Ok(());
+        for input in inputs {
+            result = result.and_then(|()| handle_input(&mut self.state, input, &mut effects));
+        }
+        let is_tick_due = self.state.clock.tick();
+        if is_tick_due {
+            tick(&mut self.state, &mut effects);
+            result = result.and_then(|()| members::tick(&mut self.state, &mut effects));
+        }
+        result = result.and_then(|()| run_until_idle(&mut self.state, &mut effects));
+        if let Err(fatal) = result {
+            self.is_stopped = true;
+            effects.push(Effect::Stop(fatal));
+        }
+        effects
+    }
+
+    /// Sets the monotonic clock and the wall clock, and reacts if either of them has jumped.
+    fn advance_clocks(&mut self, now: Duration, wall_ms: u64, effects: &mut Vec<Effect>) {
         let has_time_gap = self.state.clock.advance(now);
         if has_time_gap {
             self.state.leadership.lease.revoke();
@@ -173,24 +202,11 @@ impl Replica {
             effects.push(Effect::Notice(Notice::ClockDiffers { ahead_ms }));
         }
         self.state.leadership.tasks.writes.admission.wall_ms = wall_ms;
-
-        let mut result = Ok(());
-        for input in inputs {
-            result = result.and_then(|()| process(&mut self.state, input, &mut effects));
-        }
-        if self.state.clock.tick() {
-            tick(&mut self.state, &mut effects);
-            result = result.and_then(|()| members::tick(&mut self.state, &mut effects));
-        }
-        if let Err(fatal) = result.and_then(|()| run_until_idle(&mut self.state, &mut effects)) {
-            self.is_stopped = true;
-            effects.push(Effect::Stop(fatal));
-        }
-        effects
     }
 }
 
-fn process(
+/// Passes an input to the part of the replica that is responsible for it.
+fn handle_input(
     replica: &mut ReplicaState,
     input: Input,
     effects: &mut Vec<Effect>,
@@ -208,13 +224,18 @@ fn process(
             leader_work::request(replica, request, work, origin, effects);
         }
         Input::Signal { request, signal } => {
-            leader_work::request(replica, request, LeaderWork::Signal(signal), None, effects);
+            let origin = None;
+            leader_work::request(
+                replica,
+                request,
+                LeaderWork::Signal(signal),
+                origin,
+                effects,
+            );
         }
         Input::Read { request, query } => {
-            replica
-                .requests
-                .reads
-                .add(request, query, now + replica.config.leader_wait);
+            let deadline = now + replica.config.leader_wait;
+            replica.requests.reads.add(request, query, deadline);
         }
         Input::HandOver => replica.membership.is_leaving = true,
         Input::Pool {
@@ -226,7 +247,7 @@ fn process(
             pool.set_members(agents, replica.role.is_leader);
             cluster::stand_by_if_new(replica);
         }
-        Input::Log(event) => log_event(replica, event, effects),
+        Input::Log(event) => handle_log_event(replica, event, effects),
         Input::SnapshotSaved { index, bytes } => {
             let space = replica.disk_space();
             let through = snapshots::saved(&mut replica.log, now, index, bytes, space);
@@ -245,41 +266,21 @@ fn process(
     Ok(())
 }
 
+/// Handles a message from another server.
 fn receive(
     replica: &mut ReplicaState,
     message: ServerMessage,
     effects: &mut Vec<Effect>,
 ) -> Result<(), Fatal> {
-    if !members::hear(replica, &message) {
+    let is_sender_accepted = members::hear(replica, &message);
+    if !is_sender_accepted {
         return Ok(());
     }
     if message.from == replica.log.consensus.leader() {
         replica.role.heard_at = replica.clock.driver_now();
     }
     match message.body {
-        // Ignore vote requests in two cases. Just after this server has started, its vote could
-        // elect a new leader while the old leader's read lease is still valid. And while it knows
-        // no Raft members, it cannot tell who may ask for a vote.
-        MessageBody::Raft(raft) if raft.kind.is_vote_request() && !replica.may_vote() => {}
-        // The leader's commit index for this server covers only entries that this server has
-        // acknowledged. If the log lacks them, the server was started with outdated data.
-        MessageBody::Raft(raft)
-            if raft.kind == MessageKind::Heartbeat
-                && raft.commit > replica.log.consensus.last_index() =>
-        {
-            return Err(Fatal::OldData);
-        }
-        MessageBody::Raft(raft)
-            if raft.kind.is_vote_request() && members::is_removed(replica, message.from) =>
-        {
-            let refusal = MessageBody::Refuse {
-                process: message.process,
-                why: Refusal::Removed,
-            };
-            replica.outbox.send(message.from, refusal);
-        }
-        // A bare snapshot message is ignored, because only a `SnapshotOffer` may replace the log.
-        MessageBody::Raft(raft) if raft.kind == MessageKind::Snapshot => {}
+        MessageBody::Raft(raft) => receive_raft(replica, message.from, message.process, raft)?,
         MessageBody::SnapshotOffer(offer) => {
             snapshots::offered(
                 &mut replica.log,
@@ -288,21 +289,6 @@ fn receive(
                 *offer,
                 effects,
             );
-        }
-        MessageBody::Raft(raft) => {
-            let members = replica.log.consensus.members();
-            replica
-                .log
-                .apply
-                .chain_check
-                .receive(message.from, &raft, members)?;
-            replica.leadership.succession.receive(&raft);
-            autopilot::record_answer(replica, message.from, &raft);
-            if raft.kind == MessageKind::ReadIndex && role::holds_reads(replica) {
-                replica.requests.early.keep_read(message.from, raft);
-            } else {
-                replica.log.consensus.receive(message.from, raft);
-            }
         }
         MessageBody::Hello(hello) => members::receive(replica, message.from, *hello, effects)?,
         MessageBody::Refuse {
@@ -331,7 +317,56 @@ fn receive(
     Ok(())
 }
 
-fn log_event(replica: &mut ReplicaState, event: LogEvent, effects: &mut Vec<Effect>) {
+/// Checks a Raft message from the server `from`, and passes it to the consensus engine.
+/// `sender_process` identifies the current run of that server.
+fn receive_raft(
+    replica: &mut ReplicaState,
+    from: u64,
+    sender_process: u64,
+    raft: RaftMessage,
+) -> Result<(), Fatal> {
+    // Ignore vote requests in two cases. Just after this server has started, its vote could elect a
+    // new leader while the old leader's read lease is still valid. And while it knows no Raft
+    // members, it cannot tell who may ask for a vote.
+    if raft.kind.is_vote_request() && !replica.may_vote() {
+        return Ok(());
+    }
+    // The leader's commit index for this server covers only entries that this server has
+    // acknowledged. If the log lacks them, the server was started with outdated data.
+    if raft.kind == MessageKind::Heartbeat && raft.commit > replica.log.consensus.last_index() {
+        return Err(Fatal::OldData);
+    }
+    if raft.kind.is_vote_request() && members::is_removed(replica, from) {
+        let refusal = MessageBody::Refuse {
+            process: sender_process,
+            why: Refusal::Removed,
+        };
+        replica.outbox.send(from, refusal);
+        return Ok(());
+    }
+    // A bare snapshot message is ignored, because only a `SnapshotOffer` may replace the log.
+    if raft.kind == MessageKind::Snapshot {
+        return Ok(());
+    }
+
+    let members = replica.log.consensus.members();
+    replica
+        .log
+        .apply
+        .chain_check
+        .receive(from, &raft, members)?;
+    replica.leadership.succession.receive(&raft);
+    autopilot::record_answer(replica, from, &raft);
+    if raft.kind == MessageKind::ReadIndex && role::holds_reads(replica) {
+        replica.requests.early.keep_read(from, raft);
+    } else {
+        replica.log.consensus.receive(from, raft);
+    }
+    Ok(())
+}
+
+/// Handles a report from the writer of the log: a finished append, or a change in disk space.
+fn handle_log_event(replica: &mut ReplicaState, event: LogEvent, effects: &mut Vec<Effect>) {
     let disk_space = DiskSpace::from(event);
     transfer::set_disk_space(replica, disk_space);
     if disk_space.is_short() {
@@ -345,6 +380,7 @@ fn log_event(replica: &mut ReplicaState, event: LogEvent, effects: &mut Vec<Effe
     }
 }
 
+/// Does the periodic work: Raft's timers, the timeouts of requests, and the leader's tasks.
 fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
     if !replica.membership.is_removed {
         replica.log.consensus.tick();
@@ -371,6 +407,7 @@ fn tick(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
 fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Result<(), Fatal> {
     let now = replica.clock.now();
     snapshots::install(&mut replica.log, effects)?;
+    // Compare the hash of the applied entries with the leader's, to detect a diverged state.
     replica
         .log
         .apply
@@ -391,16 +428,7 @@ fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Resu
         }
 
         for &(number, committed) in &output.reads {
-            let is_lease_renewed = replica.leadership.lease.acknowledge(number);
-            if is_lease_renewed {
-                replica.role.heard_at = replica.clock.driver_now();
-            } else {
-                let through = committed.max(role::registered_through(replica));
-                replica
-                    .requests
-                    .reads
-                    .confirm(now, number, through, replica.role.is_stuck());
-            }
+            handle_confirmation(replica, now, number, committed);
         }
 
         let is_idle = output.committed.is_empty();
@@ -411,17 +439,41 @@ fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Resu
             .requests
             .reads
             .answer_ready(replica.log.apply.at(), effects);
-        let has_changed = role::update_leadership(replica, is_idle, effects);
+        let has_leadership_changed = role::update_leadership(replica, is_idle, effects);
         leader_work::answer_writes(replica, effects);
-        if is_idle && !has_changed {
+        if is_idle && !has_leadership_changed {
             break;
         }
     }
 
-    let space = replica.disk_space();
-    if let Some(order) = snapshots::order(&mut replica.log, now, &replica.config, space) {
-        effects.push(order);
+    finish_step(replica, now, effects);
+    Ok(())
+}
+
+/// Handles Raft's confirmation of the request `number` from `confirm_reads`, which was either a
+/// renewal of the leader's lease or a batch of reads. `committed` is the leader's commit index.
+fn handle_confirmation(replica: &mut ReplicaState, now: Duration, number: u64, committed: u64) {
+    let is_lease_renewed = replica.leadership.lease.acknowledge(number);
+    if is_lease_renewed {
+        replica.role.heard_at = replica.clock.driver_now();
+    } else {
+        let must_apply_through = committed.max(role::registered_through(replica));
+        let is_stuck = replica.role.is_stuck();
+        replica
+            .requests
+            .reads
+            .confirm(now, number, must_apply_through, is_stuck);
     }
+}
+
+/// Starts a snapshot if one is due, publishes this server's role, and only then sends the remaining
+/// answers and messages.
+fn finish_step(replica: &mut ReplicaState, now: Duration, effects: &mut Vec<Effect>) {
+    let space = replica.disk_space();
+    if let Some(write_snapshot) = snapshots::order(&mut replica.log, now, &replica.config, space) {
+        effects.push(write_snapshot);
+    }
+    // Answers to forwarded writes that can wait no longer for this server to apply their entries.
     let overdue = replica
         .requests
         .forwarding
@@ -429,9 +481,8 @@ fn run_until_idle(replica: &mut ReplicaState, effects: &mut Vec<Effect>) -> Resu
     role::publish(replica, effects);
     answer_clients(overdue, effects);
     leader_work::forward(replica, effects);
-    let process = replica.requests.forwarding.process();
-    replica.outbox.flush(replica.config.id, process, effects);
-    Ok(())
+    let process_id = replica.requests.forwarding.process();
+    replica.outbox.flush(replica.config.id, process_id, effects);
 }
 
 /// Moves the leader's queued writes to the log, up to the limit on entries that are not yet
@@ -448,24 +499,26 @@ fn propose_queued(replica: &mut ReplicaState) {
 /// cannot prolong the lease.
 fn confirm_reads(replica: &mut ReplicaState, now: Duration) {
     let driver_now = replica.clock.driver_now();
-    let leader = (replica.log.consensus.leader(), replica.log.consensus.term());
-    if (replica.role.leader, replica.role.term) != leader {
+    let leader_and_term = (replica.log.consensus.leader(), replica.log.consensus.term());
+    if (replica.role.leader, replica.role.term) != leader_and_term {
         replica.requests.reads.restart();
     }
     replica
         .requests
         .forwarding
-        .set_leader(now, leader, replica.config.leader_wait);
+        .set_leader(now, leader_and_term, replica.config.leader_wait);
 
     // Do not renew the leader's read lease once a transfer of leadership has begun in this term.
     // The successor may take over at any time, without waiting for the lease to expire.
-    let may_renew = replica.role.is_leader && replica.leadership.transfer.term != replica.role.term;
+    let has_transfer_begun = replica.leadership.transfer.term == replica.role.term;
+    let may_renew = replica.role.is_leader && !has_transfer_begun;
     if may_renew && replica.leadership.lease.is_renewal_due(driver_now) {
         let number = replica.requests.reads.next_number();
         replica.leadership.lease.renew(number, driver_now);
         replica.log.consensus.confirm_read(number);
     }
 
+    // Release the reads of followers that arrived before this leader was ready to confirm them.
     if replica.requests.early.has_reads() && replica.leads() && !role::holds_reads(replica) {
         for (from, message) in replica.requests.early.take_reads() {
             replica.log.consensus.receive(from, message);

@@ -4,19 +4,22 @@
 use crate::effect::{Effect, Role};
 use crate::message::{MessageBody, ServerMessage};
 
+/// A placeholder for the ids of a message's sender, until `Outbox::flush` fills them in.
+const UNSET: u64 = 0;
+
 #[derive(Default)]
 pub(super) struct Outbox {
     pub messages: Vec<ServerMessage>,
     /// The role that was last reported in an `Effect::Role`.
-    role: Role,
+    reported_role: Role,
 }
 
 impl Outbox {
     /// Queues a message for another server. `flush` fills in the sender.
     pub fn send(&mut self, to: u64, body: MessageBody) {
         self.messages.push(ServerMessage {
-            from: 0,
-            process: 0,
+            from: UNSET,
+            process: UNSET,
             to,
             body,
         });
@@ -24,8 +27,8 @@ impl Outbox {
 
     /// Emits an `Effect::Role` if this server's role has changed since the last call.
     pub fn publish_role(&mut self, role: Role, effects: &mut Vec<Effect>) {
-        if self.role != role {
-            self.role = role;
+        if self.reported_role != role {
+            self.reported_role = role;
             effects.push(Effect::Role(role));
         }
     }

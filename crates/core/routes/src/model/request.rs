@@ -1,8 +1,9 @@
-//! What routes can see of a request or a connection. Everything is borrowed, so that a lookup
-//! allocates nothing.
+//! The parts of an HTTP request or a TCP connection that the conditions of a load balancer's routes
+//! can test. Everything is borrowed, so that finding a route allocates nothing.
 
 use std::net::{IpAddr, SocketAddr};
 
+/// An HTTP request for which a route is to be found.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
     /// The [name](crate::settings::Listener::name) of the listener.
@@ -30,11 +31,13 @@ pub struct Connection<'a> {
     pub client: IpAddr,
 }
 
+/// Read access to the headers of a request.
 pub trait Headers {
     /// True if any value of the header passes the test. `name` must be in lower case.
     fn any(&self, name: &str, test: &dyn Fn(&[u8]) -> bool) -> bool;
 }
 
+/// An empty set of headers.
 pub struct NoHeaders;
 
 impl Request<'_> {
@@ -57,7 +60,7 @@ impl Headers for NoHeaders {
 impl Headers for Vec<(String, String)> {
     fn any(&self, name: &str, test: &dyn Fn(&[u8]) -> bool) -> bool {
         self.iter()
-            .any(|(sent, value)| sent.eq_ignore_ascii_case(name) && test(value.as_bytes()))
+            .any(|(header, value)| header.eq_ignore_ascii_case(name) && test(value.as_bytes()))
     }
 }
 
@@ -104,5 +107,6 @@ pub fn forwarded_addresses(value: &[u8]) -> impl Iterator<Item = IpAddr> {
 pub fn challenge_token(path: &str) -> Option<&str> {
     let is_base64url = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
     let token = path.strip_prefix("/.well-known/acme-challenge/")?;
-    (!token.is_empty() && token.bytes().all(is_base64url)).then_some(token)
+    let is_valid = !token.is_empty() && token.bytes().all(is_base64url);
+    is_valid.then_some(token)
 }

@@ -1,5 +1,9 @@
 //! Resolves a caller to its permissions. Every request needs this, so the results are cached.
 //!
+//! There are two caches. `tokens` maps a caller to its permissions, and an entry is valid only
+//! until the next change of ACL data. `authorizers` holds compiled rules by the hash of their
+//! policies, so its entries survive such changes, and tokens with the same policies share one.
+//!
 //! Invariant: a cached result is used only for a state with the same tokens, roles and policies.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -57,11 +61,11 @@ impl Resolver {
             return Ok(Permissions::All);
         }
 
-        let index = view.acl().index();
+        let acl_index = view.acl().index();
         let cached = self
             .lock_tokens()
             .find(caller, |(cached_index, permissions)| {
-                if *cached_index == index {
+                if *cached_index == acl_index {
                     Some(permissions.clone())
                 } else {
                     None
@@ -70,11 +74,11 @@ impl Resolver {
         let permissions = match cached {
             Some(permissions) => permissions,
             None => {
-                let rules = self.rules(view.acl(), caller)?;
+                let rules = self.rules_of_caller(view.acl(), caller)?;
                 let permissions = self.compile(caller, rules);
                 self.lock_tokens().insert(
                     caller.clone(),
-                    (index, permissions.clone()),
+                    (acl_index, permissions.clone()),
                     Self::bytes(&permissions),
                 );
                 permissions
@@ -101,9 +105,11 @@ impl Resolver {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Chooses the error for a token that does not exist. It says so if no management token has
+    /// been created or configured yet.
     fn unknown_token_denial(&self, tables: &AclTables) -> Denial {
-        let needs_bootstrap =
-            tables.indexes.bootstrap.0 == 0 && self.settings.initial_management.is_anonymous();
+        let is_bootstrapped = tables.indexes.bootstrap != Index(0);
+        let needs_bootstrap = !is_bootstrapped && self.settings.initial_management.is_anonymous();
         if needs_bootstrap {
             Denial::NotBootstrapped
         } else {
@@ -143,10 +149,13 @@ impl Resolver {
         let authorizer = match cached {
             Some(authorizer) => authorizer,
             None => {
-                let new = Arc::new(Authorizer::new(&rules.policies, rules.allows_by_default));
-                self.lock_authorizers()
-                    .insert(digest, new.clone(), ENTRY_BYTES + new.bytes());
-                new
+                let compiled = Arc::new(Authorizer::new(&rules.policies, rules.allows_by_default));
+                self.lock_authorizers().insert(
+                    digest,
+                    compiled.clone(),
+                    ENTRY_BYTES + compiled.bytes(),
+                );
+                compiled
             }
         };
 
@@ -166,11 +175,11 @@ impl Resolver {
         let Some(token) = permissions.token() else {
             return ENTRY_BYTES;
         };
-        let rules =
-            token.rules.policies.iter().map(|policy| {
-                size_of_val(policy) + policy.name.len() + size_of_val(&*policy.rules)
-            });
-        ENTRY_BYTES + token.caller.expose().len() + token.authorizer.bytes() + rules.sum::<usize>()
+        let mut policy_bytes = 0;
+        for policy in &token.rules.policies {
+            policy_bytes += size_of_val(policy) + policy.name.len() + size_of_val(&*policy.rules);
+        }
+        ENTRY_BYTES + token.caller.expose().len() + token.authorizer.bytes() + policy_bytes
     }
 
     /// Returns the identity to attach to a request that is sent to another server. `level` is the
@@ -188,20 +197,22 @@ impl Resolver {
         }
     }
 
-    fn rules(&self, tables: &AclTables, caller: &Caller) -> Result<TokenRules, Denial> {
+    /// Looks up the caller's token, and returns the rules that apply to it.
+    fn rules_of_caller(&self, tables: &AclTables, caller: &Caller) -> Result<TokenRules, Denial> {
         let AclSettings {
             datacenter,
             denies_by_default,
             initial_management,
             ..
         } = &self.settings;
-        let no_rules = TokenRules::none(!denies_by_default);
-        let row = match caller {
+        let allows_by_default = !denies_by_default;
+        let no_rules = TokenRules::none(allows_by_default);
+        let token = match caller {
             Caller::Token(secret) => tables.token(secret),
             Caller::Anonymous | Caller::Server => tables.get(AclKind::Token, ANONYMOUS_ID),
         };
-        match row {
-            Some(row) => Ok(tables.rules_of(row, datacenter, !denies_by_default)),
+        match token {
+            Some(token) => Ok(tables.rules_of(token, datacenter, allows_by_default)),
             None if caller.is_anonymous() => Ok(no_rules),
             None if tables.is_initialized() => Err(self.unknown_token_denial(tables)),
             // The built-in tokens do not exist yet: the leader is about to write them, or it has

@@ -1,6 +1,10 @@
 //! Writes of tokens, policies, roles, auth methods and binding rules. Each command brings its own
 //! ids and secrets, drawn from the operating system's random number generator. The replica's
 //! generator is not suitable for secrets, because its output follows from a seed.
+//!
+//! A row is one such ACL object. A global row belongs to the primary datacenter, and the other
+//! datacenters hold copies of it. Each change to one is listed in `writer.global_rows`, so that it
+//! is replicated. To bootstrap is to create the first management token, which is allowed only once.
 
 use std::sync::Arc;
 
@@ -19,6 +23,9 @@ use crate::{Event, Index, Outcome, Refusal, age};
 
 /// The maximum number of expired tokens that one log entry removes.
 const EXPIRED_PER_ENTRY_MAX: usize = 4096;
+
+/// The value of `indexes.bootstrap` while anybody may still create the first management token.
+const NOT_BOOTSTRAPPED: Index = Index(0);
 
 /// A write of ACL data. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
@@ -99,10 +106,7 @@ fn is_global_id(tables: &AclTables, kind: AclKind, id: &str) -> bool {
 
 /// True if no stored row has the id, the name or the secret of `row`.
 fn is_missing(tables: &AclTables, row: &AclRow) -> bool {
-    tables
-        .get(row.kind(), &row.id)
-        .or(tables.conflicting_row(row))
-        .is_none()
+    tables.get(row.kind(), &row.id).is_none() && tables.conflicting_row(row).is_none()
 }
 
 /// A change to an ACL row that is replicated from the primary datacenter. The Raft log stores each
@@ -121,11 +125,12 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &AclCommand) -> Outcome {
 fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, AclWriteError> {
     let tables = &mut writer.tables.acl;
     let now_ms = writer.tables.system.stamp_ms;
+    let level = writer.tables.system.level;
     Ok(match command {
         AclCommand::Create(row) => create(writer, row)?,
         AclCommand::Update(row) => {
-            let level = writer.tables.system.level;
-            let row = validate::completed(tables, AclRow::clone(row), false, now_ms, level)?;
+            let is_new = false;
+            let row = validate::completed(tables, AclRow::clone(row), is_new, now_ms, level)?;
             put(writer, row)
         }
         AclCommand::Delete(kind, id) => Outcome::Flag(delete(writer, *kind, id)?),
@@ -134,18 +139,21 @@ fn try_apply(writer: &mut Writer<'_>, command: &AclCommand) -> Result<Outcome, A
                 return Ok(refusal);
             }
             let row = management_token(accessor, secret, "Bootstrap Token (Global Management)");
-            let row = validate::completed(tables, row, true, now_ms, writer.tables.system.level)?;
+            let is_new = true;
+            let row = validate::completed(tables, row, is_new, now_ms, level)?;
             tables.indexes.bootstrap = writer.index;
             put(writer, row)
         }
         AclCommand::AllowBootstrap(index) => {
             if tables.indexes.bootstrap == *index {
-                tables.indexes.bootstrap = Index(0);
+                tables.indexes.bootstrap = NOT_BOOTSTRAPPED;
             }
-            Outcome::Flag(tables.indexes.bootstrap.0 == 0)
+            Outcome::Flag(tables.indexes.bootstrap == NOT_BOOTSTRAPPED)
         }
         AclCommand::BuiltIn(row) if is_missing(tables, row) => {
-            if !row.grants().is_empty() && tables.indexes.bootstrap.0 == 0 {
+            // A built-in row that grants something, such as the initial management token, takes the
+            // place of a bootstrap.
+            if !row.grants().is_empty() && tables.indexes.bootstrap == NOT_BOOTSTRAPPED {
                 tables.indexes.bootstrap = writer.index;
             }
             put(writer, AclRow::clone(row))
@@ -182,7 +190,14 @@ fn create(writer: &mut Writer<'_>, row: &AclRow) -> Result<Outcome, AclWriteErro
         remaining.remove(AclKind::Token, id);
     }
     let system = &writer.tables.system;
-    let row = validate::completed(&remaining, row.clone(), true, system.stamp_ms, system.level)?;
+    let is_new = true;
+    let row = validate::completed(
+        &remaining,
+        row.clone(),
+        is_new,
+        system.stamp_ms,
+        system.level,
+    )?;
     // Drop the clone before writing. It shares memory with the tables, so while it exists each
     // change would have to copy a part of them.
     drop(remaining);
@@ -197,7 +212,7 @@ fn create(writer: &mut Writer<'_>, row: &AclRow) -> Result<Outcome, AclWriteErro
 /// bootstrap here, even if this datacenter later becomes the primary.
 pub(crate) fn mark_as_copy(writer: &mut Writer<'_>) {
     let indexes = &mut writer.tables.acl.indexes;
-    if indexes.bootstrap.0 == 0 {
+    if indexes.bootstrap == NOT_BOOTSTRAPPED {
         indexes.bootstrap = writer.index;
     }
     writer.tables.settings.has_acl_copies = true;
@@ -222,15 +237,17 @@ pub(crate) fn copy(writer: &mut Writer<'_>, change: &CopyChange) {
         .map_or(writer.index, |old| old.create_index);
     row.modify_index = writer.index;
     tables.put(Arc::new(row));
-    record_change(writer, kind, true);
+    let changes_permissions = true;
+    record_change(writer, kind, changes_permissions);
 }
 
+/// Returns the refusal of a further bootstrap, or `None` if bootstrapping is still allowed.
 pub(super) fn refuse_bootstrap(tables: &AclTables) -> Option<Outcome> {
-    let Index(index) = tables.indexes.bootstrap;
-    if index == 0 {
+    let bootstrapped_at = tables.indexes.bootstrap;
+    if bootstrapped_at == NOT_BOOTSTRAPPED {
         return None;
     }
-    Some(Outcome::Refused(Refusal::Bootstrapped(index)))
+    Some(Outcome::Refused(Refusal::Bootstrapped(bootstrapped_at.0)))
 }
 
 fn management_token(accessor: &str, secret: &Credential, description: &str) -> AclRow {
@@ -250,32 +267,36 @@ fn management_token(accessor: &str, secret: &Credential, description: &str) -> A
     }
 }
 
+/// Stores a validated row. A row that replaces an older one keeps that one's creation index and
+/// time.
 fn put(writer: &mut Writer<'_>, mut row: AclRow) -> Outcome {
     let tables = &mut writer.tables.acl;
     let old = tables.get(row.kind(), &row.id);
     row.create_index = old.map_or(writer.index, |old| old.create_index);
     row.modify_index = writer.index;
     if let Details::Token(token) = &mut row.details {
-        let old = old.and_then(|old| old.token());
-        token.created_ms = old.map_or(writer.tables.system.stamp_ms, |old| old.created_ms);
+        let old_token = old.and_then(|old| old.token());
+        token.created_ms = old_token.map_or(writer.tables.system.stamp_ms, |old| old.created_ms);
     }
-    let changes_permissions = old.is_some() || !tables.is_initialized();
+    let is_update = old.is_some();
+    let changes_permissions = is_update || !tables.is_initialized();
     if row.is_global() {
         writer.global_rows.push(RowId::acl(row.kind(), &row.id));
     }
-    let shown = super::read::with_names(tables, &row);
+    let row_with_names = super::read::with_names(tables, &row);
     tables.put(Arc::new(row));
-    record_change(writer, shown.kind(), changes_permissions);
-    Outcome::Acl(Box::new(shown))
+    record_change(writer, row_with_names.kind(), changes_permissions);
+    Outcome::Acl(Box::new(row_with_names))
 }
 
+/// Deletes a row on request, unless it is built in. Returns whether the row existed.
 fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, AclWriteError> {
     let Some(row) = writer.tables.acl.get(kind, id) else {
         // Record the deletion even though the row is unknown here. A restore may have removed the
         // row from this datacenter while another datacenter still has a copy.
-        let is_copied =
+        let may_be_global =
             validate::is_uuid(id) && kind != AclKind::Method && kind != AclKind::BindingRule;
-        if is_copied {
+        if may_be_global {
             writer.global_rows.push(RowId::acl(kind, id));
         }
         return Ok(false);
@@ -298,12 +319,12 @@ fn delete(writer: &mut Writer<'_>, kind: AclKind, id: &str) -> Result<bool, AclW
 
 /// Removes the binding rules and tokens of an auth method that is being deleted.
 fn remove_rows_of_method(writer: &mut Writer<'_>, method: &str) {
-    let before = writer.tables.acl.clone();
+    let tables_before = writer.tables.acl.clone();
     // Deleting an auth method deletes its tokens, but a secondary datacenter keeps the global
     // tokens that it replicates. They may have been issued by an auth method of the same name in
     // another datacenter.
     let keeps_copies = writer.tables.copies.guarded(&CopyScope::Access).is_some();
-    for row in before.all() {
+    for row in tables_before.all() {
         if !row.method().eq_ignore_ascii_case(method) {
             continue;
         }
@@ -319,13 +340,15 @@ fn remove_rows_of_method(writer: &mut Writer<'_>, method: &str) {
     }
 }
 
+/// Removes a row without any checks, and records the change.
 fn remove(writer: &mut Writer<'_>, kind: AclKind, id: &str) {
     let row = writer.tables.acl.get(kind, id);
     if row.is_some_and(|row| row.is_global()) {
         writer.global_rows.push(RowId::acl(kind, id));
     }
     writer.tables.acl.remove(kind, id);
-    record_change(writer, kind, true);
+    let changes_permissions = true;
+    record_change(writer, kind, changes_permissions);
 }
 
 /// Records that the log entry being applied has changed an ACL row of this kind, by raising the

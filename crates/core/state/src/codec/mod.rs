@@ -1,5 +1,6 @@
 //! The encoding of log entries, of snapshot records, and of queries and answers between servers.
-//! Each encoded value starts with a byte that marks its format.
+//! Each encoded value starts with a byte that marks its format. A snapshot is a sequence of
+//! `Record`s: `records` produces them from the tables, and `load` puts each one back.
 //!
 //! Enum variants are numbered by position: they are appended, never reordered, and a released
 //! variant's fields never change. Any other change is a new format, with a migration from this one:
@@ -54,6 +55,9 @@ pub enum DataFormat {
 /// The first byte of every encoded log entry, snapshot record or message, which identifies its data
 /// format. Formats 1 and 2 both use the byte 1. Later formats will use their own number.
 const MARK: u8 = 1;
+
+/// The byte that follows an encoded answer if ACLs have filtered it.
+const FILTERED: u8 = 1;
 
 /// The reason why bytes could not be decoded.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -120,7 +124,7 @@ pub fn decode_query(bytes: &[u8]) -> Result<(Query, Caller), CodecError> {
 /// answer that ACLs have filtered gets one extra byte at the end.
 pub fn encode_answer(answer: &Answer, bytes_max: usize) -> Option<Bytes> {
     if answer.is_filtered {
-        encode(&(answer, true), bytes_max)
+        encode(&(answer, FILTERED), bytes_max)
     } else {
         encode(answer, bytes_max)
     }
@@ -143,9 +147,10 @@ fn encode(value: &impl Serialize, bytes_max: usize) -> Option<Bytes> {
 /// # Errors
 /// Fails if the format is unknown, or the bytes are not exactly one answer.
 pub fn decode_answer(bytes: &[u8]) -> Result<Answer, CodecError> {
+    // The second value holds the bytes that remain after the answer.
     match postcard::take_from_bytes(without_mark(bytes)?) {
         Ok((answer, [])) => Ok(answer),
-        Ok((answer, [1])) => Ok(Answer {
+        Ok((answer, [FILTERED])) => Ok(Answer {
             is_filtered: true,
             ..answer
         }),
@@ -153,6 +158,7 @@ pub fn decode_answer(bytes: &[u8]) -> Result<Answer, CodecError> {
     }
 }
 
+/// Decodes the format mark and one value. No bytes may remain after the value.
 pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, CodecError> {
     match postcard::take_from_bytes(without_mark(bytes)?) {
         Ok((value, [])) => Ok(value),
@@ -172,8 +178,11 @@ pub(crate) fn decode_ops(bytes: &[u8]) -> Result<Vec<TxnOp>, CodecError> {
 /// The first record of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct Header {
+    /// The position of the last log entry that the snapshot includes.
     pub at: LogIndex,
+    /// The running hash of all log entries up to `at`, by which servers compare their states.
     pub chain: u64,
+    /// The number of records that follow this one.
     pub records: u64,
 }
 
@@ -181,6 +190,7 @@ pub(crate) struct Header {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub(crate) struct Indexes {
     pub kv: Index,
+    /// A lower bound for the index of every key prefix.
     pub kv_floor: Index,
     pub sessions: Index,
     pub catalog: TableIndexes,
@@ -205,13 +215,16 @@ pub(crate) enum Record {
     NodeIndex(NodeName, Index),
     CaRoot(Arc<CaRoot>),
     Coordinate(Arc<CoordinateRow>),
+    /// The id of one run of an agent, and what is known about its writes.
     Process(u64, Process),
+    /// The result of a write, by the id of the agent's run and the write's sequence number.
     WriteResult((u64, u64), WriteResult),
     Server(Arc<ServerRow>),
     Autopilot(AutopilotRow),
     LeftServer(Arc<LeftServer>),
     FeatureGates(FeatureGates),
     Backup(BackupHistory),
+    /// A restore whose parts are still arriving. Its rows follow as `StagedRow` records.
     Staged(RestoreProgress),
     StagedRow(Row),
     AclIndexes(AclIndexes),
@@ -221,10 +234,12 @@ pub(crate) enum Record {
     LockDelay(SavedDelay),
     PreparedIndex(Index),
     Prepared(Arc<PreparedRow>),
+    /// Present if the ACL tables hold rows that were replicated from the primary datacenter.
     HasAclCopies,
     EntryIndexes(EntryIndexes),
     Entry(Arc<EntryRow>),
     MeshCa(Box<MeshCa>),
+    /// A part of the state of replication between datacenters.
     Copies(Box<CopyRecord>),
     Mode(ModeRow),
     AgeClock(AgeClock),
@@ -265,15 +280,16 @@ pub(crate) fn records(tables: &Tables) -> impl Iterator<Item = Record> {
         connect: connect.index,
         coordinates: coordinates.index,
     };
-    let first = [Record::System(system.clone()), Record::Indexes(indexes)];
+    let system_and_indexes = [Record::System(system.clone()), Record::Indexes(indexes)];
     let keys = kv.rows.iter().map(|item| Record::Kv(item.0.clone()));
-    first
+    system_and_indexes
         .into_iter()
         .chain(keys)
         .chain(records_after_keys(tables))
 }
 
-/// Returns the number of [`records`] without visiting the keys, of which there may be millions.
+/// Returns the number of [`records`] without visiting the keys or their history, of which there may
+/// be millions.
 pub(crate) fn record_count(tables: &Tables) -> usize {
     let without_history = Tables {
         history: Default::default(),
@@ -284,6 +300,8 @@ pub(crate) fn record_count(tables: &Tables) -> usize {
     2 + tables.kv.len() + tables.history.row_count() + other_records
 }
 
+/// Returns the records that follow the keys in a snapshot. `section` gives the iterators of all
+/// tables one type, so that they fit in one list.
 fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
     let Tables {
         kv,
@@ -312,7 +330,9 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
     let has_acl_writes = tables.acl.index().0 > 0;
     let acl_indexes = has_acl_writes.then_some(&tables.acl.indexes);
 
-    let staged = tables.backup.staged.iter().flat_map(|staged| {
+    let has_prepared_writes = prepared.index.0 > 0;
+
+    let staged_restore = tables.backup.staged.iter().flat_map(|staged| {
         let rows = backup::rows(&staged.tables).map(Record::StagedRow);
         std::iter::once(Record::Staged(staged.progress.clone())).chain(rows)
     });
@@ -341,19 +361,19 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
             indexes
                 .by_service
                 .iter()
-                .map(|(name, at)| Record::ServiceIndex(name.clone(), *at)),
+                .map(|(name, index)| Record::ServiceIndex(name.clone(), *index)),
         ),
         section(
             indexes
                 .by_connect
                 .iter()
-                .map(|(name, at)| Record::ConnectIndex(name.clone(), *at)),
+                .map(|(name, index)| Record::ConnectIndex(name.clone(), *index)),
         ),
         section(
             indexes
                 .by_node
                 .iter()
-                .map(|(name, at)| Record::NodeIndex(name.clone(), *at)),
+                .map(|(name, index)| Record::NodeIndex(name.clone(), *index)),
         ),
         section(
             connect
@@ -395,7 +415,7 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
                 .map(|row| Record::FeatureGates(row.clone())),
         ),
         section(backup_history.cloned().map(Record::Backup)),
-        section(staged),
+        section(staged_restore),
         section(acl_indexes.cloned().map(Record::AclIndexes)),
         section(tables.acl.all().cloned().map(Record::Acl)),
         section(tables.history.rows().map(Record::History)),
@@ -408,7 +428,7 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
                 .cloned()
                 .map(Record::LockDelay),
         ),
-        section((prepared.index.0 > 0).then_some(Record::PreparedIndex(prepared.index))),
+        section(has_prepared_writes.then_some(Record::PreparedIndex(prepared.index))),
         section(prepared.iter().cloned().map(Record::Prepared)),
         section(settings.has_acl_copies.then_some(Record::HasAclCopies)),
         section(records_of_mesh(tables)),
@@ -422,16 +442,19 @@ fn records_after_keys(tables: &Tables) -> impl Iterator<Item = Record> {
     sections.into_iter().flatten()
 }
 
+/// Returns the records of the configuration entries and of the mesh's certificate authority.
 fn records_of_mesh(tables: &Tables) -> Vec<Record> {
     let entries = &tables.connect.mesh.entries;
     let ca = &tables.connect.mesh.ca;
+    let all_kinds = "";
     let mut records: Vec<_> = entries
-        .list("")
+        .list(all_kinds)
         .into_iter()
         .cloned()
         .map(Record::Entry)
         .collect();
-    if entries.indexes.all.0 > 0 {
+    let has_entry_writes = entries.indexes.all.0 > 0;
+    if has_entry_writes {
         records.push(Record::EntryIndexes(entries.indexes));
     }
     if *ca != MeshCa::default() {

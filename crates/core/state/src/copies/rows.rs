@@ -1,4 +1,8 @@
-//! The rows that datacenters copy, in one type, and the groups in which they are copied.
+//! The types that describe the data that one datacenter replicates (copies) from another.
+//!
+//! A row is one ACL object, configuration entry or key. `CopiedRow` holds a row of any of these
+//! three kinds, `RowId` identifies it, and `RowFamily` names its kind. A `CopyScope` selects the
+//! rows that are replicated together, such as the keys under one prefix.
 
 use std::fmt;
 use std::sync::Arc;
@@ -60,6 +64,7 @@ impl CopyScope {
         }
     }
 
+    /// True if the row with this id belongs to this set.
     pub fn has(&self, id: &RowId) -> bool {
         match (self, id) {
             (CopyScope::Policies, RowId::Acl(kind, _)) => *kind != AclKind::Token,
@@ -72,8 +77,8 @@ impl CopyScope {
     /// overlap.
     pub fn shared_with(&self, other: &CopyScope) -> Option<CopyScope> {
         let overlaps = match (self, other) {
-            (CopyScope::Keys(one), CopyScope::Keys(other)) => {
-                one.0.starts_with(&other.0) || other.0.starts_with(&one.0)
+            (CopyScope::Keys(prefix), CopyScope::Keys(other_prefix)) => {
+                prefix.0.starts_with(&other_prefix.0) || other_prefix.0.starts_with(&prefix.0)
             }
             _ => self.family() == other.family(),
         };
@@ -166,6 +171,7 @@ impl CopiedRow {
     }
 }
 
+/// A row with its version, which identifies the writes that created and last changed it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct VersionedRow {
     pub row: CopiedRow,
@@ -176,7 +182,9 @@ pub struct VersionedRow {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub struct IntentionId {
     pub entry: EntryKey,
+    /// The name of the calling service, which is the source of the intention.
     pub caller: String,
+    /// The peered cluster that the calling service is in. Empty for the local cluster.
     pub peer: String,
 }
 

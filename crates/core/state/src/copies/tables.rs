@@ -1,5 +1,11 @@
-//! The streams that a datacenter copies, the versions of its rows, and where it differs from its
-//! sources.
+//! The state of replication between datacenters: what this one copies from others, how far that has
+//! got, and where its rows (ACL objects, configuration entries and keys) differ from theirs.
+//!
+//! - A stream is the replication of one set of rows, a `CopyScope`, from one source datacenter.
+//! - An epoch is a stretch of one cluster's log. Each election, restore or recovery begins a new
+//!   one. An epoch and an index together identify a write across all datacenters.
+//! - A `Lineage` is a set of version vectors: the last index seen in each epoch. It shows whether a
+//!   datacenter knows a write, and so tells an outdated row from one that was changed on both sides.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -16,8 +22,12 @@ use crate::Index;
 use crate::history::KeyOrPrefix;
 use crate::table::{Queue, Table};
 
+/// An index after all writes.
+const END_OF_LOG: Index = Index(u64::MAX);
+
 #[derive(Clone, Debug, Default)]
 pub struct CopyTables {
+    /// The history of this datacenter's own writes, for each kind of data.
     pub(super) lines: Lines,
     /// Summarizes which writes this datacenter has seen through replication from other datacenters.
     pub(super) learned: Lineage,
@@ -41,6 +51,7 @@ pub struct CopyTables {
     pub(super) deleted_methods: Table<String, u64>,
     /// The index of the last command that purged the history of keys or limited it.
     pub(crate) erased_at: Index,
+    /// Which datacenter is the primary, and by which promotion, if any.
     pub(super) ownership: Option<Ownership>,
     /// The `primary_datacenter` setting that each server has reported, by Raft id. A server starts
     /// to report when its setting differs from the value in effect, `Ownership::configured`.
@@ -87,6 +98,7 @@ impl Lines {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct StreamSettings {
+    /// The name of the datacenter from which the rows are replicated.
     pub source: String,
     /// True if this datacenter does not replicate all ACL tokens from `source`, but only fetches
     /// those that clients use here.
@@ -173,7 +185,8 @@ impl CopyTables {
     /// True once the cluster tracks which writes it has made and which it has replicated from other
     /// datacenters. Tracking starts when all its servers support it.
     pub fn has_begun(&self) -> bool {
-        !self.lines.of(RowFamily::Keys).epochs.0.is_empty()
+        let Epochs(epochs) = &self.lines.of(RowFamily::Keys).epochs;
+        !epochs.is_empty()
     }
 
     pub fn ownership(&self) -> Option<&Ownership> {
@@ -216,7 +229,7 @@ impl CopyTables {
     pub fn has_learned(&self, scope: &CopyScope) -> bool {
         self.learned
             .parts()
-            .any(|(known, _)| known.shared_with(scope).is_some())
+            .any(|(learned_scope, _)| learned_scope.shared_with(scope).is_some())
     }
 
     /// True if ACL tokens may be missing here because token replication was off for a time. It
@@ -234,12 +247,11 @@ impl CopyTables {
     /// datacenter has been promoted to primary.
     pub fn guarded(&self, scope: &CopyScope) -> Option<&Stream> {
         let stream = self.streams.get(scope)?;
-        let is_promoted = scope.family() != RowFamily::Keys
-            && self
-                .ownership
-                .as_ref()
-                .is_some_and(|ownership| ownership.claim.is_some());
-        if is_promoted || self.has_learned(scope) {
+        let was_any_promoted = self
+            .ownership()
+            .is_some_and(|ownership| ownership.claim.is_some());
+        let is_guarded_by_promotion = was_any_promoted && scope.family() != RowFamily::Keys;
+        if is_guarded_by_promotion || self.has_learned(scope) {
             Some(stream)
         } else {
             None
@@ -249,7 +261,7 @@ impl CopyTables {
     /// Returns version vectors that summarize which writes to the given set of rows this datacenter
     /// has made or replicated.
     pub fn seen(&self, scope: &CopyScope) -> Lineage {
-        self.lineage(scope, Index(u64::MAX))
+        self.lineage(scope, END_OF_LOG)
     }
 
     /// Returns a version vector that summarizes this datacenter's own writes to the given set of
@@ -257,7 +269,7 @@ impl CopyTables {
     pub fn written(&self, scope: &CopyScope) -> Lineage {
         let mut lineage = Lineage::default();
         let epochs = &self.lines.of(scope.family()).epochs;
-        lineage.learn(scope.clone(), &epochs.knowledge(Index(u64::MAX)));
+        lineage.learn(scope.clone(), &epochs.knowledge(END_OF_LOG));
         lineage
     }
 
@@ -265,10 +277,8 @@ impl CopyTables {
     /// its own writes up to the index `last`.
     pub(super) fn lineage(&self, scope: &CopyScope, last: Index) -> Lineage {
         let mut lineage = self.learned.within(scope);
-        lineage.learn(
-            scope.clone(),
-            &self.lines.of(scope.family()).epochs.knowledge(last),
-        );
+        let epochs = &self.lines.of(scope.family()).epochs;
+        lineage.learn(scope.clone(), &epochs.knowledge(last));
         lineage
     }
 
@@ -278,6 +288,7 @@ impl CopyTables {
         self.lines.of(RowFamily::Keys).epochs.since(index)
     }
 
+    /// Returns the id by which all datacenters know the write that this one made at `index`.
     pub(crate) fn own_write(&self, family: RowFamily, index: Index) -> EpochIndex {
         self.lines.of(family).epochs.write_at(index)
     }
@@ -288,19 +299,18 @@ impl CopyTables {
     pub fn with_version(&self, row: CopiedRow) -> VersionedRow {
         let id = row.id();
         let epochs = &self.lines.of(id.family()).epochs;
-        let stored = self.versions.get(&id);
         let mut version = RowVersion {
             created: epochs.write_at(row.create_index()),
             changed: epochs.write_at(row.modify_index()),
             branch: 0,
         };
-        if let Some((copied, copied_at)) = stored {
+        if let Some((source_version, copied_at)) = self.versions.get(&id) {
             if row.create_index() <= *copied_at {
-                version.created = copied.created;
-                version.branch = copied.branch;
+                version.created = source_version.created;
+                version.branch = source_version.branch;
             }
             if row.modify_index() <= *copied_at {
-                version.changed = copied.changed;
+                version.changed = source_version.changed;
             }
         }
         VersionedRow { row, version }
@@ -335,7 +345,8 @@ impl CopyTables {
 
     /// Returns the tokens that were recently deleted in this datacenter, newest first.
     pub fn revoked(&self) -> impl Iterator<Item = &RowId> {
-        self.revoked.after(Index(0)).map(|(_, id)| id)
+        let start_of_log = Index(0);
+        self.revoked.after(start_of_log).map(|(_, id)| id)
     }
 
     pub(super) fn forget_conflicts(&mut self, scope: &CopyScope) {

@@ -1,7 +1,10 @@
-//! How far a reader has followed the feed, and with which cluster and permissions it has read.
+//! The feed is the ordered stream of changes to rows, which client agents subscribe to. A
+//! `Position` says how far a subscriber has followed it, and with which cluster and permissions it
+//! has read.
 //!
 //! Servers that start from older disk images use their indexes again, so an index alone does not
-//! identify a state. A position therefore also records the epoch of its index (ADR 34).
+//! identify a state. A position therefore also records the epoch of its index, which is the stretch
+//! of the log between two elections, restores or recoveries (ADR 34).
 
 use serde::{Deserialize, Serialize};
 use tribune_positional::DeserializePositional;
@@ -46,12 +49,14 @@ impl Position {
 
     /// True if a reader at this position has already received `change`.
     pub fn includes(&self, change: &Change) -> bool {
-        (change.index, change.place) <= (self.index, self.place.unwrap_or(u32::MAX))
+        let last_received_place = self.place.unwrap_or(u32::MAX);
+        (change.index, change.place) <= (self.index, last_received_place)
     }
 
     /// Returns the last index for which the reader has received all changes.
     pub fn whole_index(&self) -> Index {
-        if self.place.is_some() {
+        let is_partly_received = self.place.is_some();
+        if is_partly_received {
             Index(self.index.0.saturating_sub(1))
         } else {
             self.index
@@ -90,7 +95,7 @@ pub struct EncodedScope {
 impl From<Position> for EncodedPosition {
     fn from(position: Position) -> EncodedPosition {
         let scope = position.scope.map(|scope| EncodedScope {
-            origin: (u32::from(scope.cluster) << 16) | u32::from(position.epoch),
+            origin: from_halves(scope.cluster, position.epoch),
             permissions: scope.permissions,
         });
         EncodedPosition {
@@ -121,6 +126,10 @@ impl From<EncodedPosition> for Position {
         }
         position
     }
+}
+
+fn from_halves(high: u16, low: u16) -> u32 {
+    (u32::from(high) << 16) | u32::from(low)
 }
 
 /// The high and the low half of a number.

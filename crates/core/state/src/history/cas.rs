@@ -1,4 +1,5 @@
-//! Finds out when keys last changed, for writes that must not overwrite a newer change.
+//! Finds out when keys last changed. A check-and-set (CAS) write names an index, and must be
+//! refused if one of its keys has changed after that index.
 
 use super::rows::KeyOrPrefix;
 use crate::ids::Index;
@@ -13,18 +14,16 @@ pub(crate) fn last_changes<'a>(
     tables: &'a Tables,
 ) -> impl Iterator<Item = (&'a [u8], Index)> {
     let Tables { kv, history, .. } = tables;
-    let deleted = kv
+    let from_tombstones = kv
         .tombstones_from(&target.key)
         .take_while(|(key, _)| target.has(&key.0))
         .map(|(key, tombstone)| (key.as_bytes(), tombstone.index));
-    let recorded = history
-        .lists(target)
-        .filter_map(|list| Some((&*list.key, list.changes.last()?.index)));
-    target
-        .rows(kv)
-        .map(|row| (row.key(), row.modify_index))
-        .chain(recorded)
-        .chain(deleted)
+    let from_history = history.lists(target).filter_map(|list| {
+        let last_change = list.changes.last()?;
+        Some((&*list.key, last_change.index))
+    });
+    let from_rows = target.rows(kv).map(|row| (row.key(), row.modify_index));
+    from_rows.chain(from_history).chain(from_tombstones)
 }
 
 /// Returns the index of the newest change among the keys that `is_relevant` accepts, or 0 if there
@@ -49,12 +48,13 @@ pub(crate) fn require_unchanged(
     cas: Index,
     is_relevant: impl Fn(&[u8]) -> bool,
 ) -> Result<(), Refusal> {
-    let newest = newest_change(target, tables, is_relevant).max(tables.backup.history.restored);
-    if newest > cas {
+    let restored_at = tables.backup.history.restored;
+    let changed_at = newest_change(target, tables, is_relevant).max(restored_at);
+    if changed_at > cas {
         let key = target.key.to_string();
-        let newest = newest.0;
+        let Index(index) = changed_at;
         return Err(Refusal::Conflict(format!(
-            "{key:?} has changed at index {newest}"
+            "{key:?} has changed at index {index}"
         )));
     }
     Ok(())

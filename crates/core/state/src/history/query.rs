@@ -1,4 +1,5 @@
-//! The queries of the history, and their answers.
+//! The queries that read the history of the KV store, which holds earlier versions of keys, and
+//! their answers. The target of a query is one key, or all keys under a prefix.
 
 use std::sync::Arc;
 
@@ -21,6 +22,7 @@ pub enum HistoryQuery {
         target: KeyOrPrefix,
         before: Index,
         limit: usize,
+        /// Whether the answer includes the value of each version.
         has_values: bool,
     },
     /// Returns the rows of the target as they were at an index.
@@ -44,6 +46,7 @@ pub enum HistoryQuery {
         target: KeyOrPrefix,
         after: Index,
         limit: usize,
+        /// Whether the answer includes the value of each version.
         has_values: bool,
     },
     /// Returns the keys that were deleted after the index `after` because the session that locked
@@ -52,10 +55,11 @@ pub enum HistoryQuery {
     SessionDeletions { after: Index, cause: EndCause },
 }
 
+/// The answer to a `HistoryQuery`.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum HistoryBody {
     Versions(Vec<Version>),
-    /// The error says why the history cannot answer.
+    /// The rows in reply to `HistoryQuery::At`. The error says why the history cannot answer.
     Rows(Result<Vec<Arc<KvRow>>, String>),
     /// The keys that differ, in reply to `HistoryQuery::Diff` or `HistoryQuery::DryRun`. For a dry
     /// run, the error says why the simulated write would not happen.
@@ -63,6 +67,7 @@ pub enum HistoryBody {
     /// The retention limits of each configured key prefix, with the number of bytes that its
     /// recorded changes occupy.
     Rules(Vec<(Rule, u64)>),
+    /// The keys that an undo would change, or the reason why the undo or push would be refused.
     Trial(Result<Vec<KeyDiff>, Refusal>),
     SessionDeletions(Vec<SessionDeletion>),
 }
@@ -72,7 +77,8 @@ pub enum HistoryBody {
 pub struct Version {
     pub key: Key,
     pub index: Index,
-    /// The time and the author of the change, or `None` if only the value is known.
+    /// The time of the change, in milliseconds since 1970, and its author. It is `None` if only the
+    /// value is known.
     pub made: Option<(u64, Arc<Authorship>)>,
     /// The key's value in this version. It is `Purged` if the value is unavailable, either because
     /// it was erased on request or because the history has dropped it.

@@ -1,7 +1,10 @@
-//! The general-purpose persistent map. All its instances share the machine code of one [`Tree`].
+//! `Table`, an ordered map that is persistent: a clone is cheap, and shares its memory with the
+//! original until one of them changes.
 //!
-//! Each entry is a separate allocation whose type the tree does not know. That costs two indirect
-//! calls for each comparison, and saves about 90 kB of unoptimised code for each table.
+//! To keep the program small, all tables use the same machine code, that of `Tree<Entry>`. An
+//! `Entry` hides the types of its key and value behind `dyn Any`, and the table casts them back.
+//! That costs an allocation for each entry and two indirect calls for each comparison, and saves
+//! about 90 kB of unoptimised code for each type of table.
 
 use std::any::Any;
 use std::cmp::Ordering;
@@ -37,7 +40,7 @@ impl<K: Stored + Ord, V: Stored> Table<K, V> {
 
     pub fn get(&self, key: &K) -> Option<&V> {
         let entry = self.entries.get(&Self::lookup(key))?;
-        Some(Self::pair(entry).1)
+        Some(Self::value_of(entry))
     }
 
     pub fn contains_key(&self, key: &K) -> bool {
@@ -57,12 +60,12 @@ impl<K: Stored + Ord, V: Stored> Table<K, V> {
     /// Inserts an entry, and returns the previous value of the key, if any.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         let old = self.entries.insert(Entry(Arc::new((key, value))))?;
-        Some(Self::pair(&old).1.clone())
+        Some(Self::value_of(&old).clone())
     }
 
     pub fn remove(&mut self, key: &K) -> Option<V> {
         let old = self.entries.remove(&Self::lookup(key))?;
-        Some(Self::pair(&old).1.clone())
+        Some(Self::value_of(&old).clone())
     }
 
     /// Changes the value of a key, if the key exists. The value is removed from the table while
@@ -79,11 +82,11 @@ impl<K: Stored + Ord, V: Stored> Table<K, V> {
     }
 
     pub fn keys(&self) -> impl Iterator<Item = &K> {
-        self.entries.iter().map(|entry| Self::pair(entry).0)
+        self.entries.iter().map(Self::key_of)
     }
 
     pub fn values(&self) -> impl Iterator<Item = &V> {
-        self.entries.iter().map(|entry| Self::pair(entry).1)
+        self.entries.iter().map(Self::value_of)
     }
 
     /// Iterates over the entries from the highest key to the lowest.
@@ -99,16 +102,28 @@ impl<K: Stored + Ord, V: Stored> Table<K, V> {
         self.entries.starting_at(&Self::lookup(key)).map(Self::pair)
     }
 
+    /// Wraps a key so that the tree can compare it with its entries without knowing its type.
     fn lookup(key: &K) -> Lookup<'_> {
         Lookup {
             key,
-            compare: |key, entry| downcast::<K>(key).cmp(Self::pair(entry).0),
+            compare: |key, entry| downcast::<K>(key).cmp(Self::key_of(entry)),
         }
     }
 
+    /// Casts an entry back to its key and value.
     fn pair(entry: &Entry) -> (&K, &V) {
         let (key, value) = downcast::<(K, V)>(entry.as_any());
         (key, value)
+    }
+
+    fn key_of(entry: &Entry) -> &K {
+        let (key, _) = Self::pair(entry);
+        key
+    }
+
+    fn value_of(entry: &Entry) -> &V {
+        let (_, value) = Self::pair(entry);
+        value
     }
 }
 
@@ -167,6 +182,7 @@ impl PartialEq for Entry {
 
 impl Eq for Entry {}
 
+/// A `(key, value)` tuple of any types.
 trait Pair: Any + Send + Sync {
     /// Compares the keys of two pairs. `other` must have the same concrete type as `self`.
     fn compare_keys(&self, other: &dyn Any) -> Ordering;
@@ -174,7 +190,9 @@ trait Pair: Any + Send + Sync {
 
 impl<K: Stored + Ord, V: Stored> Pair for (K, V) {
     fn compare_keys(&self, other: &dyn Any) -> Ordering {
-        self.0.cmp(&downcast::<(K, V)>(other).0)
+        let (key, _) = self;
+        let (other_key, _) = downcast::<(K, V)>(other);
+        K::cmp(key, other_key)
     }
 }
 

@@ -1,5 +1,8 @@
-//! The resources of one service, for gRPC or an Envoy outside the mesh. Each resource is named
+//! The xDS resources of one service, for gRPC or an Envoy outside the mesh. Each resource is named
 //! after the service.
+//!
+//! A target is a group of instances that the client can call: the service's own (the primary
+//! target), or one that it fails over to. A pool holds the current instances of one target.
 
 use super::endpoints::{Endpoints, join_localities};
 use super::{cluster, listener, route};
@@ -16,6 +19,8 @@ pub struct DirectClient {
     pub zone: String,
 }
 
+/// Builds the cluster, the endpoints and the route table of the service `name`. A gRPC client also
+/// gets a listener. The result is marked as loading until the primary target's pool exists.
 pub fn of_service(name: &str, inputs: &Inputs, client: &DirectClient) -> Snapshot {
     let Some(plan) = &inputs.plan else {
         return Snapshot::loading();
@@ -33,25 +38,27 @@ pub fn of_service(name: &str, inputs: &Inputs, client: &DirectClient) -> Snapsho
         .iter()
         .filter_map(|target| inputs.pool(&target.source))
         .collect();
-    let Some(first) = targets.first() else {
+    let Some(primary) = targets.first() else {
         return Snapshot::loading();
     };
-    if inputs.pool(&first.source).is_none() {
+    if inputs.pool(&primary.source).is_none() {
         return Snapshot::loading();
     }
 
     let mut endpoints = Endpoints::of_direct(&pools, &client.zone);
     let cluster = if client.is_grpc {
-        cluster::for_grpc(name, first, &endpoints)
+        cluster::for_grpc(name, primary, &endpoints)
     } else {
-        cluster::for_envoy(name, first, &endpoints, None)
+        let reuse_time = None; // Connections are reused without a time limit.
+        cluster::for_envoy(name, primary, &endpoints, reuse_time)
     };
     snapshot.add(name, cluster.into());
 
     endpoints.drop_host_names();
+    // If the instances may only seem to be missing, a client keeps those that it already has.
     let is_placeholder = endpoints.is_empty() && pools.iter().copied().any(Pool::is_doubtful);
     let mut assignment = endpoints.assignment(name);
-    if client.is_grpc && first.balancing.uses_hash() {
+    if client.is_grpc && primary.balancing.uses_hash() {
         join_localities(&mut assignment);
     }
     snapshot.add(
@@ -62,8 +69,10 @@ pub fn of_service(name: &str, inputs: &Inputs, client: &DirectClient) -> Snapsho
         },
     );
 
+    // The traffic of each split in a route goes to the cluster of the split's first target.
     let (mut table, clusters) = route::table(name, &direct.routes, plan, &mut |split| {
-        let target = plan.targets.get(*split.targets.first()?)?;
+        let position = *split.targets.first()?;
+        let target = plan.targets.get(position)?;
         Some(target.server_name.clone())
     });
     if client.is_grpc {

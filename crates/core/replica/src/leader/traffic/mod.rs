@@ -2,6 +2,10 @@
 //! source and one destination. The destination's proxy counts the calls that arrive, and repeats
 //! its list of callers each minute, so that a new leader learns them again. The source's proxy adds
 //! the calls that got no response, and its counts are used if the destination does not report.
+//!
+//! Each report is added to three sliding windows: `recent`, which shows whether calls are failing
+//! now, and `minute` and `hour`, which are shown to users. A `Series<STEP_S, STEPS>` is a window of
+//! `STEPS` intervals of `STEP_S` seconds each.
 
 mod failures;
 mod pairs;
@@ -38,21 +42,24 @@ const ERRORS_REPEAT_WITHIN: Duration = Duration::from_secs(5);
 /// calls only every ten seconds.
 const EARLIER_ERRORS_REPEAT_WITHIN: Duration = Duration::from_secs(12);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(10);
+const NO_LATENCIES: Option<&Latencies> = None;
 
 /// The call statistics of the mesh, which only the leader holds.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     pairs: Pairs,
+    /// The failures of each pair whose calls have failed recently.
     failures: SortedMap<Arc<Pair>, Failures>,
     /// The call counts of the last eleven seconds. That is long enough to include a report from
     /// every proxy that has traffic.
     recent: Series<1, 11>,
+    /// The call counts of the last minute.
     minute: Series<10, 6>,
     /// The call counts of the last hour. Unlike `recent` and `minute`, this series uses wall-clock
     /// time, because its times are shown to users.
     hour: Series<60, 60>,
     /// The time at which this server became the leader.
-    began: Duration,
+    leader_since: Duration,
     /// The wall time up to which old call counts were dropped from `hour` to stay within the memory
     /// limit.
     dropped_until_s: u64,
@@ -66,10 +73,16 @@ pub(crate) struct ClockReading {
     pub wall_ms: u64,
 }
 
+impl ClockReading {
+    fn wall_s(self) -> u64 {
+        self.wall_ms / 1000
+    }
+}
+
 impl Traffic {
     pub fn new(now: Duration) -> Traffic {
         Traffic {
-            began: now,
+            leader_since: now,
             ..Traffic::default()
         }
     }
@@ -86,6 +99,13 @@ impl Traffic {
 
     fn add_report(&mut self, at: ClockReading, report: &CallReport, repeats_within: Duration) {
         self.advance(at);
+        self.add_received(at, report, repeats_within);
+        self.add_sent(at, report, repeats_within);
+        self.trim_history(CALL_HISTORY_BYTES_MAX);
+    }
+
+    /// Adds the calls that the reporting proxy has received from other services.
+    fn add_received(&mut self, at: ClockReading, report: &CallReport, repeats_within: Duration) {
         let pairs_max = self.pairs.room_for(&report.service);
         for received in &report.received {
             let calls = &received.calls;
@@ -106,7 +126,10 @@ impl Traffic {
             };
             self.count(at, pair, &observation, Some(&received.latencies));
         }
+    }
 
+    /// Adds the calls that the reporting proxy has sent to other services.
+    fn add_sent(&mut self, at: ClockReading, report: &CallReport, repeats_within: Duration) {
         for sent in &report.sent {
             let pair = Pair {
                 datacenter: sent.datacenter.clone(),
@@ -124,11 +147,11 @@ impl Traffic {
                 cause: sent.cause.unwrap_or(FailureCause::ErrorResponses),
                 repeats_within,
             };
-            self.count(at, pair, &observation, None);
+            self.count(at, pair, &observation, NO_LATENCIES);
         }
-        self.trim_history(CALL_HISTORY_BYTES_MAX);
     }
 
+    /// Drops the oldest minutes of `hour` until it needs at most `bytes_max` bytes.
     fn trim_history(&mut self, bytes_max: usize) {
         while self.hour.bytes() > bytes_max
             && let Some(end_s) = self.hour.drop_oldest()
@@ -137,6 +160,7 @@ impl Traffic {
         }
     }
 
+    /// Adds a pair's calls to the three windows, and updates the record of its failures.
     fn count(
         &mut self,
         at: ClockReading,
@@ -153,10 +177,11 @@ impl Traffic {
         } else {
             None
         };
-        self.recent.add(at.now.as_secs(), &pair, counts, None);
+        self.recent
+            .add(at.now.as_secs(), &pair, counts, NO_LATENCIES);
         self.minute
             .add(at.now.as_secs(), &pair, counts, minute_latencies);
-        self.hour.add(at.wall_ms / 1000, &pair, counts, latencies);
+        self.hour.add(at.wall_s(), &pair, counts, latencies);
 
         if counts.errors() == 0 && !self.failures.contains_key(&pair) {
             return;
@@ -175,10 +200,11 @@ impl Traffic {
         }
     }
 
+    /// Moves the windows to the present, and periodically forgets silent pairs and past failures.
     fn advance(&mut self, at: ClockReading) {
         self.recent.advance(at.now.as_secs());
         self.minute.advance(at.now.as_secs());
-        self.hour.advance(at.wall_ms / 1000);
+        self.hour.advance(at.wall_s());
         if at.now >= self.next_cleanup {
             self.next_cleanup = at.now + CLEANUP_INTERVAL;
             self.pairs.forget_silent(at.now);
@@ -187,6 +213,8 @@ impl Traffic {
         }
     }
 
+    /// Returns the statistics of the selected pairs. The history of the last hour is included only
+    /// if one service is selected.
     pub fn list(&mut self, at: ClockReading, selection: &PairSelection) -> PairList {
         self.advance(at);
         let failing = |pair: &Pair| self.failures.get(pair)?.current(at.now);
@@ -197,7 +225,8 @@ impl Traffic {
                 failing(pair).is_some() || self.minute.total(pair).counts.denied > 0
             }
         });
-        let step_s = 60 * (selected.len() as u64).div_ceil(PAIRS_BY_MINUTE_MAX).max(1);
+        let minutes_per_point = (selected.len() as u64).div_ceil(PAIRS_BY_MINUTE_MAX).max(1);
+        let step_s = 60 * minutes_per_point;
         let has_history = matches!(selection, PairSelection::Service(_));
         let pairs = selected.into_iter().map(|(pair, sighting)| PairCalls {
             destination: pair.destination.clone(),
@@ -210,29 +239,31 @@ impl Traffic {
             hour: has_history.then(|| self.history(pair, step_s).into()),
         });
 
-        let now_s = at.wall_ms / 1000;
-        let leading_s = at.now.saturating_sub(self.began).as_secs();
-        // The history holds at most 59 whole minutes and the current one.
-        let kept_s = leading_s.min(59 * 60 + now_s % 60);
-        let since_s = now_s
-            .saturating_sub(kept_s)
-            .max(self.dropped_until_s.min(now_s));
         PairList {
             pairs: pairs.collect(),
             is_filtered: false,
-            now_s,
-            since_s,
+            now_s: at.wall_s(),
+            since_s: self.history_start_s(at),
             step_s,
         }
     }
 
+    /// Returns the wall time from which `hour` is complete.
+    fn history_start_s(&self, at: ClockReading) -> u64 {
+        let now_s = at.wall_s();
+        let led_for_s = at.now.saturating_sub(self.leader_since).as_secs();
+        // The history holds at most 59 whole minutes and the current one.
+        let window_s = 59 * 60 + now_s % 60;
+        let start_s = now_s.saturating_sub(led_for_s.min(window_s));
+        start_s.max(self.dropped_until_s.min(now_s))
+    }
+
+    /// Returns a pair's calls of the last hour, with one data point for every `step_s` seconds.
     fn history(&self, pair: &Pair, step_s: u64) -> CallHistory {
         let mut points = SortedMap::<u64, Tally>::new();
         for (start_s, tally) in self.hour.steps(pair) {
-            points
-                .entry(start_s - start_s % step_s)
-                .or_default()
-                .add(tally);
+            let point_start_s = start_s - start_s % step_s;
+            points.entry(point_start_s).or_default().add(tally);
         }
         let mut total = Tally::default();
         for tally in points.values() {
@@ -252,7 +283,8 @@ impl Traffic {
     pub fn list_counts(&mut self, at: ClockReading) -> Vec<(String, String, Calls)> {
         let mut counts = Vec::new();
         for pair in self.list(at, &PairSelection::All).pairs {
-            if !pair.datacenter.is_empty() {
+            let is_to_other_datacenter = !pair.datacenter.is_empty();
+            if is_to_other_datacenter {
                 continue;
             }
             let calls = Calls {
