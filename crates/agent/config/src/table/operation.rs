@@ -2,13 +2,12 @@
 //!
 //! Each `settings!` block declares a struct and its keys. A row has the form
 //! `field "key" Type "default" marks : "documentation";`. A key without a field is accepted, but
-//! has no effect unless it is marked `used`, which means that code reads it by name. The other
-//! marks:
-//! - `flag("name")`: the command-line flag that sets the key; `dev("value")`: its default under
-//!   -dev.
+//! has no effect unless it is marked `used` (code reads it by name). The other marks are:
+//! - `flag("name")`: the command-line flag that sets the key.
+//! - `dev("value")`: the default under `-dev`.
 //! - `reload`: a reload applies a new value; `one_of("a, b")`: the allowed values.
-//! - `no_effect`: the field is only displayed; `idle("reason")`: a security setting that is safely
-//!   ignored.
+//! - `no_effect`: the field is only displayed.
+//! - `idle("reason")`: a security setting that is safely ignored.
 
 use super::row::{KeyType, Row, keys, settings};
 use super::values;

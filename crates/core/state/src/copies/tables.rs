@@ -5,7 +5,7 @@
 //! - An epoch is a stretch of one cluster's log. Each election, restore or recovery begins a new
 //!   one. An epoch and an index together identify a write across all datacenters.
 //! - A `Lineage` is a set of version vectors: the last index seen in each epoch. It shows whether a
-//!   datacenter knows a write, and so tells an outdated row from one that was changed on both sides.
+//!   datacenter knows a write, and so tells an outdated row from one changed on both sides.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
