@@ -12,8 +12,9 @@ use tribune_ordering::Order as _;
 use tribune_state::Index;
 use tribune_state::age::AgeClock;
 
-const COMPLETE: &str = ".snap";
+const EXTENSION: &str = ".snap";
 
+/// The file name of a backup: `tribune-<start of the cluster's id>-<time>-<index>.snap`.
 #[derive(Clone)]
 pub(super) struct BackupName {
     /// The prefix shared by the file names of all backups of this cluster.
@@ -23,19 +24,20 @@ pub(super) struct BackupName {
 
 impl BackupName {
     pub fn new(cluster: uuid::Uuid, index: u64) -> BackupName {
-        let prefix = format!("tribune-{:08x}-", cluster.as_fields().0);
+        let (id_start, ..) = cluster.as_fields();
+        let prefix = format!("tribune-{id_start:08x}-");
         let time = Timestamp::now().strftime("%Y%m%dT%H%M%SZ");
         BackupName {
-            file: format!("{prefix}{time}-{index}{COMPLETE}"),
+            file: format!("{prefix}{time}-{index}{EXTENSION}"),
             prefix,
         }
     }
 
     /// Returns the index in a file name, or `None` if the file is not a backup of this cluster.
     fn index_of(&self, file: &str) -> Option<u64> {
-        let (_, index) = file
+        let (_time, index) = file
             .strip_prefix(&self.prefix)?
-            .strip_suffix(COMPLETE)?
+            .strip_suffix(EXTENSION)?
             .split_once('-')?;
         index.parse().ok()
     }
@@ -48,20 +50,22 @@ pub(super) fn files(directory: &Path) -> io::Result<Vec<String>> {
         .collect()
 }
 
+/// Deletes the backups that are older than `config.keep_for`, or beyond the newest `config.keep`.
+/// A limit of zero is no limit. The backup `newest` always stays.
 pub(super) fn delete_old(
     directory: &Path,
     config: &BackupConfig,
     newest: &BackupName,
     clock: Option<&AgeClock>,
 ) -> io::Result<()> {
-    let others = files(directory)?
+    let mut backups: Vec<_> = files(directory)?
         .into_iter()
-        .filter(|file| *file != newest.file);
-    let mut others: Vec<_> = others
+        .filter(|file| *file != newest.file)
         .filter_map(|file| Some((newest.index_of(&file)?, directory.join(file))))
         .collect();
-    others.order();
-    for (newer_count, (index, path)) in (1..).zip(others.iter().rev()) {
+    backups.order();
+    // The count of newer backups starts at 1, because it includes `newest`.
+    for (newer_count, (index, path)) in (1..).zip(backups.iter().rev()) {
         let by_date = path.metadata()?.modified()?.elapsed().unwrap_or_default();
         let estimated_age = config.interval.saturating_mul(newer_count);
         let by_running_time = running_age(clock, *index, estimated_age);

@@ -1,5 +1,5 @@
 //! The generic tree that JSON and HCL are both parsed into, with a position on every node. This
-//! file knows nothing of configuration keys and their types, which `table` defines.
+//! file knows nothing of configuration keys and their types, which the module `table` defines.
 //! Invariant: the same document in JSON and in HCL gives the same tree, except for the positions.
 
 use std::fmt;
@@ -65,7 +65,7 @@ impl Value {
             let value = value.to_json_with_blocks();
             match object.get_mut(key) {
                 Some(serde_json::Value::Array(earlier)) => earlier.push(value),
-                Some(earlier) => *earlier = vec![earlier.take(), value].into(),
+                Some(first) => *first = serde_json::Value::Array(vec![first.take(), value]),
                 None => {
                     object.insert(key.clone(), value);
                 }
@@ -87,6 +87,7 @@ pub enum Data {
     Object(Vec<Member>),
 }
 
+/// A key of an object, with its value.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Member {
     pub key: String,
@@ -95,7 +96,7 @@ pub struct Member {
 }
 
 impl Data {
-    /// The name of the type in messages about a wrong type.
+    /// The name of the type in messages about a wrong type. These are Go's names for the types.
     pub fn type_name(&self) -> &'static str {
         match self {
             Data::Null => "nil",
@@ -126,9 +127,18 @@ pub const DEPTH_MAX: usize = 64;
 
 /// The byte that a backslash and this character stand for in Go.
 pub(crate) fn unescape(name: char) -> Option<u8> {
-    b"\x07\x08\t\n\x0b\x0c\r\\\""
-        .get("abtnvfr\\\"".find(name)?)
-        .copied()
+    match name {
+        'a' => Some(0x07), // bell
+        'b' => Some(0x08), // backspace
+        't' => Some(b'\t'),
+        'n' => Some(b'\n'),
+        'v' => Some(0x0b), // vertical tab
+        'f' => Some(0x0c), // form feed
+        'r' => Some(b'\r'),
+        '\\' => Some(b'\\'),
+        '"' => Some(b'"'),
+        _ => None,
+    }
 }
 
 /// A cursor over text that keeps the position of the next character.
@@ -189,7 +199,8 @@ impl<'a> Cursor<'a> {
         while self.peek().is_some_and(&wanted) {
             self.advance();
         }
-        start.get(..start.len() - self.rest.len()).unwrap_or(start)
+        let taken_bytes = start.len() - self.rest.len();
+        start.get(..taken_bytes).unwrap_or(start)
     }
 
     pub fn error(&self, message: impl Into<String>) -> SyntaxError {

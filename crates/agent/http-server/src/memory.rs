@@ -1,5 +1,10 @@
-//! Memory budgets that clients share. One address may hold only a part of a budget. When a budget
-//! is used up, the slowest client loses its reservation. Clients above the minimum speed never do.
+//! Memory budgets that HTTP clients share. A request takes a `Reservation` from a `MemoryBudget`,
+//! and grows it as needed. One client address may hold only a part of a budget.
+//!
+//! When a budget is used up, the slowest client *gives way*: its reservation is revoked, and its
+//! `Transfer` wakes the connection's task, which aborts the request. Clients above the minimum
+//! speed never give way.
+//!
 //! Invariant: a dropped [`Reservation`] frees its memory.
 
 use std::collections::{BTreeMap, HashMap};
@@ -38,12 +43,17 @@ pub struct Transfer {
     /// The client's address. All connections from one address together may reserve only a part of a
     /// memory budget.
     pub client: IpAddr,
+    /// The client's port, or 0 if it is unknown.
     port: u16,
+    /// The number of bytes that were read from the client or written to it.
     moved_bytes: AtomicU64,
     requests: AtomicU64,
     in_request: AtomicBool,
+    /// True if the client still gets its response after it half-closes the connection.
     awaits_answer: AtomicBool,
-    gives_way: AtomicBool,
+    /// True once a reservation of this connection has been revoked.
+    is_revoked: AtomicBool,
+    /// Wakes the connection's task when `is_revoked` becomes true.
     waker: AtomicWaker,
 }
 
@@ -56,7 +66,7 @@ impl Transfer {
             requests: AtomicU64::new(0),
             in_request: AtomicBool::new(false),
             awaits_answer: AtomicBool::new(false),
-            gives_way: AtomicBool::new(false),
+            is_revoked: AtomicBool::new(false),
             waker: AtomicWaker::new(),
         }
     }
@@ -112,7 +122,7 @@ impl Transfer {
     /// Ready once the client must give up its memory: it is too slow, and others need the memory.
     pub fn poll_gives_way(&self, context: &Context<'_>) -> Poll<()> {
         self.waker.register(context.waker());
-        if self.gives_way.load(Ordering::Acquire) {
+        if self.is_revoked.load(Ordering::Acquire) {
             Poll::Ready(())
         } else {
             Poll::Pending
@@ -126,7 +136,7 @@ impl Transfer {
     }
 
     fn give_way(&self) {
-        self.gives_way.store(true, Ordering::Release);
+        self.is_revoked.store(true, Ordering::Release);
         self.waker.wake();
     }
 }
@@ -136,6 +146,7 @@ impl Transfer {
 pub struct MemoryBudget {
     bytes_max: usize,
     state: Mutex<State>,
+    /// Wakes the reservations that wait to grow, whenever memory may have become free.
     freed: Notify,
 }
 
@@ -157,8 +168,10 @@ struct Holding {
     /// The connection whose speed is measured. This is `None` while the server works on the
     /// request, because the client then has no influence on when the memory is freed.
     transfer: Option<Arc<Transfer>>,
-    measured_at: Instant,
-    measured_bytes: u64,
+    /// When the current measurement of the speed began.
+    measuring_since: Instant,
+    /// The connection's `moved_bytes` at `measuring_since`.
+    moved_bytes_at_start: u64,
     /// The client's speed in bytes per second, or `None` until it has been measured.
     speed: Option<u64>,
 }
@@ -199,8 +212,8 @@ impl MemoryBudget {
             client: counted_address(transfer.client),
             bytes: 0,
             transfer: Some(transfer.clone()),
-            measured_at: Instant::now(),
-            measured_bytes: transfer.moved_bytes.load(Ordering::Relaxed),
+            measuring_since: Instant::now(),
+            moved_bytes_at_start: transfer.moved_bytes.load(Ordering::Relaxed),
             speed: None,
         };
         state.holdings.insert(number, holding);
@@ -240,7 +253,8 @@ impl Reservation {
         if !is_only_holder {
             return false;
         }
-        state.grow(self.number, bytes, usize::MAX)
+        let no_limit = usize::MAX;
+        state.grow(self.number, bytes, no_limit)
     }
 
     /// Grows the reservation like [`Reservation::grow_to`], but waits up to `time_max` for other
@@ -321,18 +335,19 @@ impl State {
             return false;
         };
         let client = holding.client;
-        let held = holding.bytes;
-        if bytes <= held {
+        let own_bytes = holding.bytes;
+        if bytes <= own_bytes {
             return true;
         }
-        let more = bytes - held;
+        let added_bytes = bytes - own_bytes;
 
+        // Revoke the slowest reservations, one at a time, until the added bytes fit.
         loop {
             let client_bytes = self.clients.get(&client).copied().unwrap_or_default();
-            let client_holds_more = client_bytes != held;
-            let client_is_full =
-                client_holds_more && client_bytes + more > bytes_max / CLIENT_SHARE_DIVISOR;
-            if !client_is_full && self.held_bytes + more <= bytes_max {
+            let has_other_reservations = client_bytes != own_bytes;
+            let client_is_full = has_other_reservations
+                && client_bytes + added_bytes > bytes_max / CLIENT_SHARE_DIVISOR;
+            if !client_is_full && self.held_bytes + added_bytes <= bytes_max {
                 break;
             }
             // If this client address would exceed the per-address limit, only revoking one of its
@@ -346,15 +361,15 @@ impl State {
             }
         }
 
-        self.held_bytes += more;
-        *self.clients.entry(client).or_default() += more;
+        self.held_bytes += added_bytes;
+        *self.clients.entry(client).or_default() += added_bytes;
         if let Some(holding) = self.holdings.get_mut(&number) {
-            if held == 0 {
+            if own_bytes == 0 {
                 // Start measuring the client's transfer speed only now, so that the time spent
                 // waiting for memory does not make the client look slow.
                 holding.measure_from_now();
             }
-            holding.bytes += more;
+            holding.bytes += added_bytes;
         }
         true
     }
@@ -400,6 +415,8 @@ impl State {
         slowest_number
     }
 
+    /// Removes a reservation and frees its bytes. Returns its connection, if that is being
+    /// measured.
     fn release(&mut self, number: u64) -> Option<Arc<Transfer>> {
         let holding = self.holdings.remove(&number)?;
         self.held_bytes -= holding.bytes;
@@ -415,9 +432,9 @@ impl State {
 
 impl Holding {
     fn measure_from_now(&mut self) {
-        self.measured_at = Instant::now();
+        self.measuring_since = Instant::now();
         let moved = |transfer: &Arc<Transfer>| transfer.moved_bytes.load(Ordering::Relaxed);
-        self.measured_bytes = self.transfer.as_ref().map_or(0, moved);
+        self.moved_bytes_at_start = self.transfer.as_ref().map_or(0, moved);
         self.speed = None;
     }
 
@@ -425,13 +442,13 @@ impl Holding {
     /// measurement, and while the server works on the request.
     fn speed(&mut self, now: Instant) -> Option<u64> {
         let moved_bytes = self.transfer.as_ref()?.moved_bytes.load(Ordering::Relaxed);
-        let time = now.saturating_duration_since(self.measured_at);
+        let time = now.saturating_duration_since(self.measuring_since);
         if time >= SPEED_TIME_MIN {
             let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-            let moved = moved_bytes.saturating_sub(self.measured_bytes);
-            self.speed = Some(moved.saturating_mul(1000) / time_ms);
-            self.measured_at = now;
-            self.measured_bytes = moved_bytes;
+            let new_bytes = moved_bytes.saturating_sub(self.moved_bytes_at_start);
+            self.speed = Some(new_bytes.saturating_mul(1000) / time_ms);
+            self.measuring_since = now;
+            self.moved_bytes_at_start = moved_bytes;
         }
         self.speed
     }

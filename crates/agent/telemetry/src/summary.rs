@@ -1,4 +1,5 @@
-//! Series as JSON and as plain lines, with the values of one interval.
+//! Renders the metrics of the last completed interval, as a JSON summary or as lines of text. A
+//! *series* is one metric with one set of labels.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -19,7 +20,7 @@ pub(super) fn summary(snapshot: &Snapshot, names: &Names, unix_s: u64) -> Metric
             .map(|gauge| GaugeValue {
                 name: names.dotted_gauge(gauge.name),
                 value: gauge.value,
-                labels: by_name(&gauge.labels),
+                labels: label_map(&gauge.labels),
             })
             .collect(),
         points: Vec::new(),
@@ -48,11 +49,11 @@ fn sampled(reading: &Reading, names: &Names) -> SampledValue {
         max: interval.max,
         mean: interval.mean(),
         stddev: interval.stddev(),
-        labels: by_name(&reading.labels),
+        labels: label_map(&reading.labels),
     }
 }
 
-fn by_name(labels: &Labels) -> BTreeMap<String, String> {
+fn label_map(labels: &Labels) -> BTreeMap<String, String> {
     labels
         .iter()
         .map(|(name, value)| ((*name).to_owned(), value.clone()))
@@ -60,7 +61,7 @@ fn by_name(labels: &Labels) -> BTreeMap<String, String> {
 }
 
 /// Renders one line per series, with its kind, its name followed by its label values, and its
-/// numbers.
+/// numbers. The kind is `G` for a gauge, `C` for a counter, and `S` for a sample.
 ///
 /// Source: Consul 2.1 documentation, "Agent telemetry", the sample of a dump.
 pub(super) fn dump(snapshot: &Snapshot, names: &Names, unix_s: u64) -> String {
@@ -104,12 +105,13 @@ fn with_label_values(mut name: String, labels: &Labels) -> String {
 /// Returns the start of the last completed interval, in seconds since 1970.
 fn interval_start(unix_s: u64) -> u64 {
     let length = INTERVAL.as_secs();
-    (unix_s / length * length).saturating_sub(length)
+    let current_start = unix_s - unix_s % length;
+    current_start.saturating_sub(length)
 }
 
 /// Formats a time as Go prints it by default, such as `2026-11-23 09:00:10 +0000 UTC`.
 fn go_time(unix_s: u64) -> String {
-    let time = GoTime::from_unix_secs(i64::try_from(unix_s).unwrap_or(i64::MAX)).to_string();
-    let plain = time.trim_end_matches('Z').replace('T', " ");
+    let rfc3339 = GoTime::from_unix_secs(i64::try_from(unix_s).unwrap_or(i64::MAX)).to_string();
+    let plain = rfc3339.trim_end_matches('Z').replace('T', " ");
     format!("{plain} +0000 UTC")
 }

@@ -31,20 +31,21 @@ pub fn wants_json(flags: &Parsed) -> Result<bool, Failure> {
     }
 }
 
-/// Prints a result as JSON or as text.
+/// Prints a result as JSON, or as the text that `to_text` makes of it.
 pub fn show<T: Serialize + ?Sized>(
     console: &mut Console,
     as_json: bool,
     value: &T,
-    text: impl FnOnce(&T) -> String,
+    to_text: impl FnOnce(&T) -> String,
 ) {
     if as_json {
         json(console, value)
     } else {
-        console.print(&text(value))
+        console.print(&to_text(value))
     }
 }
 
+/// Prints `value` as indented JSON.
 pub fn json<T: Serialize + ?Sized>(console: &mut Console, value: &T) {
     let text = to_json(value, Layout::Pretty);
     console.print(&visible::json(&String::from_utf8_lossy(&text)));
@@ -86,12 +87,12 @@ pub fn table(rows: &[Vec<String>]) -> String {
 /// Formats rows as a table with `gap` spaces between the columns. Every column but the last is
 /// padded, as in Consul's tables, because scripts may rely on that.
 pub fn columns(rows: &[Vec<String>], gap: usize) -> String {
-    let cells = rows
+    let escaped_rows = rows
         .iter()
         .map(|row| row.iter().map(|cell| visible::line(cell)).collect());
-    let rows: Vec<Vec<_>> = cells.collect();
-    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let mut widths = vec![0; columns];
+    let rows: Vec<Vec<_>> = escaped_rows.collect();
+    let column_count = rows.iter().map(Vec::len).max().unwrap_or(0);
+    let mut widths = vec![0; column_count];
     for row in &rows {
         for (width, cell) in widths.iter_mut().zip(row) {
             *width = cell.chars().count().max(*width);
@@ -102,12 +103,9 @@ pub fn columns(rows: &[Vec<String>], gap: usize) -> String {
     for row in &rows {
         let mut line = String::new();
         for (column, (cell, width)) in row.iter().zip(&widths).enumerate() {
-            let width = if column + 1 == columns {
-                0
-            } else {
-                width + gap
-            };
-            line.push_str(&format!("{cell:<width$}"));
+            let is_last_column = column + 1 == column_count;
+            let padded_width = if is_last_column { 0 } else { width + gap };
+            line.push_str(&format!("{cell:<padded_width$}"));
         }
         text.push_str(&line);
         text.push('\n');
@@ -123,10 +121,10 @@ pub fn block(rows: &[(&str, String)]) -> String {
 
 /// Quotes a string as a single shell argument.
 pub fn shell_word(word: &str) -> String {
-    if word
+    let needs_no_quotes = word
         .chars()
-        .all(|symbol| symbol.is_alphanumeric() || "/._-".contains(symbol))
-    {
+        .all(|symbol| symbol.is_alphanumeric() || "/._-".contains(symbol));
+    if needs_no_quotes {
         return word.to_owned();
     }
     format!("'{}'", word.replace('\'', r"'\''"))

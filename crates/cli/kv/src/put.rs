@@ -47,16 +47,7 @@ standard input (-). Without data the value is empty.
 
 /// Source: transcripts/cli/kv.txt.
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (key, data) = match flags.words.as_slice() {
-        [key] if !key.is_empty() => (key.as_str(), ""),
-        [key, data] if !key.is_empty() => (key.as_str(), data.as_str()),
-        [] | [_] | [_, _] => return Err(missing_key()),
-        more => {
-            let count = more.len();
-            let text = format!("Error! Too many arguments (expected 1 or 2, got {count})");
-            return Err(Failure::text(text));
-        }
-    };
+    let (key, data) = key_and_data(flags)?;
     let mut bytes = load(console, data).map_err(|text| Failure::text(format!("Error! {text}")))?;
     if flags.bool("base64") {
         // For invalid base64, Consul's CLI prints an error, stores an empty value and exits with 0.
@@ -69,19 +60,20 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if key.starts_with('/') {
         return Err(Failure::text(format!("{FAILED}: {}", leading_slash(key))));
     }
+
     let value = Value::from(bytes).flags(flags.uint("flags").unwrap_or(0));
     let client = console.client(flags)?;
     let kv = client.kv();
     let session = flags.text_or("session", "");
     let raw_key = console.bytes_of(key);
-    let index = flags.uint("modify-index").unwrap_or(0);
+    let modify_index = flags.uint("modify-index").unwrap_or(0);
     let Some(condition) = condition else {
         console.wait(with_reason(kv.put(raw_key, value), flags), FAILED)?;
         console.line(&format!("Success! Data written to: {key}"));
         return Ok(());
     };
     let (write, success) = match condition {
-        Condition::Cas => (kv.cas(raw_key, value, index), "Data written to"),
+        Condition::Cas => (kv.cas(raw_key, value, modify_index), "Data written to"),
         Condition::Acquire => (kv.acquire(raw_key, value, session), "Lock acquired on"),
         Condition::Release => (kv.release(raw_key, value, session), "Lock released on"),
     };
@@ -89,11 +81,29 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if !is_written {
         return Err(Failure::text(format!(
             "Error! {}",
-            condition.refusal(key, index)
+            condition.refusal(key, modify_index)
         )));
     }
     console.line(&format!("Success! {success}: {key}"));
     Ok(())
+}
+
+/// Returns the two arguments of the command. The data is empty if it is not given.
+fn key_and_data(flags: &Parsed) -> Result<(&str, &str), Failure> {
+    let (key, data) = match flags.words.as_slice() {
+        [] => return Err(missing_key()),
+        [key] => (key.as_str(), ""),
+        [key, data] => (key.as_str(), data.as_str()),
+        words => {
+            let count = words.len();
+            let text = format!("Error! Too many arguments (expected 1 or 2, got {count})");
+            return Err(Failure::text(text));
+        }
+    };
+    if key.is_empty() {
+        return Err(missing_key());
+    }
+    Ok((key, data))
 }
 
 /// The flag that makes `kv put` conditional: `-cas`, `-acquire` or `-release`.

@@ -98,23 +98,12 @@ agent and the servers are down, until its certificate expires.
 };
 
 const THREADS_MAX: usize = 256;
+/// The flags that say which proxy to run.
+const NAMING_FLAGS: &[&str] = &["proxy-id", "sidecar-for", "service"];
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let threads = match usize::try_from(flags.uint("concurrency").unwrap_or(1)) {
-        Ok(count @ 1..=THREADS_MAX) => count,
-        _ => {
-            return Err(Failure::text(format!(
-                "-concurrency must be from 1 to {THREADS_MAX}"
-            )));
-        }
-    };
-    // `-l` takes Envoy's names for the log levels.
-    let level = match flags.text_or("l", "info") {
-        "warning" => "warn",
-        "critical" | "off" => "error",
-        level => level,
-    };
-    let (log, _) = install_log(flags.text_or("log-level", level), flags.bool("log-json"))?;
+    let threads = thread_count(flags)?;
+    let (log, _) = install_log(log_level(flags), flags.bool("log-json"))?;
     rlimit::raise();
     let certificates = GatewayCertificates::open(flags)?;
     let traces = trace_settings(console, flags)?;
@@ -123,10 +112,11 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         Some(json) => ProxyName::Described(json),
         None => ProxyName::Registered(id.clone()),
     };
-    let ended = agent.runtime.block_on(async {
-        let mut ends = Ends::listen().map_err(failed("Error"))?;
-        let (sender, updates) = mpsc::channel(1);
-        let (public_tls, reporter) = certificates
+
+    let result = agent.runtime.block_on(async {
+        let mut exit_signals = Ends::listen().map_err(failed("Error"))?;
+        let (update_sender, updates) = mpsc::channel(1);
+        let (public_tls, expiry_reporter) = certificates
             .map(|certificates| certificates.start(&agent.client, &id))
             .unzip();
         let options = Options {
@@ -138,28 +128,51 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         };
         let mut proxy =
             tribune_sidecar::run(options, updates, stream::reporter(agent.client.clone()));
-        let refusal = stream::follow(agent.client.clone(), name, sender);
-        let ended = tokio::select! {
-            why = refusal => Err(failed("Error starting the proxy")(why)),
+        // This task passes the agent's updates to the proxy, and ends only if the agent refuses the
+        // proxy. The `select!` drops the task and `update_sender`, which makes the proxy shut down.
+        let follow_agent = stream::follow(agent.client.clone(), name, update_sender);
+        let outcome = tokio::select! {
+            why = follow_agent => Err(failed("Error starting the proxy")(why)),
             () = &mut proxy => return Ok(()),
-            () = ends.next() => Ok(()),
+            () = exit_signals.next() => Ok(()),
         };
-        let leave = async {
+
+        let shut_down = async {
             if flags.bool("register") {
                 deregister(console, &agent, &id).await;
             }
             proxy.await;
-            if let Some(reporter) = reporter {
+            if let Some(reporter) = expiry_reporter {
                 reporter.stop().await;
             }
         };
         // A second signal cuts the shutdown short.
-        tokio::select! { () = leave => ended,
-            () = ends.next() => std::process::exit(1),
+        tokio::select! {
+            () = shut_down => outcome,
+            () = exit_signals.next() => std::process::exit(1),
         }
     });
     log.flush();
-    ended
+    result
+}
+
+fn thread_count(flags: &Parsed) -> Result<usize, Failure> {
+    match usize::try_from(flags.uint("concurrency").unwrap_or(1)) {
+        Ok(count @ 1..=THREADS_MAX) => Ok(count),
+        _ => Err(Failure::text(format!(
+            "-concurrency must be from 1 to {THREADS_MAX}"
+        ))),
+    }
+}
+
+/// Returns the log level from `-log-level`, or else from `-l`, which takes Envoy's names for it.
+fn log_level(flags: &Parsed) -> &str {
+    let envoy_level = match flags.text_or("l", "info") {
+        "warning" => "warn",
+        "critical" | "off" => "error",
+        level => level,
+    };
+    flags.text_or("log-level", envoy_level)
 }
 
 async fn deregister(console: &mut Console, agent: &Agent, id: &str) {
@@ -214,7 +227,7 @@ fn connect(console: &mut Console, flags: &Parsed) -> Result<(Agent, ProxyIdentit
         let identity = identify(console, &agent, flags)?;
         return Ok((agent, identity));
     };
-    if is_any_given(flags, &["proxy-id", "sidecar-for", "service"]) {
+    if is_any_given(flags, NAMING_FLAGS) {
         return Err(Failure::text(
             "-c already names the proxy: leave out -proxy-id, -sidecar-for and -service",
         ));
@@ -232,7 +245,7 @@ fn identify(console: &Console, agent: &Agent, flags: &Parsed) -> Result<ProxyIde
     let mut proxy_id = flags.given("proxy-id").map(str::to_owned);
     let mut sidecar_for = flags.given("sidecar-for").map(str::to_owned);
     let service = flags.given("service");
-    if !is_any_given(flags, &["proxy-id", "sidecar-for", "service"]) {
+    if !is_any_given(flags, NAMING_FLAGS) {
         proxy_id = console.non_empty_variable("CONNECT_PROXY_ID");
         sidecar_for = console.non_empty_variable("CONNECT_SIDECAR_FOR");
     }
@@ -271,6 +284,7 @@ fn identify_by_service(
     if flags.given("gateway").is_some() {
         return find_proxy(agent, ProxySelector::GatewayNamed(name)).map(ProxyIdentity::registered);
     }
+    // The proxy runs without a registration, so it sends its definition to the agent.
     let given = registration::of_built_in(name, flags)?;
     let service = NodeService {
         kind: given.kind,
@@ -289,10 +303,11 @@ fn identify_by_service(
 
 /// Reads an Envoy bootstrap file, and returns a client for its agent and the id of its proxy.
 fn from_bootstrap(console: &mut Console, path: &str) -> Result<(Agent, String), Failure> {
-    let what = &format!("Error reading {path}");
-    let text = read_text(console, path).map_err(failed(what))?;
-    let BootstrappedProxy { id, link } = BootstrappedProxy::parse(&text).map_err(failed(what))?;
-    let foreign = || failed(what)(ForeignBootstrap::OtherContent);
+    let context = &format!("Error reading {path}");
+    let text = read_text(console, path).map_err(failed(context))?;
+    let BootstrappedProxy { id, link } =
+        BootstrappedProxy::parse(&text).map_err(failed(context))?;
+    let invalid_ca = || failed(context)(ForeignBootstrap::OtherContent);
     let mut config = Config::new(link.address);
     let mut tls = None;
     config.token = (!link.token.is_empty()).then(|| Token::new(link.token));
@@ -302,11 +317,13 @@ fn from_bootstrap(console: &mut Console, path: &str) -> Result<(Agent, String), 
         files.cert_file = non_empty(given.cert_file).map(Into::into);
         files.key_file = non_empty(given.key_file).map(Into::into);
         files.server_name = non_empty(given.server_name);
-        let roots = Credentials::trusting(&given.ca_pem).ok_or_else(foreign)?;
-        let credentials = roots.with_identity(files).map_err(failed(what))?;
-        tls = Some(credentials.client_config(true).0);
+        let roots = Credentials::trusting(&given.ca_pem).ok_or_else(invalid_ca)?;
+        let credentials = roots.with_identity(files).map_err(failed(context))?;
+        let verify_server = true;
+        let (tls_config, _) = credentials.client_config(verify_server);
+        tls = Some(tls_config);
     }
-    let client = tribune_client::raw::with_tls(config, tls).map_err(failed(what))?;
+    let client = tribune_client::raw::with_tls(config, tls).map_err(failed(context))?;
     Ok((
         Agent {
             client,

@@ -35,6 +35,7 @@ const PATH: &str = "/v1/feed";
 #[derive(Debug)]
 pub struct Feed {
     client: Client,
+    /// The HTTP request that opens the feed, without the position at which to resume.
     call: Call,
     events: EventReader<Download>,
 }
@@ -167,11 +168,11 @@ impl Feed {
     pub async fn next_json(&mut self) -> Result<(String, String), Error> {
         let transport = &self.client.0;
         let call = &self.call;
-        let open = |from: String| async move {
-            Download::open(transport, &call.clone().with("from", from)).await
+        let open_after = |last_id: String| async move {
+            Download::open(transport, &call.clone().with("from", last_id)).await
         };
-        let pause = |failures| watch::pause(failures, &transport.timeouts);
-        let event = self.events.next(open, pause).await?;
+        let backoff = |failures| watch::pause(failures, &transport.timeouts);
+        let event = self.events.next(open_after, backoff).await?;
         Ok((event.name, event.data))
     }
 }

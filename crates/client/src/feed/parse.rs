@@ -1,4 +1,5 @@
-//! Splits a stream into server-sent events.
+//! Splits a stream into server-sent events. An event consists of `field: value` lines, and ends
+//! with an empty line.
 //!
 //! Source: HTML Living Standard, 9.2.6 "Interpreting an event stream".
 
@@ -10,39 +11,45 @@ pub struct RawEvent {
     pub data: String,
 }
 
+/// Buffers the chunks of a stream until they contain a complete event.
 #[derive(Debug, Default)]
 pub struct Parser {
     bytes: Vec<u8>,
-    /// The number of bytes at the start of `bytes` that have already been parsed.
-    read: usize,
+    /// The offset in `bytes` of the next line. Everything before it has been parsed.
+    line_start: usize,
     /// The offset in `bytes` up to which the unparsed part is known to contain no line break.
-    searched: usize,
+    searched_until: usize,
+    /// The fields of the current event that have arrived so far.
     event: RawEvent,
 }
 
 impl Parser {
+    /// Appends a chunk of the stream, and drops the bytes that have been parsed.
     pub fn push(&mut self, bytes: &[u8]) {
-        self.bytes.drain(..self.read);
-        self.searched -= self.read;
-        self.read = 0;
+        self.bytes.drain(..self.line_start);
+        self.searched_until -= self.line_start;
+        self.line_start = 0;
         self.bytes.extend_from_slice(bytes);
     }
 
     /// Returns the number of buffered bytes that do not belong to a returned event yet.
     pub fn pending_bytes(&self) -> usize {
-        self.bytes.len() - self.read + self.event.data.len()
+        self.bytes.len() - self.line_start + self.event.data.len()
     }
 
+    /// Returns the next complete event, or `None` if more bytes are needed.
     pub fn next_event(&mut self) -> Option<RawEvent> {
         loop {
-            let rest = self.bytes.get(self.searched..)?;
-            let Some(length) = rest.iter().position(|byte| *byte == b'\n') else {
-                self.searched = self.bytes.len();
+            let unsearched = self.bytes.get(self.searched_until..)?;
+            let Some(distance) = unsearched.iter().position(|byte| *byte == b'\n') else {
+                self.searched_until = self.bytes.len();
                 return None;
             };
-            let line = String::from_utf8_lossy(self.bytes.get(self.read..self.searched + length)?);
-            self.searched += length + 1;
-            self.read = self.searched;
+            let line_end = self.searched_until + distance;
+            let line = String::from_utf8_lossy(self.bytes.get(self.line_start..line_end)?);
+            self.line_start = line_end + 1;
+            self.searched_until = self.line_start;
+
             let line = line.trim_end_matches('\r');
             let (field, value) = line.split_once(':').unwrap_or((line, ""));
             let value = value.strip_prefix(' ').unwrap_or(value);

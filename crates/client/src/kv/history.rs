@@ -30,7 +30,8 @@ impl History<'_> {
         Read::new(
             self.0,
             Call::new("GET", ROUTE, key).with_bare("history"),
-            |reply| rows(reply, |version| version.index > 0),
+            // A current key has no `Index` field, so it would be decoded with the index 0.
+            |reply| history_rows(reply, |version| version.index > 0),
         )
     }
 
@@ -41,7 +42,7 @@ impl History<'_> {
         Read::new(
             self.0,
             Call::new("GET", ROUTE, key).with("diff", since_index),
-            |reply| rows(reply, |diff| diff.before.is_some() || diff.after.is_some()),
+            |reply| history_rows(reply, |diff| diff.before.is_some() || diff.after.is_some()),
         )
     }
 
@@ -60,7 +61,10 @@ impl History<'_> {
 
 /// Decodes a list of history rows, and fails unless each one passes `is_history`. An agent that
 /// keeps no history ignores the query parameter, and returns the current keys instead.
-fn rows<T: DeserializeOwned>(reply: Reply, is_history: fn(&T) -> bool) -> Result<Vec<T>, Error> {
+fn history_rows<T: DeserializeOwned>(
+    reply: Reply,
+    is_history: fn(&T) -> bool,
+) -> Result<Vec<T>, Error> {
     let path = reply.path.clone();
     let rows = list(reply)?;
     if rows.iter().all(is_history) {

@@ -31,6 +31,7 @@ impl Downtime {
     /// last wrote to disk before it stopped, and `now` the current ones.
     pub fn between(last: Heartbeat, now: Heartbeat) -> Downtime {
         let by_wall_clock = now.unix_time.abs_diff(last.unix_time);
+        // The uptime goes back only if the machine has started again.
         let Some(by_uptime) = now.uptime.checked_sub(last.uptime) else {
             return Downtime::Reboot;
         };
@@ -99,9 +100,7 @@ impl Heartbeat {
 pub(crate) fn reset_old_results(saved: &mut SavedRegistrations, downtime: Downtime) {
     match downtime {
         Downtime::Brief => return,
-        Downtime::Long => saved
-            .states
-            .retain(|_, state| state.until_wall_ms.is_some()),
+        Downtime::Long => saved.states.retain(|_, state| is_ttl_result(state)),
         Downtime::Reboot => saved.states.retain(|id, _| is_drain(id)),
     }
     // This agent was stopped for long, so the check statuses in the catalog are outdated too. Do
@@ -122,6 +121,11 @@ pub(crate) fn reset_old_results(saved: &mut SavedRegistrations, downtime: Downti
                 until_wall_ms: None,
             });
     }
+}
+
+/// True for the result of a TTL check, which is the only kind that has a deadline.
+fn is_ttl_result(state: &PersistedState) -> bool {
+    state.until_wall_ms.is_some()
 }
 
 /// True for the special check with which an operator drains traffic from a service. It is

@@ -1,6 +1,11 @@
 //! Decides which CA certificates are sent along with a leaf certificate after the root has been
 //! rotated, or after another datacenter has become the primary.
 //!
+//! The primary datacenter owns the roots. A secondary datacenter signs with an intermediate
+//! certificate from the primary. After a rotation, a *cross-signature* (the new root, signed by the
+//! old one) lets those who trust only the old root verify new leaves. A *promotion* makes a
+//! secondary the primary. Its new root has no such link for CA certificates.
+//!
 //! Invariant: a new leaf chains to a root that every datacenter trusts, even one that is cut off.
 
 use tribune_state::connect::{CaRoot, PublicCaRoot, Trust};
@@ -42,11 +47,8 @@ pub fn plan_rotation(
     chain.extend(own.chain.iter().cloned());
     // Drop the signatures by retired roots from the end of the chain, since nobody trusts
     // those roots.
-    while chain.len() > 1
-        && chain
-            .last()
-            .is_some_and(|pem| issuer(context, pem, &own).is_none())
-    {
+    let has_retired_issuer = |pem: &String| issuer(context, pem, &own).is_none();
+    while chain.len() > 1 && chain.last().is_some_and(has_retired_issuer) {
         chain.pop();
     }
 
@@ -77,9 +79,13 @@ fn unreached_datacenters(
     trust: &Trust,
 ) -> Vec<String> {
     let issuers = chain.iter().filter_map(|pem| issuer(context, pem, trust));
-    let reached: Vec<&String> = issuers.map(|root| &root.id).collect();
+    let issuer_ids: Vec<&String> = issuers.map(|root| &root.id).collect();
     let mut unreached = datacenters::known(context, wan);
-    unreached.retain(|_, confirmed| confirmed.as_ref().is_none_or(|id| !reached.contains(&id)));
+    unreached.retain(|_, last_root_id| {
+        last_root_id
+            .as_ref()
+            .is_none_or(|id| !issuer_ids.contains(&id))
+    });
     unreached.into_keys().collect()
 }
 
@@ -141,12 +147,13 @@ pub fn reusable_chain(
     let age_s = context
         .now_s
         .saturating_sub(made_at_s(primary_root.not_before_s));
-    let is_new = age_s < (context.service_life / 2).as_secs().cast_signed();
+    let half_leaf_life_s = (context.service_life / 2).as_secs().cast_signed();
+    let is_new = age_s < half_leaf_life_s;
     let must_wait = is_from_promotion(context, primary_root) && (is_new || is_awaited);
-    let is_trusted = chain
+    let is_old_chain_trusted = chain
         .iter()
         .any(|pem| issuer(context, pem, primary_trust).is_some());
-    if must_wait && is_trusted {
+    if must_wait && is_old_chain_trusted {
         Some(chain)
     } else {
         None
@@ -196,9 +203,8 @@ pub(crate) fn signing_root(context: CaContext<'_>) -> Option<String> {
 /// the certificates above it.
 fn signing_chain(context: CaContext<'_>) -> Vec<String> {
     let mut chain = context.view.trust().chain;
-    if context.view.mesh_ca().primary.is_none()
-        && let Some(own_root) = context.view.connect().active()
-    {
+    let signs_with_own_root = context.view.mesh_ca().primary.is_none();
+    if signs_with_own_root && let Some(own_root) = context.view.connect().active() {
         chain.insert(0, own_root.root_cert.clone());
     }
     chain

@@ -1,4 +1,6 @@
-//! The topics that an updater follows in the cluster, and the newest reading of each.
+//! The data that an *updater* follows in the cluster. An updater is the part of an agent that keeps
+//! one mesh proxy's configuration (its *plan*) up to date. A `Topic` says what it reads, and a
+//! `Reading` is the newest result.
 //!
 //! Subscriptions are managed by mark and sweep. While an updater computes its plan, it calls `want`
 //! for every topic that it needs, which starts the missing subscriptions. Afterwards, `sweep` stops
@@ -19,6 +21,9 @@ use crate::{Effect, FailoverRank};
 /// The fixed memory cost of a subscription's task and its blocking query. The query's result is
 /// counted separately.
 const SUBSCRIPTION_BYTES: usize = 6 << 10;
+/// How many copies of a query's result are assumed to be in memory, counting those that are queued
+/// for sending to the proxy.
+const READING_COPIES: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subscription {
@@ -64,12 +69,14 @@ pub enum Reading {
     TrustDomain(String),
     Certificate {
         certificate: Certificate,
+        /// When the certificate expires, in seconds since 1970.
         end_s: u64,
     },
     Instances {
         instances: Instances,
         /// True if instances exist, but the token may not read any of them.
         is_hidden: bool,
+        /// The priority of these instances among the destinations to which the proxy can fail over.
         rank: FailoverRank,
         /// False if the instances' datacenter has no leader, so that it cannot record new failures.
         has_leader: bool,
@@ -92,9 +99,11 @@ pub struct SubscriptionId(u64);
 pub(crate) struct Subscriptions {
     slots: SortedMap<Subscription, Slot>,
     last_id: u64,
+    /// The requests to start and stop subscriptions, which the next `sweep` returns.
     effects: Vec<Effect>,
 }
 
+/// The state of one running subscription.
 #[derive(Debug)]
 pub(crate) struct Slot {
     id: SubscriptionId,
@@ -104,6 +113,7 @@ pub(crate) struct Slot {
     /// The estimated memory use of `reading`, including any copies of it that are queued for
     /// sending to the proxy.
     reading_bytes: usize,
+    /// True if `want` has asked for this subscription since the last `sweep`.
     is_wanted: bool,
 }
 
@@ -136,10 +146,12 @@ impl Subscriptions {
     /// that start the new subscriptions and stop the old ones.
     pub fn sweep(&mut self) -> Vec<Effect> {
         self.slots.retain(|_, slot| {
-            if !slot.is_wanted {
+            let was_wanted = slot.is_wanted;
+            slot.is_wanted = false;
+            if !was_wanted {
                 self.effects.push(Effect::Unsubscribe(slot.id));
             }
-            std::mem::take(&mut slot.is_wanted)
+            was_wanted
         });
         std::mem::take(&mut self.effects)
     }
@@ -179,6 +191,7 @@ impl Subscriptions {
 }
 
 impl Slot {
+    /// Replaces the subscription's result, and estimates its memory use.
     pub fn store(&mut self, reading: Reading) {
         self.reading_bytes = match &reading {
             // Count the configuration entries in full, because a client agent keeps a separate copy
@@ -187,11 +200,11 @@ impl Slot {
                 .iter()
                 .map(|row| size_of::<EntryRow>() + row.bytes())
                 .sum(),
-            Reading::Wildcard(names) => 4 * names.heap_bytes(),
+            Reading::Wildcard(names) => READING_COPIES * names.heap_bytes(),
             Reading::Certificate { certificate, .. } => {
-                4 * (certificate.chain.len() + certificate.roots.len())
+                READING_COPIES * (certificate.chain.len() + certificate.roots.len())
             }
-            Reading::Instances { instances, .. } => 4 * instances.rows.len(),
+            Reading::Instances { instances, .. } => READING_COPIES * instances.rows.len(),
             Reading::Permissions(_) | Reading::DefaultPolicy { .. } | Reading::TrustDomain(_) => 0,
         };
         self.reading = Some(reading);

@@ -1,5 +1,11 @@
 //! A discovery chain as `/v1/discovery-chain/` returns it, and what a request may override.
 //!
+//! A discovery chain is a graph that shows where the calls to a service go. A call passes through
+//! router and splitter nodes to a resolver node, which names a target: a set of instances.
+//!
+//! In `objects!`, each field is followed by its JSON key. `[Always]` marks a field that is encoded
+//! even if it is empty.
+//!
 //! Source: recording discovery_chain/basic.
 
 use std::collections::BTreeMap;
@@ -30,6 +36,7 @@ objects! {
         pub is_default: bool = "Default",
         pub protocol: Keyword<Protocol> = "Protocol",
         pub service_meta: StringMap = "ServiceMeta",
+        /// The key in `nodes` of the node at which every call begins.
         pub start_node: String = "StartNode",
         pub nodes: BTreeMap<String, ApiNode> = "Nodes",
         pub targets: BTreeMap<String, ApiTarget> = "Targets",
@@ -37,6 +44,7 @@ objects! {
         pub manual_virtual_ips: NullableList<String> = "ManualVirtualIPs" [Always],
     }
 
+    /// A node of the graph. `node_type` says which of `routes`, `splits` and `resolver` is set.
     pub struct ApiNode {
         pub node_type: Keyword<NodeType> = "Type",
         pub name: String = "Name",

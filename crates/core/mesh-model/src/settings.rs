@@ -1,6 +1,9 @@
 //! Decodes the `Config` field of a proxy or an upstream. Consul stores this field as it was
 //! written, matches its keys without regard to case, and accepts numbers as strings or floats.
 //!
+//! In `objects!`, each field is followed by its JSON key. `[OnlyEnvoy]` marks a setting that the
+//! built-in proxy ignores, and `[NoEffect]` one that no proxy applies.
+//!
 //! Invariant: every key either takes effect or is reported in the [`Findings`].
 //! Source: Consul 2.1 documentation, "Envoy proxy configuration reference".
 
@@ -72,6 +75,7 @@ pub struct ProxySettings {
     /// The limits of the built-in proxy. Their keys in `Config` are the names of a load balancer's
     /// limits, with durations in milliseconds.
     pub limits: Limits,
+    /// The parsed form of `config.trusted_proxies`.
     pub trusted_networks: Vec<IpNet>,
 }
 
@@ -91,21 +95,13 @@ impl ProxySettings {
     /// keeps the default.
     pub fn read(raw: &RawConfig, findings: &mut Findings) -> ProxySettings {
         let mut limits = Limits::default();
-        let mut others = raw.clone();
-        others.retain(|key, value| match set_limit(&mut limits, key, value) {
-            Ok(()) => false,
-            Err(LimitError::Unknown) => true,
-            Err(error) => {
-                let reason = match error {
-                    LimitError::Time => "must be a number of milliseconds".to_owned(),
-                    error => error.to_string(),
-                };
-                findings.invalid.push(format!("{key} = {value} {reason}"));
-                false
-            }
+        let mut other_keys = raw.clone();
+        other_keys.retain(|key, value| {
+            let is_limit = read_limit(&mut limits, key, value, findings);
+            !is_limit
         });
 
-        let mut config: ProxyConfig = findings.decode(others, "Config");
+        let mut config: ProxyConfig = findings.decode(other_keys, "Config");
         config.protocol = findings.protocol(&config.protocol, "Config.protocol");
         // `Findings::add_marked` records the settings that only Envoy applies, but skips zero
         // values as unset. An idle timeout of zero is a real setting, so record it here.
@@ -135,6 +131,19 @@ impl ProxySettings {
 pub fn is_limit(key: &str) -> bool {
     // Any result but `Unknown` shows that the key exists.
     set_limit(&mut Limits::default(), key, &Value::Null) != Err(LimitError::Unknown)
+}
+
+/// Returns true if `key` names a limit. Its value is then stored in `limits` or, if it is invalid,
+/// reported in `findings`.
+fn read_limit(limits: &mut Limits, key: &str, value: &Value, findings: &mut Findings) -> bool {
+    let reason = match set_limit(limits, key, value) {
+        Ok(()) => return true,
+        Err(LimitError::Unknown) => return false,
+        Err(LimitError::Time) => "must be a number of milliseconds".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    findings.invalid.push(format!("{key} = {value} {reason}"));
+    true
 }
 
 fn set_limit(limits: &mut Limits, key: &str, value: &Value) -> Result<(), LimitError> {
@@ -197,6 +206,8 @@ impl Findings {
         self.adjusted.append(&mut crate::adjusted::find(root, path));
     }
 
+    /// Decodes the `Config` at `path`, and records its unknown keys, invalid values and ignored
+    /// settings.
     fn decode<T: Field + Default>(&mut self, raw: RawConfig, path: &str) -> T {
         let mut decoder = Decoder::at(path);
         let decoded = codec::decode(&raw.into(), &mut decoder);

@@ -1,6 +1,9 @@
 //! The replica's clock. It stops while the process or the machine is suspended, so that a
 //! suspension does not expire sessions or lock delays early. This module also notices a wall clock
 //! that jumps, or that differs from the leader's.
+//!
+//! Three times appear here. `driver_now` is the monotonic time of the code that runs the replica,
+//! `now` counts the same time without suspensions, and `wall_ms` is the date.
 
 use std::time::Duration;
 
@@ -25,13 +28,15 @@ const STEADY_MS_MIN: u64 = 10_000;
 /// The replica's clock.
 #[derive(Debug)]
 pub(crate) struct Clock {
-    tick: Duration,
+    tick_interval: Duration,
     /// The most that one call of `advance` can move this clock forward. Any time beyond that is
     /// treated as a suspension of the process, and is not counted.
     gap_max: Duration,
     /// The monotonic time that was last passed to [`Clock::advance`].
-    stepped_at: Duration,
+    last_driver_now: Duration,
+    /// The time since the replica started, without suspensions.
     now: Duration,
+    /// The value of `now` at the last tick.
     ticked_at: Duration,
     /// The latest reading of the wall clock, in milliseconds since 1970. It may jump.
     pub wall_ms: u64,
@@ -44,11 +49,11 @@ impl Clock {
     /// Creates a clock that starts at zero. `driver_now` is the caller's current monotonic time.
     /// `multiplier` scales the interval between Raft ticks, and with it all Raft timeouts.
     pub fn new(driver_now: Duration, multiplier: u32) -> Clock {
-        let tick = TICK * multiplier.max(1);
+        let tick_interval = TICK * multiplier.max(1);
         Clock {
-            tick,
-            gap_max: tick * ELECTION_TICKS / 2,
-            stepped_at: driver_now,
+            tick_interval,
+            gap_max: tick_interval * ELECTION_TICKS / 2,
+            last_driver_now: driver_now,
             now: Duration::ZERO,
             ticked_at: Duration::ZERO,
             wall_ms: 0,
@@ -58,12 +63,12 @@ impl Clock {
 
     /// The time between two heartbeats of a leader.
     pub fn heartbeat_interval(&self) -> Duration {
-        self.tick
+        self.tick_interval
     }
 
     /// The minimum time without a leader after which a follower starts an election.
     pub fn election_timeout(&self) -> Duration {
-        self.tick * ELECTION_TICKS
+        self.tick_interval * ELECTION_TICKS
     }
 
     /// The time since the replica started, not counting the time for which it was suspended.
@@ -74,15 +79,15 @@ impl Clock {
     /// The monotonic time that was last passed to `advance`. Unlike `now`, it is not adjusted for
     /// suspensions of the process.
     pub fn driver_now(&self) -> Duration {
-        self.stepped_at
+        self.last_driver_now
     }
 
     /// Advances this clock by the time since the last call, but by at most `gap_max`. `driver_now`
     /// is the caller's current monotonic time. Returns true if more than `gap_max` has passed, in
     /// which case the other servers may have elected a new leader.
     pub fn advance(&mut self, driver_now: Duration) -> bool {
-        let passed = driver_now.saturating_sub(self.stepped_at);
-        self.stepped_at = self.stepped_at.max(driver_now);
+        let passed = driver_now.saturating_sub(self.last_driver_now);
+        self.last_driver_now = self.last_driver_now.max(driver_now);
         self.now += passed.min(self.gap_max);
         passed > self.gap_max
     }
@@ -91,18 +96,19 @@ impl Clock {
     /// last step, returns the size of the jump in milliseconds, which is negative for a jump back.
     pub fn set_wall(&mut self, wall_ms: u64) -> Option<i64> {
         self.wall_ms = wall_ms;
-        let driver_ms = i64::try_from(self.stepped_at.as_millis()).unwrap_or(i64::MAX);
+        let driver_ms = i64::try_from(self.last_driver_now.as_millis()).unwrap_or(i64::MAX);
         let offset_ms = i64::try_from(wall_ms)
             .unwrap_or(i64::MAX)
             .saturating_sub(driver_ms);
-        let earlier_ms = self.wall_offset_ms.replace(offset_ms)?;
-        let jump_ms = offset_ms.saturating_sub(earlier_ms);
+        // The first call has no earlier offset to compare with.
+        let earlier_offset_ms = self.wall_offset_ms.replace(offset_ms)?;
+        let jump_ms = offset_ms.saturating_sub(earlier_offset_ms);
         (jump_ms.unsigned_abs() >= JUMP_MS_MIN).then_some(jump_ms)
     }
 
     /// True if a tick is due. The next one is then due after a full interval.
     pub fn tick(&mut self) -> bool {
-        let is_due = self.now >= self.ticked_at + self.tick;
+        let is_due = self.now >= self.ticked_at + self.tick_interval;
         if is_due {
             self.ticked_at = self.now;
         }
@@ -111,8 +117,8 @@ impl Clock {
 
     /// The time until the next tick.
     pub fn until_tick(&self, driver_now: Duration) -> Duration {
-        let passed = driver_now.saturating_sub(self.stepped_at);
-        (self.ticked_at + self.tick).saturating_sub(self.now + passed)
+        let passed = driver_now.saturating_sub(self.last_driver_now);
+        (self.ticked_at + self.tick_interval).saturating_sub(self.now + passed)
     }
 }
 
@@ -132,6 +138,7 @@ pub(crate) struct ClockSkew {
     /// The first in the current series of log entries whose timestamps all lag behind this server's
     /// wall clock by about the same amount.
     first_late: Option<LateEntry>,
+    /// True once the current difference between the clocks has been reported.
     is_reported: bool,
 }
 
@@ -152,12 +159,14 @@ impl ClockSkew {
         }
         self.last_stamp_ms = stamp_ms;
         let lag_ms = wall_ms.cast_signed().saturating_sub(stamp_ms.cast_signed());
-        if lag_ms.unsigned_abs() <= BACKDATING_S * 1000 {
+        let tolerated_ms = BACKDATING_S * 1000;
+        if lag_ms.unsigned_abs() <= tolerated_ms {
             self.first_late = None;
             self.is_reported = false;
             return None;
         }
-        let is_proven = lag_ms < 0 || self.is_steady(LateEntry { stamp_ms, lag_ms });
+        let is_stamp_in_future = lag_ms < 0;
+        let is_proven = is_stamp_in_future || self.is_steady(LateEntry { stamp_ms, lag_ms });
         if !is_proven || self.is_reported {
             return None;
         }

@@ -1,4 +1,5 @@
-//! The configuration of a replica.
+//! The configuration of a replica, which is the core of a server: consensus, the state and the
+//! leader's tasks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -75,6 +76,7 @@ impl AutomaticEntries {
     /// True if the cluster created this entry by itself, and no user has changed it since.
     pub(crate) fn contains(&self, row: &EntryRow) -> bool {
         if self.are_copies {
+            // The kinds that exist only in Tribune (`OWN`) are not treated as copies.
             return !kind::OWN.contains(&row.kind.as_str());
         }
         self.bootstrap

@@ -1,5 +1,9 @@
-//! The newest plan of a client, with its certificates and instances. The load balancer decides
-//! which instances get traffic, as it does for Tribune's own proxy.
+//! The newest data from which the configuration of one xDS client (Envoy or gRPC) is built: its
+//! plan, its certificates, and the instances that it may call.
+//!
+//! The *plan* holds the listeners, routes and targets that the agent has computed for the client. A
+//! *source* says where a target's instances come from, and a *pool* holds those instances. The load
+//! balancer's `Selection` decides which of them get traffic, as it does for Tribune's own proxy.
 
 use std::time::Duration;
 
@@ -26,7 +30,9 @@ pub struct Inputs {
     /// The time from the signing of the newest certificate to its expiry. None until the first one.
     pub(crate) certificate_life: Option<Duration>,
     pools: Vec<Pool>,
+    /// True if the client is a gRPC application, and false if it is Envoy.
     is_grpc: bool,
+    /// True from when the proxy's token loses its permission until the next certificate arrives.
     is_revoked: bool,
 }
 
@@ -54,26 +60,9 @@ impl Inputs {
     /// instances. Returns the new warnings that an operator should see.
     pub fn take(&mut self, update: Update, now: Duration) -> Vec<String> {
         match update {
-            Update::Plan(mut plan) => {
-                plan.warnings
-                    .extend(unsupported::warning(&plan, self.is_grpc));
-                self.certificates
-                    .retain(|known| plan.identities.contains(&known.service));
-                self.pools.retain(|pool| {
-                    plan.targets
-                        .iter()
-                        .any(|target| target.source == pool.source)
-                });
-                let known = self.plan.take().unwrap_or_default().warnings;
-                let warnings = self.plan.insert(plan).warnings_for_envoy();
-                return warnings
-                    .filter(|warning| !known.contains(warning))
-                    .cloned()
-                    .collect();
-            }
+            Update::Plan(plan) => return self.replace_plan(plan),
             Update::Certificate(new) => {
-                self.certificates
-                    .retain(|known| known.service != new.service);
+                self.certificates.retain(|old| old.service != new.service);
                 self.is_revoked = false;
                 self.trust_domain = Some(new.trust_domain.clone());
                 self.certificates.push(new);
@@ -87,16 +76,39 @@ impl Inputs {
             // configuration, and without one, nothing is sent to Envoy.
             Update::Unregistered => {}
             Update::Instances(instances) => {
-                let pool = self.add_pool(&instances.source);
+                let pool = self.ensure_pool(&instances.source);
                 if let Err(error) = pool.follow(instances, now) {
                     let name = &pool.source.name;
                     return vec![format!("cannot decode the instances of {name:?}: {error}")];
                 }
             }
-            Update::Unavailable(source) => _ = self.add_pool(&source),
+            Update::Unavailable(source) => {
+                self.ensure_pool(&source);
+            }
             Update::Problem(problem) => return vec![problem],
         }
         Vec::new()
+    }
+
+    /// Stores a new plan, and drops the certificates and instances that it does not need. Returns
+    /// the warnings that the previous plan did not have.
+    fn replace_plan(&mut self, mut plan: Box<Plan>) -> Vec<String> {
+        plan.warnings
+            .extend(unsupported::warning(&plan, self.is_grpc));
+        self.certificates
+            .retain(|certificate| plan.identities.contains(&certificate.service));
+        self.pools.retain(|pool| {
+            plan.targets
+                .iter()
+                .any(|target| target.source == pool.source)
+        });
+
+        let old_warnings = self.plan.take().unwrap_or_default().warnings;
+        let plan = self.plan.insert(plan);
+        plan.warnings_for_envoy()
+            .filter(|warning| !old_warnings.contains(warning))
+            .cloned()
+            .collect()
     }
 
     /// Notes how long a new certificate is valid, from its signing to its expiry. Call this before
@@ -108,7 +120,7 @@ impl Inputs {
     /// Returns the reasons why calls may fail although the client has its configuration.
     pub fn warnings(&self) -> impl Iterator<Item = String> {
         let of_plan = self.plan.iter().flat_map(|plan| plan.warnings_for_envoy());
-        let empty = self
+        let empty_pools = self
             .pools
             .iter()
             .filter(|pool| pool.selection.targets().next().is_none());
@@ -116,7 +128,7 @@ impl Inputs {
         of_token
             .into_iter()
             .chain(of_plan.cloned())
-            .chain(empty.map(Pool::warning_when_empty))
+            .chain(empty_pools.map(Pool::warning_when_empty))
     }
 
     /// Returns the version of the newest proxy configuration, or 0 if none has arrived yet.
@@ -133,33 +145,36 @@ impl Inputs {
     /// instances whose agents have been unreachable for too long, and stops waiting for instances
     /// to reappear after an agent's restart.
     pub fn expire(&mut self, now: Duration) -> bool {
-        let is_due = self.deadline().is_some_and(|at| at <= now);
-        for pool in self
-            .pools
-            .iter_mut()
-            .filter(|pool| pool.deadline().is_some_and(|at| at <= now))
-        {
-            pool.selection = pool.selection.update(Vec::new(), now);
-            pool.doubtful_until = None;
+        let mut has_expired = false;
+        for pool in &mut self.pools {
+            if pool.deadline().is_some_and(|deadline| deadline <= now) {
+                let no_instances = Vec::new();
+                pool.selection = pool.selection.update(no_instances, now);
+                pool.doubtful_until = None;
+                has_expired = true;
+            }
         }
-        is_due
+        has_expired
     }
 
     /// Returns the mesh's trust domain, or `None` while the proxy waits for its first certificate.
     /// Returns an empty string if the domain is unknown and the proxy needs no certificate.
     pub(crate) fn trust_domain(&self) -> Option<&str> {
-        let needs_none = self
+        let needs_no_certificate = self
             .plan
             .as_ref()
             .is_some_and(|plan| plan.identities.is_empty());
-        self.trust_domain.as_deref().or(needs_none.then_some(""))
+        self.trust_domain
+            .as_deref()
+            .or(needs_no_certificate.then_some(""))
     }
 
     pub(crate) fn pool(&self, source: &Source) -> Option<&Pool> {
         self.pools.iter().find(|pool| pool.source == *source)
     }
 
-    fn add_pool(&mut self, source: &Source) -> &mut Pool {
+    /// Returns the pool of `source`, creating it if needed. The pool moves to the end of the list.
+    fn ensure_pool(&mut self, source: &Source) -> &mut Pool {
         let pool = match self.pools.iter().position(|pool| pool.source == *source) {
             Some(at) => self.pools.swap_remove(at),
             None => Pool {
@@ -200,17 +215,17 @@ impl Pool {
     fn follow(&mut self, instances: Instances, now: Duration) -> serde_json::Result<()> {
         let Instances {
             service,
-            rows,
-            left,
+            rows: rows_json,
+            left: departed_nodes,
             ..
         } = instances;
-        let rows: Vec<CheckServiceNode> = serde_json::from_slice(rows.as_bytes())?;
-        let selection = self
-            .selection
-            .follow(&rows, &left.into_iter().collect_set(), now);
-        let may_return = rows.is_empty() || rows.iter().any(Instance::is_unchecked);
-        let is_doubtful = self.is_doubtful() && may_return && selection.targets().next().is_none();
-        if is_doubtful {
+        let rows: Vec<CheckServiceNode> = serde_json::from_slice(rows_json.as_bytes())?;
+        let selection =
+            self.selection
+                .follow(&rows, &departed_nodes.into_iter().collect_set(), now);
+        let may_be_restarting = rows.is_empty() || rows.iter().any(Instance::is_unchecked);
+        let has_no_usable_instance = selection.targets().next().is_none();
+        if self.is_doubtful() && may_be_restarting && has_no_usable_instance {
             self.doubtful_until.get_or_insert(now + RESTART_TIME_MAX);
         } else {
             self.doubtful_until = None;

@@ -24,7 +24,7 @@ pub(crate) enum VariableError {
 /// # Errors
 /// If a variable is not UTF-8, or `CONSUL_LOCAL_CONFIG` cannot be written.
 pub(crate) fn words(console: &Console, given: &[String]) -> Result<Vec<String>, VariableError> {
-    let rest = match given.split_first() {
+    let agent_arguments = match given.split_first() {
         Some((first, rest)) if first == "agent" => rest,
         Some((first, rest)) if first == "consul" || first == "tribune" => return Ok(rest.to_vec()),
         _ => return Ok(given.to_vec()),
@@ -40,22 +40,22 @@ pub(crate) fn words(console: &Console, given: &[String]) -> Result<Vec<String>, 
     }
 
     let variable = |name| console.variable(name).filter(|value| !value.is_empty());
-    let data = variable("CONSUL_DATA_DIR").unwrap_or("/consul/data".to_owned());
-    let config = variable("CONSUL_CONFIG_DIR").unwrap_or("/consul/config".to_owned());
-    let mut words = vec!["agent".to_owned(), format!("-data-dir={data}")];
+    let data_dir = variable("CONSUL_DATA_DIR").unwrap_or("/consul/data".to_owned());
+    let config_dir = variable("CONSUL_CONFIG_DIR").unwrap_or("/consul/config".to_owned());
+    let mut words = vec!["agent".to_owned(), format!("-data-dir={data_dir}")];
     // The default directory is not added if an argument already refers to it. Reading it twice
     // would duplicate the entries of every list in the configuration.
-    let has_config_dir = rest
+    let has_config_dir = agent_arguments
         .iter()
-        .any(|word| word.rsplit('=').next().map(Path::new) == Some(config.as_ref()));
+        .any(|word| names_path(word, Path::new(&config_dir)));
     if !has_config_dir {
-        words.push(format!("-config-dir={config}"));
+        words.push(format!("-config-dir={config_dir}"));
     }
     if let Some(json) = variable("CONSUL_LOCAL_CONFIG") {
         // The configuration directory is often read-only, so the file goes into the temporary
         // directory. If the root file system is read-only too, it goes into the data directory.
         let path = write_config(&std::env::temp_dir(), &json)
-            .or_else(|_| write_config(data.as_ref(), &json))
+            .or_else(|_| write_config(data_dir.as_ref(), &json))
             .map_err(VariableError::LocalConfig)?;
         words.push(format!("-config-file={}", path.display()));
     }
@@ -64,15 +64,29 @@ pub(crate) fn words(console: &Console, given: &[String]) -> Result<Vec<String>, 
         ("CONSUL_CLIENT_INTERFACE", "client"),
     ] {
         if let Some(interface) = variable(name) {
-            let name = format!("^{}$", regex_lite::escape(&interface));
-            let address = r#"include "type" "IPv4" | limit 1 | attr "address""#;
-            let template = format!(r#"GetAllInterfaces | include "name" {name:?} | {address}"#);
+            let template = ipv4_address_template(&interface);
             words.push(format!("-{flag}={{{{ {template} }}}}"));
         }
     }
-    Ok([&words, rest].concat())
+    Ok([&words, agent_arguments].concat())
 }
 
+/// Returns true if an argument is `path` itself, or a flag of the form `-name=path`.
+fn names_path(argument: &str, path: &Path) -> bool {
+    let value = argument
+        .rsplit_once('=')
+        .map_or(argument, |(_, value)| value);
+    Path::new(value) == path
+}
+
+/// Returns the content of an address template that yields the first IPv4 address of an interface.
+fn ipv4_address_template(interface: &str) -> String {
+    let name_regex = format!("^{}$", regex_lite::escape(interface));
+    let first_ipv4 = r#"include "type" "IPv4" | limit 1 | attr "address""#;
+    format!(r#"GetAllInterfaces | include "name" {name_regex:?} | {first_ipv4}"#)
+}
+
+/// Writes `json` atomically to a configuration file in `directory`, and returns the file's path.
 fn write_config(directory: &Path, json: &str) -> std::io::Result<PathBuf> {
     let mut file = tempfile::NamedTempFile::new_in(directory)?;
     let path = directory.join("CONSUL_LOCAL_CONFIG.json");

@@ -39,6 +39,7 @@ pub(super) enum FetchError {
     #[error("it answers {status}{}", code.map(|code| format!(" ({code})")).unwrap_or_default())]
     Refused {
         status: StatusCode,
+        /// The OAuth error code in the response, if it is one of `ERROR_CODES`.
         code: Option<&'static str>,
     },
     #[error("{0}")]
@@ -120,6 +121,7 @@ impl Endpoint {
                 .method("POST")
                 .header(CONTENT_TYPE, content_type)
                 .body(body.into()),
+            // A GET has an empty body.
             None => request.body(Default::default()),
         };
         let request = request.map_err(failed)?;
@@ -129,12 +131,8 @@ impl Endpoint {
 
         // A body that cannot be read as text counts as empty, and so fails to parse as JSON.
         let body = tribune_api::text::read(answer.body()).unwrap_or_default();
-        let json = serde_json::from_slice(body.as_bytes());
-        let code = json.as_ref().ok().and_then(|json| {
-            ERROR_CODES
-                .into_iter()
-                .find(|code| *code == text(json, "/error"))
-        });
+        let json = serde_json::from_slice::<Value>(body.as_bytes());
+        let code = json.as_ref().ok().and_then(oauth_error_code);
         // Some providers report an error in the body of a response with status 200.
         if !answer.status().is_success() || code.is_some() {
             return Err(FetchError::Refused {
@@ -144,6 +142,12 @@ impl Endpoint {
         }
         json.map_err(|_| failed("its response is not JSON"))
     }
+}
+
+/// Returns the `error` field of a response, if it is one of the standard OAuth error codes.
+fn oauth_error_code(response: &Value) -> Option<&'static str> {
+    let sent_code = text(response, "/error");
+    ERROR_CODES.into_iter().find(|code| *code == sent_code)
 }
 
 /// Returns the string at a JSON pointer, or an empty string if there is none.

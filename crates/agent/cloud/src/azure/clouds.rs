@@ -11,7 +11,9 @@ use crate::settings::base_url;
 struct Cloud {
     /// The names that Azure's tools and Terraform use for this cloud, in lower case.
     names: &'static [&'static str],
+    /// The URL of the management API.
     management: &'static str,
+    /// The URL of the login service.
     authority: &'static str,
 }
 
@@ -36,6 +38,7 @@ const CLOUDS: [Cloud; 4] = [
         management: "https://management.chinacloudapi.cn",
         authority: "https://login.chinacloudapi.cn",
     },
+    // Azure China has a second login service, which only its URL selects.
     Cloud {
         names: &[],
         management: "https://management.chinacloudapi.cn",
@@ -56,14 +59,14 @@ impl Endpoints {
     pub fn find(join: &CloudJoin, environment: &Environment, log: &mut SearchLog) -> Endpoints {
         let management = join.value("endpoint").map(base_url);
         let authority = environment.value("AZURE_AUTHORITY_HOST").map(base_url);
-        let cloud = CLOUDS
+        let by_management = CLOUDS
             .iter()
-            .find(|cloud| management.as_deref() == Some(cloud.management))
-            .or_else(|| {
-                CLOUDS
-                    .iter()
-                    .find(|cloud| authority.as_deref() == Some(cloud.authority))
-            })
+            .find(|cloud| management.as_deref() == Some(cloud.management));
+        let by_authority = CLOUDS
+            .iter()
+            .find(|cloud| authority.as_deref() == Some(cloud.authority));
+        let cloud = by_management
+            .or(by_authority)
             .or_else(|| named_cloud(environment, log))
             .unwrap_or(&PUBLIC);
         Endpoints {
@@ -73,6 +76,7 @@ impl Endpoints {
     }
 }
 
+/// Returns the cloud that an environment variable names. An unknown name is logged and skipped.
 fn named_cloud(environment: &Environment, log: &mut SearchLog) -> Option<&'static Cloud> {
     for variable in ["ARM_ENVIRONMENT", "AZURE_ENVIRONMENT", "AZURE_CLOUD_NAME"] {
         let Some(name) = environment.value(variable) else {

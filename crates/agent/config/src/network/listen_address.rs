@@ -46,6 +46,7 @@ pub struct PortClaim {
 }
 
 impl PortClaim {
+    /// Returns the claim of one of the agent's own listeners, whose wildcard covers IPv4 and IPv6.
     pub fn of_agent(address: SocketAddr) -> PortClaim {
         PortClaim {
             address,
@@ -57,6 +58,7 @@ impl PortClaim {
         self.covers(other.address) || other.covers(self.address)
     }
 
+    /// True if this listener would also receive the connections for the address `other`.
     fn covers(self, other: SocketAddr) -> bool {
         // Port 0 lets the system choose a free port, so it never collides.
         if self.address.port() == 0 || self.address.port() != other.port() {

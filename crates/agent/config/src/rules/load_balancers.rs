@@ -1,4 +1,8 @@
 //! Reads `load_balancer` blocks, for an agent and for `tribune lb`.
+//!
+//! A block describes either a *plain* load balancer or a *front door*, which has a table of routes
+//! that it takes from its settings and from the tags of services.
+//!
 //! Invariant: a block yields a plain balancer unless it has a setting that only front doors
 //! support.
 
@@ -45,40 +49,38 @@ pub enum BalancerError {
 }
 
 impl BalancerConfig {
+    /// Parses and validates one block.
+    ///
     /// # Errors
     /// The first setting that cannot be used.
     pub fn parse(block: &Json) -> Result<BalancerConfig, BalancerError> {
         let SplitBlock {
-            front_door,
-            mut rest,
+            front_door: front_door_settings,
+            rest: mut basic_settings,
         } = front_door::Settings::split(block)?;
         // `LoadBalancer::parse` accepts `instance_ca_file` and related keys only with
         // `instance_tls`. If only individual routes use TLS, turn `instance_tls` on for parsing and
         // off again afterwards.
-        let only_routes_have_tls = front_door.as_ref().is_some_and(may_choose_instance_tls)
-            && matches!(rest.get("instance_tls"), None | Some(Json::Bool(false)));
-        if only_routes_have_tls && let Some(keys) = rest.as_object_mut() {
+        let routes_may_use_tls = front_door_settings
+            .as_ref()
+            .is_some_and(may_choose_instance_tls);
+        let only_routes_have_tls = routes_may_use_tls
+            && matches!(
+                basic_settings.get("instance_tls"),
+                None | Some(Json::Bool(false))
+            );
+        if only_routes_have_tls && let Some(keys) = basic_settings.as_object_mut() {
             keys.insert("instance_tls".to_owned(), true.into());
         }
-        let mut balancer = LoadBalancer::parse(&rest)?;
+        let mut balancer = LoadBalancer::parse(&basic_settings)?;
         if only_routes_have_tls {
             balancer.instance_tls = false;
         }
         check_filter(&balancer.filter)?;
-        let Some(settings) = front_door else {
+        let Some(settings) = front_door_settings else {
             return Ok(BalancerConfig::Plain(balancer));
         };
-        for route in &settings.routes {
-            let by_host = match &route.action {
-                Action::ForwardByHost(backend) => Some(backend),
-                _ => None,
-            };
-            for backend in route.action.backends().chain(by_host) {
-                if let Subset::Selected { filter, .. } = &backend.subset {
-                    check_filter(filter)?;
-                }
-            }
-        }
+        check_route_filters(&settings)?;
         Ok(BalancerConfig::FrontDoor(FrontDoorConfig {
             settings: Arc::new(settings),
             balancer,
@@ -95,6 +97,7 @@ impl BalancerConfig {
     /// Returns the addresses that the load balancer listens on.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         match self {
+            // `check` returns the listen address, if the settings are valid.
             BalancerConfig::Plain(balancer) => balancer.check().into_iter().collect(),
             BalancerConfig::FrontDoor(front_door) => front_door
                 .settings
@@ -128,17 +131,17 @@ pub(crate) fn read(
     let mut front_doors = Vec::new();
     let mut used_addresses = HashSet::new();
     let blocks: Vec<Json> = settings.get("load_balancer");
-    for (at, block) in blocks.iter().enumerate() {
+    for (position, block) in blocks.iter().enumerate() {
         let config = match BalancerConfig::parse(block) {
             Ok(config) => config,
             Err(error) => {
-                findings.rule(format!("load_balancer[{at}]: {error}"));
+                findings.rule(format!("load_balancer[{position}]: {error}"));
                 continue;
             }
         };
         if is_server && !config.balancer().allow_on_server {
             findings.rule(format!(
-                "load_balancer[{at}]: a server should not balance requests, since they take time \
+                "load_balancer[{position}]: a server should not balance requests, since they take time \
                  and memory from the cluster. Use a client agent, or set allow_on_server = true"
             ));
         }
@@ -149,12 +152,12 @@ pub(crate) fn read(
             let is_free = used_addresses.insert(address);
             if !is_free {
                 findings.rule(format!(
-                    "load_balancer[{at}]: another load balancer already listens on {address}"
+                    "load_balancer[{position}]: another load balancer already listens on {address}"
                 ));
             }
         }
         if let Some(warning) = config.balancer().limits.warning() {
-            findings.warn(format!("load_balancer[{at}]: {warning}"));
+            findings.warn(format!("load_balancer[{position}]: {warning}"));
         }
         match config {
             BalancerConfig::Plain(balancer) => plain.push(balancer),
@@ -170,7 +173,23 @@ fn may_choose_instance_tls(settings: &front_door::Settings) -> bool {
         .routes
         .iter()
         .flat_map(|route| route.action.backends());
-    settings.routes_from_tags || backends.any(|key| key.protocol == InstanceProtocol::Https)
+    settings.routes_from_tags || backends.any(|backend| backend.protocol == InstanceProtocol::Https)
+}
+
+/// Validates the filters with which routes select the instances of a service.
+fn check_route_filters(settings: &front_door::Settings) -> Result<(), BalancerError> {
+    for route in &settings.routes {
+        let by_host_backend = match &route.action {
+            Action::ForwardByHost(backend) => Some(backend),
+            _ => None,
+        };
+        for backend in route.action.backends().chain(by_host_backend) {
+            if let Subset::Selected { filter, .. } = &backend.subset {
+                check_filter(filter)?;
+            }
+        }
+    }
+    Ok(())
 }
 
 fn check_filter(filter: &str) -> Result<(), BalancerError> {

@@ -59,6 +59,7 @@ pub fn is_known(name: &str) -> bool {
     FUNCTIONS.iter().any(|(known, _)| *known == name)
 }
 
+/// Builds the error for an unknown function, with the names that the user may have meant.
 pub fn unknown(name: String) -> SyntaxError {
     let similar = FUNCTIONS
         .iter()
@@ -68,12 +69,14 @@ pub fn unknown(name: String) -> SyntaxError {
     }
     // Suggest only functions of the same kind: those that find addresses are capitalised
     // (`Get...`).
-    let is_source = name.starts_with(char::is_uppercase);
-    let known = FUNCTIONS.iter().map(|(known, _)| *known);
-    let known = known.filter(|known| known.starts_with("Get") == is_source);
+    let is_capitalised = name.starts_with(char::is_uppercase);
+    let suggestions = FUNCTIONS
+        .iter()
+        .map(|(function, _)| *function)
+        .filter(|function| function.starts_with("Get") == is_capitalised);
     SyntaxError::UnknownFunction {
         name,
-        known: known.collect(),
+        known: suggestions.collect(),
     }
 }
 
@@ -90,41 +93,37 @@ pub fn call(
         return result;
     }
     Ok(match (name, arguments.as_slice()) {
+        // The evaluator stops at an argument that decides the result. None did, so the last wins.
         ("and" | "or", [_, ..]) => arguments.into_iter().next_back().unwrap_or(Value::Nil),
         ("not", [value]) => Value::Bool(!value.is_true()),
         ("eq", [first, others @ ..]) if !others.is_empty() => {
-            // Keep comparing after a match, because a later argument of another type is an error.
-            let mut is_equal = false;
-            for other in others {
-                is_equal |= compare(first, other)?.is_eq();
-            }
-            Value::Bool(is_equal)
+            Value::Bool(equals_any(first, others)?)
         }
         ("ne", [a, b]) => Value::Bool(compare(a, b)?.is_ne()),
         ("lt", [a, b]) => Value::Bool(compare(a, b)?.is_lt()),
         ("le", [a, b]) => Value::Bool(compare(a, b)?.is_le()),
         ("gt", [a, b]) => Value::Bool(compare(a, b)?.is_gt()),
         ("ge", [a, b]) => Value::Bool(compare(a, b)?.is_ge()),
-        ("len", [Value::Addresses(all)]) => count(all.len()),
+        ("len", [Value::Addresses(list)]) => count(list.len()),
         ("len", [Value::Text(text)]) => count(text.len()),
-        ("index", [Value::Addresses(all), Value::Integer(at)]) => {
-            let address = usize::try_from(*at).ok().and_then(|at| all.get(at));
+        ("index", [Value::Addresses(list), Value::Integer(at)]) => {
+            let address = usize::try_from(*at).ok().and_then(|at| list.get(at));
             let address = address.ok_or(EvaluationError::IndexOutOfRange {
                 index: *at,
-                length: all.len(),
+                length: list.len(),
             })?;
             Value::Address(Box::new(address.clone()))
         }
-        ("slice", [Value::Addresses(all), bounds @ ..]) => {
-            let bounds = slice(bounds, all.len())?;
-            Value::Addresses(all.get(bounds).unwrap_or_default().to_vec())
+        ("slice", [Value::Addresses(list), bounds @ ..]) => {
+            let range = slice_range(bounds, list.len())?;
+            Value::Addresses(list.get(range).unwrap_or_default().to_vec())
         }
         ("slice", [Value::Text(text), bounds @ ..]) => {
-            let part = text.get(slice(bounds, text.len())?);
-            Value::Text(
-                part.ok_or(EvaluationError::SliceInsideCharacter)?
-                    .to_owned(),
-            )
+            let range = slice_range(bounds, text.len())?;
+            let part = text
+                .get(range)
+                .ok_or(EvaluationError::SliceInsideCharacter)?;
+            Value::Text(part.to_owned())
         }
         ("print", values) => Value::Text(printf::print(values)),
         ("println", values) => {
@@ -171,7 +170,7 @@ fn misuse(name: &str, arguments: &[Value]) -> EvaluationError {
 /// If the value has no such field or method.
 pub fn field(value: &Value, name: &str, arguments: &[Value]) -> Result<Value, EvaluationError> {
     Ok(match (value, name, arguments) {
-        (Value::Addresses(all), "Len", []) => count(all.len()),
+        (Value::Addresses(list), "Len", []) => count(list.len()),
         (Value::Address(address), "Name", []) => Value::Text(address.interface.name.clone()),
         (Value::Address(address), "Index", []) => Value::Integer(address.interface.index.into()),
         (Value::Address(address), "HardwareAddr", []) => {
@@ -195,6 +194,15 @@ pub fn field(value: &Value, name: &str, arguments: &[Value]) -> Result<Value, Ev
     })
 }
 
+fn equals_any(first: &Value, others: &[Value]) -> Result<bool, EvaluationError> {
+    // Keep comparing after a match, because a later argument of another type is an error.
+    let mut is_equal = false;
+    for other in others {
+        is_equal |= compare(first, other)?.is_eq();
+    }
+    Ok(is_equal)
+}
+
 /// Compares two values. Values of different types cannot be compared, and neither can addresses.
 fn compare(a: &Value, b: &Value) -> Result<Ordering, EvaluationError> {
     match (a, b) {
@@ -216,7 +224,7 @@ fn count(length: usize) -> Value {
 }
 
 /// Converts the arguments of the `slice` function to a range within `length`.
-fn slice(bounds: &[Value], length: usize) -> Result<std::ops::Range<usize>, EvaluationError> {
+fn slice_range(bounds: &[Value], length: usize) -> Result<std::ops::Range<usize>, EvaluationError> {
     let start = slice_bound(bounds.first(), length)?.unwrap_or(0);
     let end = slice_bound(bounds.get(1), length)?.unwrap_or(length);
     if start > end {

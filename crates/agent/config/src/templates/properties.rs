@@ -1,10 +1,11 @@
-//! The properties of an address: what `attr` and `join` print.
+//! The properties of an interface's address, which the template functions `attr` and `join` print.
 
 use std::net::IpAddr;
 
 use super::error::AddressError;
 use crate::environment::{InterfaceAddress, to_bits};
 
+/// The names of all properties, as an error message lists them.
 const NAMES: &str = "name, flags, address, host, port, type, string, network, netmask, \
     mask_bits, size, first_usable, last_usable, broadcast, octets, hex, binary, uint32, uint128";
 
@@ -31,10 +32,11 @@ pub fn property(entry: &InterfaceAddress, name: &str) -> Result<String, AddressE
         ("binary", IpAddr::V6(v6)) => format!("{:0128b}", v6.to_bits()),
         ("uint32", IpAddr::V4(v4)) => v4.to_bits().to_string(),
         ("uint128", IpAddr::V6(v6)) => v6.to_bits().to_string(),
-        (range, _) => of_network(range, entry).ok_or_else(|| unknown(name))?,
+        (other, _) => network_property(other, entry).ok_or_else(|| unknown(name))?,
     })
 }
 
+/// Returns the error for a property that an address does not have.
 fn unknown(name: &str) -> AddressError {
     if NAMES.split(", ").any(|known| known == name.to_lowercase()) {
         AddressError::PropertyOfOtherFamily(name.to_owned())
@@ -53,23 +55,25 @@ fn octets(octets: &[u8]) -> String {
 
 /// Returns a property of the address's network. In IPv4, hosts cannot use the first and last
 /// address of a network, unless it has only one or two addresses.
-fn of_network(name: &str, entry: &InterfaceAddress) -> Option<String> {
-    let hosts = entry.host_mask(entry.prefix_bits);
+fn network_property(name: &str, entry: &InterfaceAddress) -> Option<String> {
+    let host_mask = entry.host_mask(entry.prefix_bits);
     let is_ipv4 = entry.address.is_ipv4();
-    let first = to_bits(entry.address) & !hosts;
-    let last = to_bits(entry.address) | hosts;
-    let reserved = u128::from(is_ipv4 && entry.prefix_bits < 31);
+    let first = to_bits(entry.address) & !host_mask;
+    let last = to_bits(entry.address) | host_mask;
+    let reserves_both_ends = is_ipv4 && entry.prefix_bits < 31;
     let bits = match name {
         // The size of `::/0` is 2^128, which does not fit in a `u128`.
-        "size" if hosts == u128::MAX => {
+        "size" if host_mask == u128::MAX => {
             return Some("340282366920938463463374607431768211456".into());
         }
-        "size" => return Some((hosts + 1).to_string()),
-        "netmask" => !hosts,
+        "size" => return Some((host_mask + 1).to_string()),
+        "netmask" => !host_mask,
         "network" => first,
         "broadcast" if is_ipv4 => last,
-        "first_usable" => first + reserved,
-        "last_usable" => last - reserved,
+        "first_usable" if reserves_both_ends => first + 1,
+        "first_usable" => first,
+        "last_usable" if reserves_both_ends => last - 1,
+        "last_usable" => last,
         _ => return None,
     };
     Some(entry.with_bits(bits).to_string())

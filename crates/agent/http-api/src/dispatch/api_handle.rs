@@ -35,6 +35,7 @@ impl ApiHandle {
         self.api.load_full()
     }
 
+    /// Returns a receiver that sees the current configuration, and that of each later reload.
     pub fn config(&self) -> watch::Receiver<Arc<RuntimeConfig>> {
         self.config.subscribe()
     }

@@ -1,4 +1,5 @@
-//! Requests for another datacenter. The usual handler serves them, with that datacenter's cluster.
+//! Decides which requests go to another datacenter because of their `dc` parameter. The usual
+//! handler serves such a request, but talks to that datacenter's servers.
 //!
 //! Invariant: a route that is not listed here ignores `dc`, or refuses another datacenter.
 
@@ -8,8 +9,8 @@ use crate::{Api, Call, HttpError, options};
 /// Returns the other datacenter whose servers must serve this request, if there is one.
 pub(super) fn datacenter(api: &Api, route: &Route, call: &Call) -> Option<String> {
     let name = options::datacenter(&call.params, &api.config)?;
-    let is_in = |paths: &[&str]| paths.iter().any(|path| route.pattern.starts_with(path));
-    let is_forwarded = is_in(FORWARDED) && !is_in(NOT_FORWARDED);
+    let is_under_any = |paths: &[&str]| paths.iter().any(|path| route.pattern.starts_with(path));
+    let is_forwarded = is_under_any(FORWARDED) && !is_under_any(NOT_FORWARDED);
     is_forwarded.then_some(name)
 }
 

@@ -1,4 +1,7 @@
 //! Login and logout. A server checks the credential: see `tribune_auth::login`.
+//!
+//! A login with a bearer token takes one request. Single sign-on (OIDC) takes two: `begin` returns
+//! the identity provider's login page, and `finish` exchanges the provider's code for a token.
 
 use std::sync::Arc;
 
@@ -18,7 +21,7 @@ use super::{merged, propose, rows};
 const LOGIN_BYTES_MAX: usize = 64 << 10;
 
 pub async fn login(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    run(&api, call, |sent| LoginStep::Bearer(sent.bearer_token)).await
+    run_step(&api, call, |sent| LoginStep::Bearer(sent.bearer_token)).await
 }
 
 /// Lists the auth methods for single sign-on. A login page needs them before it has a token.
@@ -29,7 +32,7 @@ pub async fn methods(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 pub async fn begin(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    run(&api, call, |sent| LoginStep::Begin {
+    run_step(&api, call, |sent| LoginStep::Begin {
         redirect_uri: sent.redirect_uri,
         client_nonce: sent.client_nonce,
     })
@@ -37,7 +40,7 @@ pub async fn begin(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 pub async fn finish(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    run(&api, call, |sent| LoginStep::Finish {
+    run_step(&api, call, |sent| LoginStep::Finish {
         state: sent.state,
         code: sent.code,
         client_nonce: sent.client_nonce,
@@ -45,10 +48,11 @@ pub async fn finish(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     .await
 }
 
-async fn run(
+/// Has a server carry out one step of a login. `to_step` builds that step from the request's body.
+async fn run_step(
     api: &Api,
     call: Call,
-    step: fn(wire::Login) -> LoginStep,
+    to_step: fn(wire::Login) -> LoginStep,
 ) -> Result<Reply, HttpError> {
     options::refuse_tenancy(&call)?;
     options::own_datacenter(&call.params, &api.config)?;
@@ -56,9 +60,9 @@ async fn run(
     let login = Login {
         method: sent.auth_method.clone(),
         meta: sent.meta.clone(),
-        step: step(sent),
+        step: to_step(sent),
     };
-    let shown = match api.cluster.login(login).await? {
+    let answer = match api.cluster.login(login).await? {
         LoginOutcome::Token { row, logout_url } if logout_url.is_empty() => Value::from(&*row),
         LoginOutcome::Token { row, logout_url } => {
             merged(Value::from(&*row), json!({ "IDPLogoutURL": logout_url }))
@@ -69,9 +73,10 @@ async fn run(
         }
         LoginOutcome::Failed(message) => return Err(HttpError::internal(message)),
     };
-    Ok(Reply::json(&shown, api.layout(&call.params)))
+    Ok(Reply::json(&answer, api.layout(&call.params)))
 }
 
+/// Deletes the caller's own token, provided that a login created it.
 pub async fn logout(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let write = options::write(&call, &api.config)?;
     if call.caller.is_anonymous() {
@@ -84,7 +89,8 @@ pub async fn logout(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .await?
         .pop()
         .ok_or(Denial::UnknownToken)?;
-    if token.method().is_empty() {
+    let is_from_login = !token.method().is_empty();
+    if !is_from_login {
         let message = "Permission denied: the token was not created by a login";
         return Err(HttpError::new(StatusCode::FORBIDDEN, message));
     }

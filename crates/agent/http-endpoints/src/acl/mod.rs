@@ -31,6 +31,7 @@ use tribune_state::{Caller, Command, Outcome, Refusal, query};
 /// The size limit of an ACL request body. It is large enough for a policy with thousands of rules.
 const BODY_BYTES_MAX: usize = 512 << 10;
 
+/// Creates the first management token.
 pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // A caller can choose the secret of the bootstrap token, and may already be sending that secret
     // as the request's token. The token does not exist yet, so make the write anonymously.
@@ -40,7 +41,7 @@ pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     };
     let body = call.body.read(BODY_BYTES_FREE, too_large).await?;
     let sent: wire::Bootstrap = if body.is_empty() {
-        Default::default()
+        wire::Bootstrap::default()
     } else {
         decode(&body, Unknown::Refuse).map_err(undecodable)?
     };
@@ -49,7 +50,8 @@ pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     } else {
         sent.bootstrap_secret
     };
-    let id = json!(secret);
+    // The response repeats the secret in the field `ID`.
+    let secret_json = json!(secret);
     token_tasks::allow_bootstrap(&api.config, &*api.cluster).await;
     let command = AclCommand::Bootstrap {
         accessor: new_id(),
@@ -69,11 +71,12 @@ pub async fn bootstrap(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let token = written(outcome?);
     tracing::info!(client = %call.transfer.client, "created the first management token");
     Ok(Reply::json(
-        &merged(json!({ "ID": id }), token),
+        &merged(json!({ "ID": secret_json }), token),
         api.layout(&call.params),
     ))
 }
 
+/// Reports how far this datacenter has copied the ACL rows of the primary datacenter.
 pub async fn replication(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let status = match api
@@ -87,23 +90,26 @@ pub async fn replication(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
         Err(error) => return Err(error.into()),
     };
     let is_enabled = !status.primary.is_empty();
-    let kind = if status.has_all_tokens {
+    let replication_type = if !is_enabled {
+        ""
+    } else if status.has_all_tokens {
         "tokens"
     } else {
         "policies"
     };
-    let time = |ms| {
-        if ms == 0 {
-            json!(ZERO_TIME)
+    let time = |unix_ms| {
+        let has_happened = unix_ms != 0;
+        if has_happened {
+            json!(GoTime::from_unix_ms(unix_ms))
         } else {
-            json!(GoTime::from_unix_ms(ms))
+            json!(ZERO_TIME)
         }
     };
-    let status = json!({
+    let answer = json!({
         "Enabled": is_enabled,
         "Running": status.is_running(),
         "SourceDatacenter": status.primary,
-        "ReplicationType": if is_enabled { kind } else { "" },
+        "ReplicationType": replication_type,
         "ReplicatedIndex": status.policy_index,
         "ReplicatedRoleIndex": status.role_index,
         "ReplicatedTokenIndex": status.token_index,
@@ -111,9 +117,10 @@ pub async fn replication(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
         "LastError": time(status.last_error_ms),
         "LastErrorMessage": status.error,
     });
-    Ok(Reply::json(&status, api.layout(&call.params)))
+    Ok(Reply::json(&answer, api.layout(&call.params)))
 }
 
+/// Replaces one of this agent's own tokens. The path names which one.
 pub async fn set_agent_token(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = call.rest_text();
     let unknown = || HttpError::new(StatusCode::NOT_FOUND, format!("Token {name:?} is unknown"));
@@ -127,11 +134,13 @@ pub async fn set_agent_token(api: Arc<Api>, call: Call) -> Result<Reply, HttpErr
     Ok(Reply::done())
 }
 
+/// Writes an ACL command, and converts a refusal to an HTTP error.
 async fn propose(api: &Api, command: AclCommand, write: Write) -> Result<Outcome, HttpError> {
     match api.cluster.propose(Command::Acl(command), write).await? {
         Outcome::Refused(refusal @ Refusal::Bootstrapped(_)) => {
             Err(HttpError::new(StatusCode::FORBIDDEN, refusal.to_string()))
         }
+        // `Level` means that the cluster's format version does not allow the command yet.
         Outcome::Refused(Refusal::Level { .. }) if !api.cluster.contact().known_leader => {
             Err(ClusterError::NoLeader.into())
         }
@@ -171,6 +180,7 @@ async fn rows(api: &Api, caller: &Caller, which: AclQuery) -> Result<Vec<AclRow>
     Ok(read::unexpired(&rows).cloned().collect())
 }
 
+/// Reads one ACL row by its id. An expired token counts as missing.
 async fn find(
     api: &Api,
     caller: &Caller,

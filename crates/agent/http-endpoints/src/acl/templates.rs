@@ -9,6 +9,7 @@ use tribune_http_server::Reply;
 use tribune_state::acl::templates::{TEMPLATES, Template};
 use tribune_state::acl::{AclRow, is_identity_name, to_hcl};
 
+/// The JSON schema for the variables of a template that needs a name.
 const NAME_SCHEMA: &str =
     r#"{"type":"object","properties":{"name":{"type":"string"}},"required":["name"]}"#;
 /// The id of a previewed policy consists of its rules in hexadecimal, followed by this suffix.
@@ -17,22 +18,22 @@ const NAME_SCHEMA: &str =
 const ID_SUFFIX: &str = "6c62272e07bb014262b821756295c58d";
 
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let all: Value = TEMPLATES
+    let by_name: Value = TEMPLATES
         .iter()
-        .map(|template| (template.name, shown(template)))
+        .map(|template| (template.name, template_json(template)))
         .collect();
-    Ok(Reply::json(&all, api.layout(&call.params)))
+    Ok(Reply::json(&by_name, api.layout(&call.params)))
 }
 
 pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(
-        &shown(of_path(&call)?),
+        &template_json(template_in_path(&call)?),
         api.layout(&call.params),
     ))
 }
 
 pub async fn preview(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let template = of_path(&call)?;
+    let template = template_in_path(&call)?;
     let wire::Variables { name } = json_body(call.body, super::BODY_BYTES_MAX).await?;
     if template.needs_name && !is_identity_name(&name) {
         return Err(HttpError::bad(format!(
@@ -46,13 +47,11 @@ pub async fn preview(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     ))
 }
 
+/// Returns, as JSON, the policy that a template yields for `name`.
 pub(super) fn policy(template: &Template, name: &str) -> Value {
     let rules = to_hcl(&(template.rules)(name));
-    let id = rules
-        .bytes()
-        .map(|byte| format!("{byte:02x}"))
-        .collect::<String>()
-        + ID_SUFFIX;
+    let rules_in_hex: String = rules.bytes().map(|byte| format!("{byte:02x}")).collect();
+    let id = rules_in_hex + ID_SUFFIX;
     let description = format!(
         "synthetic policy generated from templated policy: {}",
         template.name
@@ -62,18 +61,18 @@ pub(super) fn policy(template: &Template, name: &str) -> Value {
         id,
         description,
         rules,
-        ..Default::default()
+        ..wire::Policy::default()
     };
     Value::from(&AclRow::from(policy))
 }
 
-fn of_path(call: &Call) -> Result<&'static Template, HttpError> {
+fn template_in_path(call: &Call) -> Result<&'static Template, HttpError> {
     let name = percent_encoding::percent_decode(&call.rest).decode_utf8_lossy();
     Template::named(&name)
         .ok_or_else(|| HttpError::bad(format!("Invalid templated policy Name: {name}")))
 }
 
-fn shown(template: &Template) -> Value {
+fn template_json(template: &Template) -> Value {
     json!({
         "TemplateName": template.name,
         "Schema": if template.needs_name { NAME_SCHEMA } else { "" },

@@ -1,9 +1,13 @@
 //! `/v1/agent/kv/` and `/v1/agent/sync`: routes for programs that apply keys on this node, such as
 //! `tribune sync`. They fetch the keys that the node should use, and report what they have applied.
+//!
+//! A *staged rollout* is a KV write that reaches the nodes in steps. So a node's keys are the
+//! stored keys, plus the edits of the rollouts that have reached this node (its `NodeSteps`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use hyper::StatusCode;
 use tokio::time::sleep;
 use tribune_api::push::{NodeKeys, NodeKeysWithOrigin, SyncStatus};
@@ -27,10 +31,12 @@ use super::common::{answer, duration, number};
 /// - If a blocking query cannot read the rollouts, it pauses this long before it responds.
 /// - If a rollout has just written keys, a read waits at most this long for them to reach this
 ///   agent.
-const PAUSE: Duration = Duration::from_secs(2);
+const ROLLOUT_WAIT: Duration = Duration::from_secs(2);
 /// The size limit of the status that a program such as `tribune sync` reports to its agent. The
 /// status holds a name, a key prefix, a hash and an error message.
 const STATUS_BYTES_MAX: usize = 4 << 10;
+/// The size limit of a status as JSON, which is longer than its binary encoding.
+const STATUS_JSON_BYTES_MAX: usize = 4 * STATUS_BYTES_MAX;
 
 /// Returns the keys under a prefix, as this node should apply them. A staged rollout is a KV write
 /// that reaches the nodes in steps. Its values are included once it is this node's turn.
@@ -42,34 +48,42 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let prefix = common::target(&call).key;
     let requested = Options::parse(&call, &api.config)?.read;
     common::refuse_blocked(&api, &prefix.to_string())?;
-    let steps_after = Index(number(&call, "steps")?.unwrap_or_default().max(1));
-    let read = |wait| Read {
+    let seen_steps_index = Index(number(&call, "steps")?.unwrap_or_default().max(1));
+
+    // With a `Wait`, each of these reads is a blocking query. With `None`, it answers at once.
+    let stale_read = |wait| Read {
         wait,
         consistency: Consistency::Stale,
         ..requested.clone()
     };
-    let keys = |wait| api.cluster.read(query::kv_list(prefix.clone()), read(wait));
-    let node = api.config.node.name.as_str();
-    let steps = |wait| {
+    let read_keys = |wait| {
         api.cluster
-            .read(query::node_steps(prefix.clone(), node.into()), read(wait))
+            .read(query::kv_list(prefix.clone()), stale_read(wait))
+    };
+    let node = api.config.node.name.as_str();
+    let read_steps = |wait| {
+        api.cluster.read(
+            query::node_steps(prefix.clone(), node.into()),
+            stale_read(wait),
+        )
     };
 
+    // A blocking query only waits here for the first change. The answer is read afterwards.
     if let Some(wait) = requested.wait {
-        let steps = async {
-            let result = steps(Some(Wait {
-                index: steps_after,
+        let steps_changed = async {
+            let result = read_steps(Some(Wait {
+                index: seen_steps_index,
                 ..wait
             }))
             .await;
             if result.is_err() {
-                sleep(PAUSE.min(wait.max)).await;
+                sleep(ROLLOUT_WAIT.min(wait.max)).await;
             }
         };
         tokio::select! {
-            _ = keys(Some(wait)) => {}
-            () = steps => {}
-            () = cluster_replaced(&api, call.params.get("cluster"), read(None)) => {}
+            _ = read_keys(Some(wait)) => {}
+            () = steps_changed => {}
+            () = cluster_replaced(&api, call.params.get("cluster"), stale_read(None)) => {}
         }
     }
 
@@ -77,30 +91,44 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     // token may not read. A program that mirrors keys to files would take those keys for deleted,
     // and remove their files.
     require_read(&api, &call, &prefix).await?;
-    let (steps, proof) = tokio::join!(
-        steps(None),
+
+    let (steps_result, origin_proof) = tokio::join!(
+        read_steps(None),
         api.cluster
-            .read(query::keys_origin(prefix.clone()), read(None))
+            .read(query::keys_origin(prefix.clone()), stale_read(None))
     );
-    let (steps_index, steps) = match steps {
+    let (steps_index, steps) = match steps_result {
         Ok(found) => (found.shared().answer().index, NodeSteps::clone(&found)),
         // Continue without the staged rollouts (KV writes that reach the nodes in steps). That is
         // safe, because a rollout's values enter the ordinary KV store only once every node may use
         // them.
-        Err(ClusterError::NoLeader | ClusterError::UnknownRequest) => Default::default(),
+        Err(ClusterError::NoLeader | ClusterError::UnknownRequest) => {
+            (Index(0), NodeSteps::default())
+        }
         Err(error) => return Err(error.into()),
     };
+
+    // Wait until the keys have reached `keys_index_min`. A `Wait` ends above the index it is given.
     let index = Index(steps.keys_index_min.0.saturating_sub(1));
-    let rows = keys(Some(Wait { index, max: PAUSE })).await?;
-    let found = rows.shared().answer();
-    let origin = match proof {
+    let stored_rows = read_keys(Some(Wait {
+        index,
+        max: ROLLOUT_WAIT,
+    }))
+    .await?;
+    let stored = stored_rows.shared().answer();
+    let origin = match origin_proof {
         Err(ClusterError::UnknownRequest) => None,
         // `origin` tells the caller which cluster the keys come from. If no server can confirm
         // that, its cluster id stays empty.
-        proof => Some(proof.map(|proof| proof.of(&rows)).unwrap_or_default()),
+        proof => Some(
+            proof
+                .map(|proof| proof.of(&stored_rows))
+                .unwrap_or_default(),
+        ),
     };
-    let (version, rows) = match steps.apply(found.index, &rows) {
-        Some(applied) if found.at.0 > 0 => applied,
+    let has_applied_entries = stored.at.0 > 0;
+    let (version, rows) = match steps.apply(stored.index, &stored_rows) {
+        Some(applied) if has_applied_entries => applied,
         _ => {
             return Err(HttpError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
@@ -108,18 +136,29 @@ pub async fn keys(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             ));
         }
     };
+
     let keys = rows.iter().map(|row| pair(row)).collect();
-    let keys = NodeKeys {
+    let node_keys = NodeKeys {
         version,
         steps_index: steps_index.0,
         keys,
     };
-    answer(&api, &call, NodeKeysWithOrigin { keys, origin }, &rows).await
+    answer(
+        &api,
+        &call,
+        NodeKeysWithOrigin {
+            keys: node_keys,
+            origin,
+        },
+        &rows,
+    )
+    .await
 }
 
-/// Completes when the agent may be using a cluster other than the one with the id `known`. This
-/// ends a blocking query, because indexes from one cluster are meaningless in another.
-async fn cluster_replaced(api: &Api, known: &str, read: Read) {
+/// Completes when the agent may be using a cluster other than the one with the id `expected_id`.
+/// This ends a blocking query, because indexes from one cluster are meaningless in another. It
+/// never completes if `expected_id` is empty.
+async fn cluster_replaced(api: &Api, expected_id: &str, read: Read) {
     // This agent's gossip tags identify its cluster. If they change, the agent may have joined a
     // different cluster.
     let own_tags = |members: &Members| {
@@ -128,14 +167,14 @@ async fn cluster_replaced(api: &Api, known: &str, read: Read) {
             .map(|member| member.tags.clone())
     };
     let mut members = api.membership.lan.watch();
-    let before = own_tags(&members.borrow());
-    if !known.is_empty() {
+    let initial_tags = own_tags(&members.borrow());
+    if !expected_id.is_empty() {
         let system = api.cluster.read(query::system(), read).await;
-        if system.is_ok_and(|system| system.cluster_id.to_string() != known) {
+        if system.is_ok_and(|system| system.cluster_id.to_string() != expected_id) {
             return;
         }
         let have_tags_changed = members
-            .wait_for(|now| own_tags(now) != before)
+            .wait_for(|current| own_tags(current) != initial_tags)
             .await
             .is_ok();
         if have_tags_changed {
@@ -145,6 +184,7 @@ async fn cluster_replaced(api: &Api, known: &str, read: Read) {
     std::future::pending::<()>().await;
 }
 
+/// Fails unless the caller may read every key under `prefix`.
 async fn require_read(api: &Api, call: &Call, prefix: &Key) -> Result<(), HttpError> {
     let need = Resource::Key.read(prefix).and_below();
     if !api.config.security.acl_enabled
@@ -165,20 +205,21 @@ async fn require_read(api: &Api, call: &Call, prefix: &Key) -> Result<(), HttpEr
 /// process that reports to this agent.
 pub async fn statuses(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let permissions = access::permissions(&api, &call.caller).await?;
-    let mut all = api.reports.report(&api.config.node.name).syncs;
-    all.retain(|status| permissions.allows(Resource::Key.read(&status.prefix).and_below()));
-    Ok(Reply::json(&all, api.layout(&call.params)))
+    let mut statuses = api.reports.report(&api.config.node.name).syncs;
+    statuses.retain(|status| permissions.allows(Resource::Key.read(&status.prefix).and_below()));
+    Ok(Reply::json(&statuses, api.layout(&call.params)))
 }
 
 /// Records which version of the KV data a `tribune sync` or `tribune run` process has applied. The
 /// agent keeps this status for `ttl`, but at most for 30 s. `ttl=0` removes the status.
 pub async fn report(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
-    let time_max = 3 * REPORT_INTERVAL;
-    let time = duration(&call, "ttl")?
-        .map_or(time_max, Duration::from_millis)
-        .min(time_max);
-    let body = std::mem::replace(&mut call.body, RequestBody::Whole(Default::default()));
-    let status: SyncStatus = json_body(body, 4 * STATUS_BYTES_MAX).await?;
+    let ttl_max = 3 * REPORT_INTERVAL;
+    let ttl = duration(&call, "ttl")?
+        .map_or(ttl_max, Duration::from_millis)
+        .min(ttl_max);
+    let empty_body = RequestBody::Whole(Bytes::new());
+    let body = std::mem::replace(&mut call.body, empty_body);
+    let status: SyncStatus = json_body(body, STATUS_JSON_BYTES_MAX).await?;
     if status.name.is_empty() || tribune_state::codec::encoded_bytes(&status) > STATUS_BYTES_MAX {
         let message =
             format!("a status needs a name, and can have at most {STATUS_BYTES_MAX} bytes");
@@ -192,7 +233,8 @@ pub async fn report(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     if !permissions.allows_any(Resource::Service, Access::Write) {
         permissions.require(Resource::Node.write(&api.config.node.name))?;
     }
-    if !api.reports.set_program(status, time) {
+    let is_stored = api.reports.set_program(status, ttl);
+    if !is_stored {
         let message = format!("{PROGRAMS_MAX} programs already report to this agent");
         return Err(HttpError::new(StatusCode::TOO_MANY_REQUESTS, message));
     }

@@ -40,14 +40,38 @@ impl Pair {
     pub fn is_from(&self, service: &str) -> bool {
         self.source.eq_ignore_ascii_case(service)
     }
+
+    /// Estimates the memory that the pair takes while a response is built.
+    fn estimated_bytes(&self) -> usize {
+        PAIR_BYTES + 2 * (self.destination.len() + self.source.len())
+    }
 }
 
+/// The calls between services that the configuration provides for.
 #[derive(Default)]
 pub(super) struct Declared {
     pub pairs: SortedSet<Pair>,
     /// Where the calls to the requested service go if the mesh routes them to other destinations.
     /// The key is the calling service, and each pair in the value names one such destination.
     pub via: SortedMap<String, SortedSet<Pair>>,
+}
+
+impl Declared {
+    fn add_pair(&mut self, pair: Pair, memory: &mut AnswerMemory) -> Result<(), HttpError> {
+        let bytes = pair.estimated_bytes();
+        let is_new = self.pairs.insert(pair);
+        if is_new {
+            memory.add(bytes)?;
+        }
+        Ok(())
+    }
+
+    fn add_via(&mut self, pair: &Pair, memory: &mut AnswerMemory) -> Result<(), HttpError> {
+        memory.add(pair.estimated_bytes())?;
+        let destinations = self.via.entry(pair.source.clone()).or_default();
+        destinations.insert(pair.clone());
+        Ok(())
+    }
 }
 
 /// The data from which the listeners, routes and targets of a datacenter's mesh proxies are
@@ -66,6 +90,7 @@ impl Declarations<'_> {
         service: Option<&str>,
         memory: &mut AnswerMemory,
     ) -> Result<Declared, HttpError> {
+        // Only the destinations in each plan are needed, so the other inputs get empty values.
         let inputs = PlanInputs {
             entries: self.entries,
             datacenter: self.datacenter,
@@ -78,10 +103,9 @@ impl Declarations<'_> {
         let mut declared = Declared::default();
         let mut last_upstreams = SortedMap::new();
         let selection = service.map(|service| Selection::new(self.entries, service));
-        for proxy in self
-            .sidecars(selection.as_ref())
-            .chain(self.gateways(selection.as_ref()))
-        {
+        let sidecars = self.sidecars(selection.as_ref());
+        let gateways = self.gateways(selection.as_ref());
+        for proxy in sidecars.chain(gateways) {
             // Skip a proxy that has the same upstreams as the previous proxy of its service. That
             // is true of most sidecars, and computing a proxy's routes is slow.
             let upstreams = proxy.proxy.upstreams.clone();
@@ -89,6 +113,7 @@ impl Declarations<'_> {
             if earlier.as_ref() == Some(&proxy.proxy.upstreams) {
                 continue;
             }
+            // Port 0 leaves out the listener on the proxy's own port, which does not matter here.
             let proxy = Registration { port: 0, ..proxy };
             for callee in plan::callees(&plan::build(&proxy, inputs)) {
                 let is_local = callee.datacenter.eq_ignore_ascii_case(self.datacenter);
@@ -101,32 +126,27 @@ impl Declarations<'_> {
                         callee.datacenter.to_lowercase()
                     },
                 };
-                let bytes = PAIR_BYTES + 2 * (callee.service.len() + proxy.service.len());
                 let is_rerouted = service.is_some_and(|selected| {
                     // An upstream in another datacenter is a different service.
                     let asks_here = is_local || asks_locally(&proxy, selected, self.datacenter);
-                    asks_here
-                        && callee.asked_for.eq_ignore_ascii_case(selected)
-                        && !pair.leads_to(selected)
+                    let asks_for_selected = callee.asked_for.eq_ignore_ascii_case(selected);
+                    asks_here && asks_for_selected && !pair.leads_to(selected)
                 });
                 if is_rerouted {
-                    memory.add(bytes)?;
-                    let targets = declared.via.entry(pair.source.clone()).or_default();
-                    targets.insert(pair.clone());
+                    declared.add_via(&pair, memory)?;
                 }
                 let is_wanted = service
                     .is_none_or(|selected| pair.is_from(selected) || pair.leads_to(selected));
                 if is_wanted {
-                    let is_new = declared.pairs.insert(pair);
-                    if is_new {
-                        memory.add(bytes)?;
-                    }
+                    declared.add_pair(pair, memory)?;
                 }
             }
         }
         Ok(declared)
     }
 
+    /// Returns the services that `*` stands for at an ingress gateway, or none if no gateway uses
+    /// `*`.
     fn wildcard(&self) -> Vec<String> {
         let is_used = self
             .entries

@@ -20,6 +20,7 @@ use tribune_state::config_entry::EntryQuery;
 use super::config::warn;
 use super::{Entries, reply, sent, write};
 
+/// The body of a request that writes a resource.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct ResourceWrite {
@@ -28,16 +29,17 @@ struct ResourceWrite {
     owner: Opaque,
 }
 
+/// Reads, writes or deletes a resource. A write responds with the stored resource. With the
+/// parameter `version`, a write or a deletion happens only if the resource still has that version.
 pub async fn exported_services(api: Arc<Api>, mut call: Call) -> Result<Reply, HttpError> {
     let kind = kind::EXPORT_RESOURCE.to_owned();
     let name = call.rest_or("Missing resource name")?;
-    let cas = call
-        .params
-        .find("version")
-        .filter(|text| !text.is_empty())
+    let version = call.params.find("version").filter(|text| !text.is_empty());
+    let cas = version
         .map(str::parse)
-        .transpose();
-    let cas = cas.map_err(|_| HttpError::bad("the version is not a number"))?;
+        .transpose()
+        .map_err(|_| HttpError::bad("the version is not a number"))?;
+
     let mut warnings = Vec::new();
     let change = match call.method {
         Method::GET => None,
@@ -58,7 +60,7 @@ pub async fn exported_services(api: Arc<Api>, mut call: Call) -> Result<Reply, H
                 data,
                 metadata,
                 owner,
-                ..Default::default()
+                ..ExportResource::default()
             });
             warnings = warnings::of_entry(&entry);
             Some(EntryWrite::Put {
@@ -79,6 +81,7 @@ pub async fn exported_services(api: Arc<Api>, mut call: Call) -> Result<Reply, H
     if call.method == Method::DELETE {
         return Ok(reply(&api, &call, &json!({})));
     }
+
     let found = Entries::read(&api, &call, EntryQuery::Get { kind, name }).await?;
     let row = found
         .rows
@@ -86,7 +89,8 @@ pub async fn exported_services(api: Arc<Api>, mut call: Call) -> Result<Reply, H
         .cloned()
         .ok_or_else(|| HttpError::new(StatusCode::NOT_FOUND, "resource not found"))?;
     let stored: ExportResource = read_row(&row);
-    let shown = json!({
+    // An empty map appears as `null`.
+    let answer = json!({
         "id": {
             "name": row.name,
             "type": { "group": "multicluster", "groupVersion": "v2", "kind": "ExportedServices" },
@@ -96,5 +100,6 @@ pub async fn exported_services(api: Arc<Api>, mut call: Call) -> Result<Reply, H
         "metadata": Some(stored.metadata).filter(|map| !map.is_empty()),
         "data": Some(stored.data).filter(|map| !map.is_empty()),
     });
-    Ok(warn(found.reply(&shown)?, &row.name, &warnings.join("; ")))
+    let response = found.reply(&answer)?;
+    Ok(warn(response, &row.name, &warnings.join("; ")))
 }

@@ -32,7 +32,8 @@ const RAFT_PROTOCOL: &str = "3";
 /// Source: transcripts/status/basic.txt.
 pub async fn raft_configuration(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    let members = members(&api, &call, call.params.has("stale")).await?;
+    let is_stale = call.params.has("stale");
+    let members = members(&api, &call, is_stale).await?;
     let servers = members.into_iter().map(raft_server).collect();
     let answer = wire::RaftConfiguration { servers, index: 0 };
     Ok(Reply::json(&answer, api.layout(&call.params)))
@@ -55,7 +56,7 @@ fn raft_server(member: MemberStatus) -> wire::RaftServer {
 ///
 /// Source: transcripts/status/paths.txt, cli/operator.txt.
 pub async fn transfer_leader(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let to = match call.params.get("id") {
+    let successor = match call.params.get("id") {
         "" => None,
         id => {
             let system = lookup::system(&api).await?;
@@ -68,11 +69,11 @@ pub async fn transfer_leader(api: Arc<Api>, call: Call) -> Result<Reply, HttpErr
         }
     };
     let term = api.cluster.status().term;
-    match api
-        .cluster
-        .signal(Signal::TransferLeadership { term, to }, call.caller.clone())
-        .await
-    {
+    let transfer = Signal::TransferLeadership {
+        term,
+        to: successor,
+    };
+    match api.cluster.signal(transfer, call.caller.clone()).await {
         Ok(SignalOutcome::NotFound) => Err(HttpError::internal(messages::NO_PEER)),
         // The transfer request waited for the next leader, and none took over in time.
         Err(ClusterError::LeadershipLost) => Err(HttpError::internal(
@@ -92,19 +93,20 @@ pub async fn transfer_leader(api: Arc<Api>, call: Call) -> Result<Reply, HttpErr
 pub async fn remove_peer(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let id = call.params.get("id");
     let address = call.params.get("address");
-    let (name, wanted) = match (id, address) {
+    let (parameter, wanted) = match (id, address) {
         ("", "") => return Err(HttpError::bad(messages::PEER_MISSING)),
         (id, "") => ("id", id),
         ("", address) => ("address", address),
         _ => return Err(HttpError::bad(messages::PEER_AMBIGUOUS)),
     };
     let system = lookup::system(&api).await?;
-    let server = system.current_servers().find(|row| match name {
+    let server = system.current_servers().find(|row| match parameter {
         "id" => row.node_id.to_string() == wanted,
         _ => row.address == wanted,
     });
     let raft_id = server.map(|row| row.raft_id);
-    let raft_id = raft_id.ok_or_else(|| HttpError::internal(messages::no_peer(name, wanted)))?;
+    let raft_id =
+        raft_id.ok_or_else(|| HttpError::internal(messages::no_peer(parameter, wanted)))?;
     let_leave(&api, &call, raft_id, LeaveReason::Removed).await?;
     Ok(Reply::done())
 }

@@ -61,21 +61,21 @@ fn to_command(request: SessionRequest, ttl_min: Duration) -> Result<SessionComma
         }
     };
     let ttl_ms = ttl_ms(&request.ttl, ttl_min)?;
-    let lock_delay = request
+    let GoDuration(signed_lock_delay_ns) = request
         .lock_delay
         .map_or(LOCK_DELAY_DEFAULT, |delay| delay.0);
-    let ids = |checks: Vec<String>| checks.into_iter().map(CheckId::from).collect();
+    let check_ids = |checks: Vec<String>| checks.into_iter().map(CheckId::from).collect();
     let service_check = |check: ServiceCheck| (CheckId::from(check.id), check.namespace);
     Ok(SessionCommand::Create(SessionCreate {
         name: request.name,
         node: request.node.into(),
         // A negative lock delay counts as zero.
-        lock_delay_ns: u64::try_from(lock_delay.0).unwrap_or_default(),
+        lock_delay_ns: u64::try_from(signed_lock_delay_ns).unwrap_or_default(),
         behavior,
         ttl: request.ttl,
         ttl_ms,
-        checks: request.checks.map(ids).unwrap_or_default(),
-        node_checks: request.node_checks.map(ids),
+        checks: request.checks.map(check_ids).unwrap_or_default(),
+        node_checks: request.node_checks.map(check_ids),
         service_checks: request
             .service_checks
             .map(|checks| checks.into_iter().map(service_check).collect()),
@@ -94,7 +94,8 @@ fn ttl_ms(text: &str, ttl_min: Duration) -> Result<u64, HttpError> {
         .parse()
         .map_err(|error| HttpError::internal(format!("Session TTL '{text}' invalid: {error}")))?;
     let bounds = GoDuration::from(ttl_min)..=GoDuration::from(TTL_MAX);
-    if ttl != GoDuration::ZERO && !bounds.contains(&ttl) {
+    let has_ttl = ttl != GoDuration::ZERO;
+    if has_ttl && !bounds.contains(&ttl) {
         return Err(HttpError::internal(format!(
             "Invalid Session TTL '{}', must be between [{}={}]",
             ttl.0,

@@ -1,7 +1,7 @@
 //! `debug`: collects the information needed to diagnose a problem of an agent in one archive.
 //!
 //! Invariant: the archive contains no stored values and no secrets, and at most [`FILE_BYTES_MAX`]
-//! for each target.
+//! for each target. A target is one kind of data, such as the log or the metrics.
 
 mod capture;
 pub mod redact;
@@ -10,8 +10,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use flate2::Compression;
 use flate2::write::GzEncoder;
 use serde_json::json;
+use tempfile::TempDir;
 use tribune_cli_base::console::runtime;
 use tribune_cli_base::output::private_file;
 use tribune_cli_base::signals::Signals;
@@ -74,17 +76,19 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     let targets = targets(flags)?;
     let now = jiff::Timestamp::now().strftime("%Y-%m-%dT%H-%M-%SZ");
-    let name = format!("{}-debug-{now}", console.program());
+    let default_name = format!("{}-debug-{now}", console.program());
     let name = flags
-        .text_or("output", &name)
+        .text_or("output", &default_name)
         .trim_end_matches('/')
         .trim_end_matches(".tar.gz");
+    // `-archive` is true by default.
     let is_archive = flags.text("archive").is_none() || flags.bool("archive");
     let path = PathBuf::from(if is_archive {
         format!("{name}.tar.gz")
     } else {
         name.to_owned()
     });
+
     if path.exists() {
         return Err(invalid(&format!("{} exists already", path.display())));
     }
@@ -95,11 +99,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             io_text(&error)
         ))
     };
-    let mut folder = tempfile::Builder::new();
-    folder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
-    let folder = folder
-        .tempdir_in(path.with_file_name("."))
-        .map_err(unwritable)?;
+    let folder = private_folder_beside(&path).map_err(unwritable)?;
+
     let client = console.client(flags)?;
     console.wait(
         client.agent().itself(),
@@ -121,9 +122,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     for problem in capture.problems.into_inner() {
         console.error(&format!("Incomplete: {problem}"));
     }
-    let duration = format!("{duration:?}");
-    let interval = format!("{interval:?}");
-    let index = json!({ "Duration": duration, "Interval": interval, "Targets": targets });
+
+    let index = json!({
+        "Duration": format!("{duration:?}"),
+        "Interval": format!("{interval:?}"),
+        "Targets": targets,
+    });
     std::fs::write(folder.path().join("index.json"), index.to_string()).map_err(unwritable)?;
     let saved = if is_archive {
         pack(folder.path(), Path::new(name), &path)
@@ -135,6 +139,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Creates a temporary directory that only its owner can read, in the same directory as `path`.
+fn private_folder_beside(path: &Path) -> io::Result<TempDir> {
+    let mut builder = tempfile::Builder::new();
+    builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o700));
+    builder.tempdir_in(path.with_file_name("."))
+}
+
+/// Reads and validates `-duration` and `-interval`.
 fn timing(flags: &Parsed) -> Result<Timing, Failure> {
     let duration = flags.duration("duration")?.unwrap_or(DURATION_DEFAULT);
     let interval = flags
@@ -176,8 +188,11 @@ fn invalid(why: &str) -> Failure {
 
 /// Writes `folder` to the archive `to`, as a directory named after the last component of `name`.
 fn pack(folder: &Path, name: &Path, to: &Path) -> io::Result<()> {
-    let mut archive = tar::Builder::new(GzEncoder::new(private_file(to)?, Default::default()));
+    let mut archive = tar::Builder::new(GzEncoder::new(private_file(to)?, Compression::default()));
     archive.append_dir_all(name.file_name().unwrap_or_default(), folder)?;
-    archive.into_inner()?.finish()?.keep()?;
+    let encoder = archive.into_inner()?;
+    let file = encoder.finish()?;
+    // Until here, an error deletes the incomplete file.
+    file.keep()?;
     Ok(())
 }

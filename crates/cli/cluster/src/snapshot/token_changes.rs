@@ -1,4 +1,4 @@
-//! Describes how a restore changes the ACL tokens.
+//! Describes, for an operator, how restoring a backup file changes the cluster's ACL tokens.
 
 use tribune_api::operator::backup::{TokenChanges, UnreportedAgent};
 use tribune_api::visible;
@@ -40,11 +40,10 @@ pub(super) fn warnings(changes: &TokenChanges) -> String {
         .iter()
         .map(describe_agent)
         .collect();
-    let orphans = &changes.without_method;
     let mut text = [
         list(
             "Warning: these tokens outlive their auth method. Replace and delete them",
-            orphans,
+            &changes.without_method,
         ),
         list(
             "Warning: these agents did not report their tokens, and may lose one",

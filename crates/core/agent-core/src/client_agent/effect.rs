@@ -1,4 +1,5 @@
-//! The kinds of requests, and what the driver is told to do for them.
+//! The kinds of requests that a client agent sends to the servers, and the network actions that
+//! they cause. In the generic types, `W` identifies a caller that waits for an answer.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -52,10 +53,11 @@ pub enum ServerEffect<W> {
     /// Close a connection. Do not call `ServerRequests::closed` for it afterwards, because the
     /// connection has already been accounted for.
     Close(ConnectionId),
+    /// Send a request over a connection.
     Send(ConnectionId, SentRequest),
     /// Ask the server for the status of the cluster, using this request number.
     AskStatus(ConnectionId, u64),
-    /// Tell the server that nobody waits for this request any more.
+    /// Tell the server that nobody waits for the request with this number any more.
     Cancel(ConnectionId, u64),
     /// Report to a caller that its request has no answer.
     Fail(W, Failure),

@@ -1,6 +1,8 @@
-//! Leaving the pool. A node that simply stops appears to have failed, so a node leaves in stages.
-//! It broadcasts a leave intent, then a dead message about itself, and then keeps answering probes
-//! for a while, for the sake of nodes that have received neither message.
+//! Leaving the gossip pool. A node that just stops appears to have failed, so it leaves in stages:
+//!
+//! 1. `SendingIntent`: it broadcasts a leave intent, which announces that it is going on purpose.
+//! 2. `SendingEnd`: it broadcasts a dead message about itself.
+//! 3. `Answering`: it answers probes for a while, for nodes that have received neither message.
 //!
 //! If another node holds this node's name, this node sends neither message, because the pool would
 //! think that the other node is leaving.
@@ -24,13 +26,15 @@ pub(crate) fn begin(state: &mut State) {
     if !state.local.stage.is_member() {
         return;
     }
-    if state.local.name_holder.is_some() {
+    let is_name_taken = state.local.name_holder.is_some();
+    if is_name_taken {
         members::update_self(state, MemberStatus::Left);
         enter(state, Stage::Answering, Duration::ZERO);
         return;
     }
     let name = state.local.name.clone();
-    let time = state.members.clock.advance(true);
+    let is_leaving = true;
+    let time = state.members.clock.advance(is_leaving);
     let intent = LeaveIntent {
         time,
         node: &name,
@@ -44,10 +48,12 @@ pub(crate) fn begin(state: &mut State) {
 /// Moves on to the next stage of leaving if the current stage is complete or has timed out.
 pub(crate) fn advance(state: &mut State) {
     let is_alone = !state.nodes.iter().any(|(_, node)| liveness::is_alive(node));
-    let is_over = !state.timers.is_set(&Timer::Leave) || is_alone;
+    let has_timed_out = !state.timers.is_set(&Timer::Leave);
+    let is_wait_over = has_timed_out || is_alone;
+    // A broadcast without an id was never queued, so there is nothing to wait for.
     let is_sent = |id: Option<BroadcastId>| id.is_none_or(|id| !state.broadcasts.contains(id));
     match state.local.stage {
-        Stage::SendingIntent(id) if is_over || is_sent(id) => {
+        Stage::SendingIntent(id) if is_wait_over || is_sent(id) => {
             let incarnation = state.local.incarnation;
             let name = state.local.name.clone();
             let accusation = Accusation {
@@ -58,11 +64,11 @@ pub(crate) fn advance(state: &mut State) {
             let id = spread(state, &Message::Dead(accusation));
             enter(state, Stage::SendingEnd(id), state.timing.leave_timeout);
         }
-        Stage::SendingEnd(id) if is_over || is_sent(id) => {
+        Stage::SendingEnd(id) if is_wait_over || is_sent(id) => {
             members::update_self(state, MemberStatus::Left);
             enter(state, Stage::Answering, state.timing.leave_propagate_delay);
         }
-        Stage::Answering if is_over => {
+        Stage::Answering if is_wait_over => {
             state.local.stage = Stage::Left;
             state.effects.push(Effect::Left);
         }
@@ -70,6 +76,7 @@ pub(crate) fn advance(state: &mut State) {
     }
 }
 
+/// Starts a stage of leaving, which times out after `time_max`.
 fn enter(state: &mut State, stage: Stage, time_max: Duration) {
     state.local.stage = stage;
     state.start_timer(Timer::Leave, time_max);

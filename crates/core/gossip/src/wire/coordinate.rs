@@ -3,6 +3,17 @@
 use super::WireError;
 use super::msgpack::{Reader, Writer};
 
+pub(crate) const DIMENSIONS: usize = 8;
+/// The highest `error` of a coordinate, with which a new node starts.
+pub(crate) const ERROR_MAX: f64 = 1.5;
+/// The lowest `height` of a coordinate, in seconds.
+pub(crate) const HEIGHT_MIN: f64 = 1e-5;
+/// The first byte of an encoded coordinate. A MessagePack map of its fields follows.
+const VERSION: u8 = 1;
+const FIELD_COUNT: usize = 4;
+const ENCODED_BYTES: usize = 130;
+const UNUSABLE: WireError = WireError::Malformed("a coordinate has another form");
+
 /// A point in a space in which distances predict round-trip times, in seconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Coordinate {
@@ -34,18 +45,18 @@ impl Coordinate {
     /// Fails if the bytes have a different version or layout.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Coordinate, WireError> {
         let rest = bytes.strip_prefix(&[VERSION]).ok_or(UNUSABLE)?;
-        let mut found = Coordinate::default();
+        let mut coordinate = Coordinate::default();
         Reader::new(rest).record(|key, value| {
             match key {
-                "Adjustment" => found.adjustment = value.float()?,
-                "Error" => found.error = value.float()?,
-                "Height" => found.height = value.float()?,
+                "Adjustment" => coordinate.adjustment = value.float()?,
+                "Error" => coordinate.error = value.float()?,
+                "Height" => coordinate.height = value.float()?,
                 "Vec" => {
                     let dimensions = value.array()?;
                     if dimensions != DIMENSIONS {
                         return Err(UNUSABLE);
                     }
-                    for part in &mut found.vec {
+                    for part in &mut coordinate.vec {
                         *part = value.float()?;
                     }
                 }
@@ -53,34 +64,21 @@ impl Coordinate {
             }
             Ok(())
         })?;
-        Ok(found)
+        Ok(coordinate)
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(ENCODED_BYTES);
         out.push(VERSION);
         let writer = &mut Writer::new(&mut out);
-        writer
-            .map(4)
-            .text("Adjustment")
-            .float(self.adjustment)
-            .text("Error")
-            .float(self.error);
-        writer
-            .text("Height")
-            .float(self.height)
-            .text("Vec")
-            .array(DIMENSIONS);
+        writer.map(FIELD_COUNT);
+        writer.text("Adjustment").float(self.adjustment);
+        writer.text("Error").float(self.error);
+        writer.text("Height").float(self.height);
+        writer.text("Vec").array(DIMENSIONS);
         for part in self.vec {
             writer.float(part);
         }
         out
     }
 }
-
-pub(crate) const DIMENSIONS: usize = 8;
-pub(crate) const ERROR_MAX: f64 = 1.5;
-pub(crate) const HEIGHT_MIN: f64 = 1e-5;
-const VERSION: u8 = 1;
-const ENCODED_BYTES: usize = 130;
-const UNUSABLE: WireError = WireError::Malformed("a coordinate has another form");

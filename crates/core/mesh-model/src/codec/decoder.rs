@@ -7,6 +7,7 @@ use tribune_api::decode::parse::shown;
 
 #[derive(Debug, Default)]
 pub struct Decoder {
+    /// The path of the value that is being decoded, such as `Listeners[0].Port`.
     path: String,
     /// True when decoding a configuration entry. The decoder then accepts the keys that a response
     /// adds to an entry, such as `ModifyIndex`, and the default namespace and partition.
@@ -29,6 +30,7 @@ pub struct Mistake {
     pub expected: Expected,
 }
 
+/// What a value should have been.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expected {
     String,
@@ -64,10 +66,12 @@ impl Decoder {
         !self.unknown_keys.is_empty() || !self.mistakes.is_empty()
     }
 
+    /// Returns true if the current path contains `key`.
     pub(super) fn is_below(&self, key: &str) -> bool {
         self.path.contains(key)
     }
 
+    /// Records that the value at the current path is not what was `expected`.
     pub(super) fn expected(&mut self, expected: Expected) {
         self.mistakes.push(Mistake {
             path: shown(&self.path),
@@ -75,6 +79,7 @@ impl Decoder {
         });
     }
 
+    /// Records that the object at the current path has an unknown key.
     pub(super) fn unknown(&mut self, key: &str, tenancy: Option<&'static str>) {
         self.unknown_keys.push(UnknownKey {
             path: join(&shown(&self.path), key),
@@ -82,31 +87,33 @@ impl Decoder {
         });
     }
 
+    /// Runs `decode` with the field `key` appended to the current path.
     pub(super) fn in_field(&mut self, key: &str, decode: &mut dyn FnMut(&mut Decoder)) {
         let dot = if self.path.is_empty() { "" } else { "." };
-        self.below(format_args!("{dot}{key}"), decode);
+        self.with_path_step(format_args!("{dot}{key}"), decode);
     }
 
+    /// Runs `decode` with the list position or map key `[key]` appended to the current path.
     pub(super) fn in_item(&mut self, key: &dyn fmt::Display, decode: &mut dyn FnMut(&mut Decoder)) {
-        self.below(format_args!("[{key}]"), decode);
+        self.with_path_step(format_args!("[{key}]"), decode);
     }
 
-    fn below(&mut self, step: fmt::Arguments<'_>, decode: &mut dyn FnMut(&mut Decoder)) {
-        let length = self.path.len();
+    fn with_path_step(&mut self, step: fmt::Arguments<'_>, decode: &mut dyn FnMut(&mut Decoder)) {
+        let outer_length = self.path.len();
         // Writing to a `String` cannot fail.
         let _ = self.path.write_fmt(step);
         decode(self);
-        self.path.truncate(length);
+        self.path.truncate(outer_length);
     }
 
     /// Returns the keys and values of an object. If `value` is a list of HCL blocks, returns those
     /// of all the blocks.
     pub(super) fn members<'a>(&mut self, value: &'a Value) -> Vec<(&'a str, &'a Value)> {
         let blocks = blocks(value);
-        if blocks
+        let has_wrong_type = blocks
             .iter()
-            .any(|block| !block.is_object() && !block.is_null())
-        {
+            .any(|block| !block.is_object() && !block.is_null());
+        if has_wrong_type {
             self.expected(Expected::Object);
         }
         let members = blocks.into_iter().filter_map(Value::as_object).flatten();

@@ -1,5 +1,7 @@
 //! Matches HTTP requests, for routes and for the permissions of intentions.
 //!
+//! A `Budget` limits the work that regular expressions may do for one request.
+//!
 //! Source: Consul 2.1 documentation, "Service intentions configuration reference"; Envoy 1.39
 //! documentation, "HeaderMatcher".
 
@@ -9,6 +11,7 @@ use tribune_mesh_model::condition::{NamedCondition, RequestCondition, TextCondit
 use tribune_mesh_model::plan::Plan;
 use tribune_state::filter::{Budget, FilterError, Pattern};
 
+/// The parts of an HTTP request that a condition can test.
 #[derive(Clone, Copy)]
 pub struct Request<'a> {
     pub method: &'a str,
@@ -19,12 +22,13 @@ pub struct Request<'a> {
 }
 
 impl Request<'_> {
+    /// Returns the first value of a query parameter, without percent-decoding it.
     pub fn parameter(&self, name: &str) -> Option<&str> {
-        let mut all = self
+        let mut pairs = self
             .query
             .split('&')
             .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-        all.find(|(key, _)| *key == name).map(|(_, value)| value)
+        pairs.find(|(key, _)| *key == name).map(|(_, value)| value)
     }
 }
 
@@ -33,13 +37,17 @@ impl Request<'_> {
 pub struct RequestMatch {
     path: TextMatch,
     methods: Vec<String>,
+    /// The name of each header to test, with the test for its value.
     headers: Vec<(String, TextMatch)>,
+    /// The name of each query parameter to test, with the test for its value.
     parameters: Vec<(String, TextMatch)>,
 }
 
+/// A compiled condition on one string, such as the path or the value of a header.
 #[derive(Debug)]
 struct TextMatch {
     test: Test,
+    /// If true, the text in `test` is in lower case. It is never true for a regular expression.
     ignores_case: bool,
     is_inverted: bool,
 }
@@ -82,7 +90,8 @@ impl RequestMatch {
     /// too expensive to compare.
     pub fn matches(&self, request: &Request<'_>, denies: bool) -> bool {
         let budget = &Budget::default();
-        let matches = self.matches_method(request.method, denies)
+        let ignores_method_case = denies;
+        let matches = self.matches_method(request.method, ignores_method_case)
             && self.path.matches(Some(request.path), budget)
             && self
                 .headers
@@ -155,6 +164,7 @@ fn regex_bytes(condition: &RequestCondition) -> usize {
     regexes(condition).map(Pattern::estimate_bytes).sum()
 }
 
+/// Iterates over the regular expressions for the path, the headers and the query parameters.
 fn regexes(condition: &RequestCondition) -> impl Iterator<Item = &str> {
     let named = condition
         .headers
@@ -173,7 +183,7 @@ fn regexes(condition: &RequestCondition) -> impl Iterator<Item = &str> {
 impl TextMatch {
     fn new(condition: &TextCondition) -> Result<TextMatch, FilterError> {
         let ignores_case = condition.ignores_case && !matches!(condition.test, TextTest::Regex(_));
-        let folded = |text: &str| {
+        let normalized = |text: &str| {
             if ignores_case {
                 text.to_ascii_lowercase()
             } else {
@@ -182,10 +192,10 @@ impl TextMatch {
         };
         let test = match &condition.test {
             TextTest::Present => Test::Present,
-            TextTest::Exact(whole) => Test::Exact(folded(whole)),
-            TextTest::Prefix(start) => Test::Prefix(folded(start)),
-            TextTest::Suffix(end) => Test::Suffix(folded(end)),
-            TextTest::Contains(part) => Test::Contains(folded(part)),
+            TextTest::Exact(whole) => Test::Exact(normalized(whole)),
+            TextTest::Prefix(start) => Test::Prefix(normalized(start)),
+            TextTest::Suffix(end) => Test::Suffix(normalized(end)),
+            TextTest::Contains(part) => Test::Contains(normalized(part)),
             TextTest::Regex(regex) => Test::Regex(Pattern::whole(regex)?),
         };
         Ok(TextMatch {
@@ -240,6 +250,6 @@ impl TextMatch {
             Test::Contains(part) => text.contains(part),
             Test::Regex(pattern) => pattern.is_match(text, budget),
         };
-        passes != self.is_inverted
+        if self.is_inverted { !passes } else { passes }
     }
 }

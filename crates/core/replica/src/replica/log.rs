@@ -1,8 +1,10 @@
 //! The replicated log, and the state that follows from it.
 //!
-//! Consensus puts entries in order, the state is the sum of the committed ones, and a snapshot
-//! replaces those that were dropped. The three must agree on every index, so they change together
-//! here. This module knows nothing about clients or the leader's tasks.
+//! Consensus (Raft) puts entries in order, the state results from applying the committed ones, and
+//! a snapshot replaces those that were dropped. The three must agree on every index, so they change
+//! together here. This module knows nothing about clients or the leader's tasks.
+//!
+//! A *lock delay* is the time after the end of a session in which its keys cannot be locked again.
 
 use std::time::Duration;
 
@@ -28,8 +30,12 @@ use crate::fatal::Fatal;
 use crate::input::RestoredState;
 use crate::message::MessageBody;
 
+/// The leader's Raft id while no leader is known.
+const NO_LEADER: u64 = 0;
+
 pub(crate) struct ReplicatedLog {
     pub consensus: Consensus,
+    /// The state machine, to which committed entries are applied.
     pub apply: Apply,
     pub(super) snapshots: Snapshots,
     pub disk: DiskWatch,
@@ -58,36 +64,33 @@ impl ReplicatedLog {
             members: members.clone(),
         };
         if members.is_empty() {
-            // A server that knows no Raft members votes only when it starts a cluster, and then for
-            // itself. So a stored vote for itself shows that this server was the first member.
-            let starts_cluster = config.voters.is_empty() && hard_state.vote == config.id;
-            members = if starts_cluster {
-                Members::of_voters(&[config.id])
-            } else {
-                Members::of_voters(&config.voters)
-            };
+            members = initial_members(config, hard_state.vote);
         }
 
+        // Replay the committed entries. Changes of members wait until consensus is created below.
         let mut entries = entries.into_iter().peekable();
         let mut member_changes = Vec::new();
         let mut lock_delays = LockDelays::saved(&store.view(), config.wall_ms);
         while let Some(entry) = entries.next_if(|entry| entry.index <= hard_state.commit) {
             let events = apply::replay(&mut store, &entry)?;
-            compaction.changed(1, &events);
-            lock_delays.replay_events(config.wall_ms.saturating_sub(store.stamp_ms()), events);
+            let entry_count = 1;
+            compaction.changed(entry_count, &events);
+            let entry_age_ms = config.wall_ms.saturating_sub(store.stamp_ms());
+            lock_delays.replay_events(entry_age_ms, events);
             compaction.applied(entry.data.len());
             term = entry.term;
             if entry.kind == KIND_MEMBERS {
                 member_changes.push(entry.data);
             }
         }
-        let entries: Vec<LogEntry> = entries.collect();
+        let unapplied: Vec<LogEntry> = entries.collect();
+
         let view = store.view();
         if let Some(clock) = &view.system().age_clock {
             // Measure the saved lock delays against the cluster's running time, which the state
             // records, instead of the wall clock. This machine may have started with a wrong date,
             // which must not expire any lock delay.
-            lock_delays = LockDelays::saved(&view, running_ms_at_end_of_log(clock, &entries));
+            lock_delays = LockDelays::saved(&view, running_ms_at_end_of_log(clock, &unapplied));
         }
 
         let mut consensus = Consensus::new(ConsensusStart {
@@ -96,13 +99,15 @@ impl ReplicatedLog {
             hard_state,
             applied_index: store.at().0,
             applied_term: term,
-            entries,
+            entries: unapplied,
             entropy: fork_entropy(entropy),
         })?;
         for change in member_changes {
             consensus.apply_members(&change)?;
         }
-        if snapshot.index > 0 && format == DataFormat::Two {
+        // Only a snapshot in the current format may be offered to other servers.
+        let has_snapshot = snapshot.index > 0;
+        if has_snapshot && format == DataFormat::Two {
             consensus.snapshot_saved(snapshot);
         }
         consensus.begin()?;
@@ -130,7 +135,7 @@ impl ReplicatedLog {
 
     /// True if another server leads.
     pub fn follows(&self) -> bool {
-        !self.consensus.is_elected() && self.consensus.leader() != 0
+        !self.consensus.is_elected() && self.consensus.leader() != NO_LEADER
     }
 
     /// True if this server has applied an entry of the current term. Its state then contains every
@@ -150,11 +155,11 @@ impl ReplicatedLog {
         if output.messages.is_empty() {
             return output;
         }
-        let state = self.apply.hash();
+        let state_hash = self.apply.hash();
         let members = self.consensus.members();
         self.apply
             .chain_check
-            .add_state(&mut output.messages, state, members, now);
+            .add_state(&mut output.messages, state_hash, members, now);
         for message in &mut output.messages {
             if let MessageBody::SnapshotOffer(offer) = &mut message.body {
                 offer.lock_delays = self.apply.lock_delays.for_offer(now);
@@ -181,6 +186,18 @@ impl ReplicatedLog {
         }
         self.consensus.trim(self.apply.at());
         Ok(events)
+    }
+}
+
+/// Returns the Raft members of a server that has no snapshot to take them from.
+fn initial_members(config: &ReplicaConfig, stored_vote: u64) -> Members {
+    // A server that knows no Raft members votes only when it starts a cluster, and then for itself.
+    // So a stored vote for itself shows that this server was the first member.
+    let starts_cluster = config.voters.is_empty() && stored_vote == config.id;
+    if starts_cluster {
+        Members::of_voters(&[config.id])
+    } else {
+        Members::of_voters(&config.voters)
     }
 }
 

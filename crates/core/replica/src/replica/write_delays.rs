@@ -1,6 +1,6 @@
-//! How long each member needs to store an entry, as the leader sees it. The leader knows that from
-//! the acknowledgements, and measures its own disk in the same way. The tags in the gossip pool
-//! cannot compare disks: when all turn slow at once, the tags arrive after the decision.
+//! Measures, on the leader, how long each voter needs to store a log entry. The leader times the
+//! acknowledgements, and measures its own disk in the same way. Servers also report slow disks by
+//! gossip, but when all disks turn slow at once, those reports arrive too late to compare them.
 //!
 //! Delays are counted in ticks, so that they scale with the timeouts of consensus.
 
@@ -14,19 +14,21 @@ const REMEMBERED_TICKS: u32 = 100;
 
 /// How long each voter takes to store an entry, by Raft id.
 #[derive(Debug, Default)]
-pub(super) struct WriteDelays(SortedMap<u64, WriteDelay>);
+pub(super) struct WriteDelays {
+    by_id: SortedMap<u64, WriteDelay>,
+}
 
 impl WriteDelays {
     /// Updates the measurement of how long each voter takes to store a log entry. Call this at each
     /// tick of a leader.
     pub fn tick(&mut self, consensus: &Consensus) {
         let members = consensus.members();
-        self.0.retain(|id, _| members.contains(*id));
+        self.by_id.retain(|id, _| members.contains(*id));
         for id in members.voters.iter().chain(&members.old_voters) {
-            self.0.entry(*id).or_default();
+            self.by_id.entry(*id).or_default();
         }
         let last_index = consensus.last_index();
-        for (id, delay) in &mut self.0 {
+        for (id, delay) in &mut self.by_id {
             delay.tick(consensus.last_index_of(*id), last_index);
         }
     }
@@ -34,7 +36,7 @@ impl WriteDelays {
     /// The longest time, in ticks, that a voter has recently taken to store a log entry. An entry
     /// that the voter has not stored yet counts with the time that has passed so far.
     pub fn ticks(&self, id: u64) -> u32 {
-        self.0.get(&id).map_or(0, WriteDelay::ticks)
+        self.by_id.get(&id).map_or(0, WriteDelay::ticks)
     }
 }
 
@@ -44,26 +46,35 @@ struct WriteDelay {
     /// The index of the next entry that the voter is expected to store. The timer runs from when
     /// the leader's log contains this entry until the voter has stored it.
     awaited_index: u64,
+    /// How long the voter has taken so far to store the entry at `awaited_index`.
     waited_ticks: u32,
     /// How long the voter took to store the last entry that was timed. Unlike `longest_ticks`, this
     /// value does not expire, so a slow disk does not look healthy just because nothing is being
     /// written.
     previous_ticks: u32,
+    /// The longest recent wait. It is forgotten after `REMEMBERED_TICKS`.
     longest_ticks: u32,
     /// The number of ticks since `longest_ticks` was last set.
     longest_age_ticks: u32,
 }
 
 impl WriteDelay {
+    /// Counts one tick. The voter has stored the entries up to `stored_index`, and the leader's log
+    /// ends at `last_index`.
     fn tick(&mut self, stored_index: u64, last_index: u64) {
-        if stored_index >= self.awaited_index {
+        let is_awaited_stored = stored_index >= self.awaited_index;
+        let is_awaited_in_log = self.awaited_index <= last_index;
+        if is_awaited_stored {
             self.previous_ticks = std::mem::take(&mut self.waited_ticks);
+            // Time the leader's newest entry next or, if the voter has it, the one after it.
             self.awaited_index = last_index.max(stored_index + 1);
-        } else if self.awaited_index <= last_index {
+        } else if is_awaited_in_log {
             self.waited_ticks = self.waited_ticks.saturating_add(1);
         }
+
         self.longest_age_ticks += 1;
-        if self.waited_ticks >= self.longest_ticks || self.longest_age_ticks > REMEMBERED_TICKS {
+        let is_longest_outdated = self.longest_age_ticks > REMEMBERED_TICKS;
+        if self.waited_ticks >= self.longest_ticks || is_longest_outdated {
             self.longest_ticks = self.waited_ticks;
             self.longest_age_ticks = 0;
         }

@@ -25,6 +25,8 @@ pub struct PatternError(String);
 pub(super) struct TooLong;
 
 impl Pattern {
+    /// Compiles a regular expression.
+    ///
     /// # Errors
     /// Fails if the syntax is invalid, or the compiled expression is too large.
     pub fn new(text: &str) -> Result<Pattern, PatternError> {
@@ -32,11 +34,11 @@ impl Pattern {
         // compiling with increasing size limits.
         let mut compiled_bytes_max = SMALL_PATTERN_BYTES;
         loop {
-            match RegexBuilder::new(text)
+            let built = RegexBuilder::new(text)
                 .unicode(false)
                 .size_limit(compiled_bytes_max)
-                .build()
-            {
+                .build();
+            match built {
                 Ok(regex) => {
                     return Ok(Pattern {
                         regex: Arc::new(regex),
@@ -77,22 +79,28 @@ impl Pattern {
     /// groups. Returns `None` if nothing matches.
     pub(super) fn replace(&self, text: &str, replacement: &str) -> Result<Option<String>, TooLong> {
         let text = text.as_bytes();
-        let groups_max = replacement.matches('$').count();
+        let references_max = replacement.matches('$').count();
         let mut replaced = Vec::new();
-        let mut end = None;
-        for (count, groups) in self.regex.captures_iter(text).enumerate() {
-            let Some(found) = groups.get(0) else { continue };
-            let unmatched = text.get(end.unwrap_or(0)..found.start());
+        let mut last_match_end = None;
+        for (earlier_matches, groups) in self.regex.captures_iter(text).enumerate() {
+            let Some(whole_match) = groups.get(0) else {
+                continue;
+            };
+            let unmatched = text.get(last_match_end.unwrap_or(0)..whole_match.start());
             replaced.extend(unmatched.unwrap_or_default());
-            let added_bytes_max = replacement.len() + groups_max.saturating_mul(found.len());
-            if count == MATCHES_MAX || replaced.len() + added_bytes_max > REPLACED_BYTES_MAX {
+
+            // Each `$` may refer to a group, which is at most as long as the whole match.
+            let added_bytes_max =
+                replacement.len() + references_max.saturating_mul(whole_match.len());
+            let may_be_too_long = replaced.len() + added_bytes_max > REPLACED_BYTES_MAX;
+            if earlier_matches == MATCHES_MAX || may_be_too_long {
                 return Err(TooLong);
             }
             groups.expand(replacement.as_bytes(), &mut replaced);
-            end = Some(found.end());
+            last_match_end = Some(whole_match.end());
         }
 
-        let Some(end) = end else {
+        let Some(end) = last_match_end else {
             return Ok(None);
         };
         replaced.extend(text.get(end..).unwrap_or_default());

@@ -1,6 +1,7 @@
 //! Converts between catalog rows and the types of the HTTP API. A row has typed fields only for
 //! what the state machine uses. All other fields are stored as sent, under their names in
 //! `tribune_api`, so a field that only clients use has to be added only in that crate.
+//! A row keeps those fields in `other`.
 //!
 //! Invariant: a query returns every field as sent, except those that the API fills in or drops.
 
@@ -14,6 +15,7 @@ use tribune_api::service::AgentService;
 use tribune_ordering::CollectOrdered;
 
 use super::rows::{Address, CheckRow, CheckStatus, Locality, NodeRow, ServiceRow, Weights};
+use super::status_changes::StatusChanges;
 use crate::ids::Index;
 use crate::shared_strings::OtherFields;
 
@@ -74,9 +76,9 @@ impl From<NodeService> for ServiceRow {
         sent.ports = sent.ports.filter(|ports| !ports.is_empty());
         // Invalid weights are treated as absent, because the official Go client sends zeros when
         // no weights are set. Source: recordings random/catalog7, random/catalog10.
-        let weights =
+        let valid_weights =
             take(&mut sent.weights).filter(|weights| weights_complaint(*weights).is_none());
-        let weights = weights.unwrap_or(api::Weights::ONE);
+        let weights = valid_weights.unwrap_or(api::Weights::ONE);
         // The typed fields are taken out of `sent`, so that `other` stores only what remains.
         ServiceRow {
             kind: take(&mut sent.kind).into(),
@@ -109,7 +111,7 @@ impl From<&ServiceRow> for NodeService {
             service: row.service.to_string(),
             tags: row.tags.as_deref().map(<[String]>::to_vec),
             address: row.address.as_str().to_owned(),
-            tagged_addresses: addresses(row),
+            tagged_addresses: tagged_addresses(row),
             meta: row.meta.as_ref().map(Into::into),
             port: row.port,
             weights: Some(weights(row)),
@@ -134,19 +136,20 @@ pub fn service_node(node: &NodeRow, row: &ServiceRow) -> ServiceNode {
         service_name: row.service.to_string(),
         service_tags: Some(row.tags.as_deref().unwrap_or_default().to_vec()),
         service_address: row.address.as_str().to_owned(),
-        service_tagged_addresses: addresses(row),
+        service_tagged_addresses: tagged_addresses(row),
         service_weights: weights(row),
         service_meta: Some(row.meta.as_ref().map(Into::into).unwrap_or_default()),
         service_port: row.port,
         create_index: row.create_index.0,
         modify_index: row.modify_index.0,
+        // In this form, the names of the remaining fields start with `Service`.
         ..row.other.read_as("Service")
     }
 }
 
 /// Converts an instance to the form in which the agent API shows a service.
 pub fn agent_service(row: &ServiceRow, datacenter: &str) -> AgentService {
-    let mut shown = AgentService {
+    let mut service = AgentService {
         kind: row.kind.as_str().to_owned(),
         id: row.id.to_string(),
         service: row.service.to_string(),
@@ -154,25 +157,26 @@ pub fn agent_service(row: &ServiceRow, datacenter: &str) -> AgentService {
         meta: row.meta.as_ref().map(Into::into).unwrap_or_default(),
         port: row.port,
         address: row.address.as_str().to_owned(),
-        tagged_addresses: addresses(row),
+        tagged_addresses: tagged_addresses(row),
         weights: weights(row),
         datacenter: datacenter.to_owned(),
         ..row.other.read()
     };
-    shown.proxy = if has_proxy(&row.kind) {
-        Some(shown.proxy.unwrap_or_default())
+    service.proxy = if has_proxy(&row.kind) {
+        Some(service.proxy.unwrap_or_default())
     } else {
         None
     };
-    shown
+    service
 }
 
-fn addresses(row: &ServiceRow) -> Option<BTreeMap<String, ServiceAddress>> {
-    let tagged_addresses = row.tagged_addresses.as_ref()?;
-    if tagged_addresses.is_empty() {
+/// Converts an instance's tagged addresses. Returns `None` if it has none.
+fn tagged_addresses(row: &ServiceRow) -> Option<BTreeMap<String, ServiceAddress>> {
+    let by_tag = row.tagged_addresses.as_ref()?;
+    if by_tag.is_empty() {
         return None;
     }
-    let pairs = tagged_addresses.iter().map(|(tag, tagged)| {
+    let pairs = by_tag.iter().map(|(tag, tagged)| {
         let address = ServiceAddress {
             address: tagged.address.as_str().to_owned(),
             port: tagged.port,
@@ -201,7 +205,7 @@ impl From<HealthCheck> for CheckRow {
             service_id: take(&mut sent.service_id).into(),
             service_name: take(&mut sent.service_name).into(),
             service_tags: take(&mut sent.service_tags).map(Into::into),
-            changes: Default::default(),
+            changes: StatusChanges::default(),
             kind: take(&mut sent.kind).into(),
             interval: take(&mut sent.interval).into(),
             timeout: take(&mut sent.timeout).into(),

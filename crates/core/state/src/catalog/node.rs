@@ -23,9 +23,9 @@ use crate::{coordinate, session};
 ///
 /// Source: recording random/catalog1.
 pub(crate) fn put_node(writer: &mut Writer<'_>, desired: &NodeRow) -> Result<(), Refusal> {
-    let renamed = check_name_and_id(writer.tables, desired)?;
-    if let Some(before) = &renamed {
-        remove_node(writer, &before.node);
+    let renamed_from = check_name_and_id(writer.tables, desired)?;
+    if let Some(old) = &renamed_from {
+        remove_node(writer, &old.node);
     }
 
     let catalog = &mut writer.tables.catalog;
@@ -34,6 +34,7 @@ pub(crate) fn put_node(writer: &mut Writer<'_>, desired: &NodeRow) -> Result<(),
     row.modify_index = writer.index;
     if let Some(old) = catalog.node(&desired.node).cloned() {
         row.create_index = old.create_index;
+        // Take the old index for the comparison, so that only the content can differ.
         row.modify_index = old.modify_index;
         if row == *old {
             return Ok(());
@@ -42,8 +43,8 @@ pub(crate) fn put_node(writer: &mut Writer<'_>, desired: &NodeRow) -> Result<(),
         catalog.unload_node(&old.node);
     }
     // The id identifies the node, so a renamed node keeps its creation index.
-    if let Some(before) = renamed {
-        row.create_index = before.create_index;
+    if let Some(old) = renamed_from {
+        row.create_index = old.create_index;
     }
 
     catalog.load_node(Arc::new(row));
@@ -91,28 +92,28 @@ fn check_name_and_id(tables: &Tables, desired: &NodeRow) -> Result<Option<Arc<No
     if desired.id.is_empty() {
         return Ok(None);
     }
-    let before = tables.catalog.node_by_id(&desired.id);
-    let renamed = before.filter(|before| before.node.folded() != desired.node.folded());
-    let Some(holder) = tables.catalog.node(&desired.node) else {
-        return Ok(renamed.cloned());
+    let with_same_id = tables.catalog.node_by_id(&desired.id);
+    let renamed_from = with_same_id.filter(|row| row.node.folded() != desired.node.folded());
+    let Some(name_holder) = tables.catalog.node(&desired.node) else {
+        return Ok(renamed_from.cloned());
     };
 
-    let is_same_node = holder.id.eq_ignore_ascii_case(&desired.id);
+    let is_same_node = name_holder.id.eq_ignore_ascii_case(&desired.id);
     // A node that was registered without an id may be given one, unless that id already belongs to
     // a node with a different name.
-    let is_first_id = holder.id.is_empty() && renamed.is_none();
-    if !is_same_node && !is_first_id && is_alive(tables, holder) {
-        let id = match renamed {
+    let is_first_id = name_holder.id.is_empty() && renamed_from.is_none();
+    if !is_same_node && !is_first_id && is_alive(tables, name_holder) {
+        let id = match renamed_from {
             Some(_) => format!("{:?} ({})", desired.id, desired.address),
             None => format!("{:?}", desired.id),
         };
         return Err(Refusal::NodeConflict(format!(
             "failed inserting node: Error while renaming Node ID: {id}: \
              Node name {} is reserved by node {} with name {} ({})",
-            desired.node, holder.id, holder.node, holder.address
+            desired.node, name_holder.id, name_holder.node, name_holder.address
         )));
     }
-    Ok(renamed.cloned())
+    Ok(renamed_from.cloned())
 }
 
 /// True if the node runs an agent that is alive.

@@ -1,5 +1,8 @@
 //! How configuration entries affect catalog reads. A query for the mesh or ingress endpoints of a
 //! service also returns the instances of the gateways that lead to that service.
+//!
+//! An ingress gateway leads from outside into the mesh. A terminating gateway leads from the mesh
+//! to services outside it.
 
 use tribune_sorted::SortedSet;
 
@@ -22,14 +25,15 @@ fn gateway_kind_and_service(query: &CatalogQuery) -> Option<(&'static str, &Serv
 
 /// Returns the gateway entries of one kind that list a service, by name or through a wildcard.
 fn candidates<'a>(tables: &'a Tables, kind: &str, service: &ServiceName) -> Vec<&'a EntryRow> {
-    let all = tables
+    let entries = tables
         .connect
         .mesh
         .entries
         .list(kind)
         .into_iter()
         .map(|row| &**row);
-    all.filter(|row| row.links_to(service.as_str()) || row.links_to(WILDCARD))
+    entries
+        .filter(|row| row.links_to(service.as_str()) || row.links_to(WILDCARD))
         .collect()
 }
 
@@ -44,21 +48,27 @@ pub(crate) fn of(tables: &Tables, query: &CatalogQuery) -> Vec<(&'static str, Se
     if rows.is_empty() {
         return Vec::new();
     }
-    let is_in_mesh = tables.catalog.endpoints(service).next().is_some();
-    let fits_wildcard = match kind {
-        kind::INGRESS => is_in_mesh,
-        _ => {
-            !is_in_mesh
-                && tables
-                    .catalog
-                    .instances(service)
-                    .any(|row| row.kind.is_empty())
-        }
-    };
+    let fits_wildcard = is_covered_by_wildcard(tables, kind, service);
     let rows = rows
         .into_iter()
         .filter(|row| fits_wildcard || row.links_to(service.as_str()));
     rows.map(|row| (kind, row.name.as_str().into())).collect()
+}
+
+/// Returns true if `*` includes `service` at a gateway of this kind.
+fn is_covered_by_wildcard(tables: &Tables, gateway_kind: &str, service: &ServiceName) -> bool {
+    let is_in_mesh = tables.catalog.endpoints(service).next().is_some();
+    if gateway_kind == kind::INGRESS {
+        return is_in_mesh;
+    }
+    if is_in_mesh {
+        return false;
+    }
+    // An empty `kind` marks an ordinary service, as opposed to a proxy or a gateway.
+    tables
+        .catalog
+        .instances(service)
+        .any(|row| row.kind.is_empty())
 }
 
 /// Returns the services whose instances decide which gateways appear in the answer to a query, or
@@ -79,22 +89,25 @@ fn dependencies(tables: &Tables, query: &CatalogQuery) -> Option<Vec<ServiceName
 /// query depends on. The index that the query reports must be at least this high, so that clients
 /// notice those changes.
 pub(crate) fn index(tables: &Tables, query: &CatalogQuery) -> Index {
-    let entries = tables.connect.mesh.entries.indexes;
-    let catalog = &tables.catalog.indexes;
-    match (&query.what, dependencies(tables, query)) {
-        (Catalog::VirtualAddress(_), _) => entries.all,
-        (what, Some(names)) => {
-            let endpoints_index = match what {
-                Catalog::Ingress(read) if !names.is_empty() => catalog.of_connect(&read.service),
-                _ => Index(0),
-            };
-            names
-                .iter()
-                .map(|name| catalog.of_service(name))
-                .fold(entries.gateways.max(endpoints_index), Index::max)
-        }
-        (_, None) => Index(0),
+    let entry_indexes = tables.connect.mesh.entries.indexes;
+    let catalog_indexes = &tables.catalog.indexes;
+    if matches!(query.what, Catalog::VirtualAddress(_)) {
+        return entry_indexes.all;
     }
+    let Some(names) = dependencies(tables, query) else {
+        return Index(0);
+    };
+
+    let mut highest = entry_indexes.gateways;
+    if let Catalog::Ingress(read) = &query.what
+        && !names.is_empty()
+    {
+        highest = highest.max(catalog_indexes.of_connect(&read.service));
+    }
+    for name in &names {
+        highest = highest.max(catalog_indexes.of_service(name));
+    }
+    highest
 }
 
 /// Returns the kinds of change that wake a blocking catalog query, including changes to the
@@ -103,9 +116,9 @@ pub(crate) fn topics(tables: &Tables, query: &CatalogQuery) -> Vec<Topic> {
     let mut topics = query.topics(&tables.catalog);
     if let Some(names) = dependencies(tables, query) {
         topics.push(Topic::Gateways);
-        let mut known: SortedSet<Topic> = topics.iter().cloned().collect();
+        let mut listed: SortedSet<Topic> = topics.iter().cloned().collect();
         for topic in names.into_iter().map(Topic::Service) {
-            let is_new = known.insert(topic.clone());
+            let is_new = listed.insert(topic.clone());
             if is_new {
                 topics.push(topic);
             }

@@ -1,6 +1,10 @@
 //! Refuses local writes to rows that are copied from another datacenter. The check runs when an
 //! entry is applied, because a write may have been admitted just before this datacenter gave up the
 //! ownership of the rows.
+//!
+//! A *stream* copies one *scope* (the ACL rows, the configuration entries, or the keys under a
+//! prefix) from a source datacenter. A *conflict* is a recorded difference between a local row and
+//! its source, which an operator settles. A row that is *only here* was never at the source.
 
 use super::{CopiedRow, CopyCommand, CopyScope, CopyTables, RowFamily, RowId};
 use crate::acl::AclCommand;
@@ -40,6 +44,7 @@ pub(crate) fn refusal(tables: &Tables, command: &Command) -> Option<Outcome> {
             refuse_if_copied(copies, &CopyScope::Access)
         }
         Command::Entries(command) => {
+            // A write is allowed if every entry that it touches has a conflict, which it settles.
             let keys = command
                 .put
                 .iter()
@@ -94,8 +99,8 @@ fn refuse_adoption(copies: &CopyTables, command: &CopyCommand) -> Option<Outcome
         return None;
     };
     let mut ids = put.iter().map(CopiedRow::id).chain(delete.iter().cloned());
-    let (scope, stream) =
-        ids.find_map(|id| copies.streams.iter().find(|(scope, _)| scope.has(&id)))?;
+    let stream_of = |id: RowId| copies.streams.iter().find(|(scope, _)| scope.has(&id));
+    let (scope, stream) = ids.find_map(stream_of)?;
     let source = stream.settings.source.clone();
     Some(Outcome::Refused(match scope.family() {
         RowFamily::Keys => Refusal::Conflict(format!("it copies these keys from {source}")),
@@ -120,11 +125,10 @@ pub fn refuse_copied_keys(
     let is_allowed = match command {
         Command::Kv(command) => copied.may_write(kv, command),
         Command::Txn(txn) => {
-            let refused_op = txn.ops.iter().position(
-                |op| matches!(op, TxnOp::Kv(KvOp::Write(write)) if !copied.may_write(kv, write)),
-            )?;
+            // A transaction reports the position of its first refused operation, if it has one.
+            let refused_position = txn.ops.iter().position(|op| !copied.may_run(kv, op))?;
             let outcome = TxnOutcome {
-                errors: vec![(refused_op, copied_prefix_message(prefix, source))],
+                errors: vec![(refused_position, copied_prefix_message(prefix, source))],
                 ..TxnOutcome::default()
             };
             return Some(Outcome::Txn(outcome.into()));
@@ -183,15 +187,30 @@ impl CopiedPrefix<'_> {
             KvCommand::DeleteTree(tree)
                 if KeyOrPrefix::prefix(tree.clone()).overlaps(self.prefix) =>
             {
-                // Of two overlapping prefixes, the longer one sorts last.
-                let shared_prefix = tree.max(self.prefix);
-                let mut rows = kv.under(shared_prefix).peekable();
-                if rows.peek().is_none() && self.contains(&tree.0) {
-                    return false;
-                }
-                rows.all(|row| self.may_delete(row.key()))
+                self.may_delete_overlapping_tree(kv, tree)
             }
             command => !self.contains(&command.key().0),
+        }
+    }
+
+    /// Returns true if every copied key under `tree` may be deleted. Deleting an empty tree inside
+    /// the copied prefix is refused too.
+    fn may_delete_overlapping_tree(&self, kv: &KvTables, tree: &Key) -> bool {
+        // Of two overlapping prefixes, the longer one sorts last.
+        let longer_prefix = tree.max(self.prefix);
+        let mut rows = kv.under(longer_prefix).peekable();
+        let is_empty = rows.peek().is_none();
+        if is_empty && self.contains(&tree.0) {
+            return false;
+        }
+        rows.all(|row| self.may_delete(row.key()))
+    }
+
+    /// Returns true if one operation of a transaction is allowed.
+    fn may_run(&self, kv: &KvTables, op: &TxnOp) -> bool {
+        match op {
+            TxnOp::Kv(KvOp::Write(write)) => self.may_write(kv, write),
+            _ => true,
         }
     }
 }

@@ -1,8 +1,12 @@
 //! The journal of recent row changes. The changes follow from the log, so they are the same on all
 //! servers. Snapshots do not contain them, so a server has only those applied since it started.
 //!
-//! A reader of a quiet topic waits at an old position while other changes fill the journal. So the
-//! journal *turns* each time half of it is new, which wakes all readers and moves them on.
+//! The journal is a queue of pages, and drops the oldest page when it is too large. A pair such as
+//! `[Option<Row>; 2]` always holds the value before a log entry, and then the value after it.
+//!
+//! A subscriber to a quiet topic waits at an old position, which other changes could push out of
+//! the journal. So each time half of the journal is new, it *turns*: all subscribers are woken,
+//! and move on to the newest position.
 
 use std::collections::BTreeSet;
 use std::iter::{once, repeat_with};
@@ -12,7 +16,7 @@ use super::{Change, FeedTopic, Position, Row};
 use crate::catalog::{CatalogTables, Instance, InstanceKey};
 use crate::connect::Trust;
 use crate::event::Event;
-use crate::ids::Index;
+use crate::ids::{CheckId, Index, NodeName};
 use crate::kv::KeyChanges;
 use crate::session::RecentDeletions;
 use crate::store::Tables;
@@ -31,18 +35,21 @@ const PAGE_BYTES: usize = 256 << 10;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FeedJournal {
     full_pages: Queue<Page>,
+    /// The page to which new changes are added.
     last_page: Page,
+    /// The size of the rows in all pages.
     bytes: usize,
     /// Every row change after this index is still stored here. `None` until the first log entry is
     /// applied.
-    floor: Option<Index>,
+    complete_after: Option<Index>,
     /// The index at which all subscribers were last woken, so that idle ones catch up before their
-    /// last index drops out of this buffer. That happens whenever the buffer is cleared, or half of
-    /// it has been filled with new changes.
+    /// last index drops out of the journal. That happens whenever the journal is cleared, or half
+    /// of it has been filled with new changes.
     pub turned: Index,
     /// The index at which tombstones were last reaped. Reaping may raise the index of a prefix
     /// without changing any row.
     pub reaped: Index,
+    /// The size of the changes that were recorded after the index `turned`.
     bytes_since_turn: usize,
     pub session_deletions: RecentDeletions,
 }
@@ -64,38 +71,47 @@ struct Page {
 
 impl Page {
     fn push(&mut self, mut slot: Slot, bytes: usize) {
-        let (word_index, bit) = slot.class.bit_position();
-        if let Some(word) = self.class_bits.get_mut(word_index) {
-            *word |= bit;
-        }
-
-        loop {
-            let refused = match self.slots.get(self.len) {
-                Some(free) => free.set(slot).err(),
-                None => Some(slot),
-            };
-            let Some(refused) = refused else { break };
-            // The write failed because `slots` is not allocated yet, or because a clone that shares
-            // the array has already filled the next element. In both cases, allocate a new array
-            // and copy our elements into it.
-            let filled = self.slots.iter().take(self.len).cloned();
-            self.slots = filled
-                .chain(repeat_with(OnceLock::new))
-                .take(PAGE_CHANGES)
-                .collect();
+        self.set_bit(slot.class);
+        while let Some(refused) = self.try_fill_next(slot) {
+            self.copy_to_own_array();
             slot = refused;
         }
         self.len += 1;
         self.bytes += bytes;
     }
 
+    /// Stores `slot` in the element after the first `len`. Gives `slot` back if the array is not
+    /// allocated yet, or if a clone that shares the array has already filled that element.
+    fn try_fill_next(&self, slot: Slot) -> Option<Slot> {
+        match self.slots.get(self.len) {
+            Some(element) => element.set(slot).err(),
+            None => Some(slot),
+        }
+    }
+
+    /// Allocates a new array that no clone shares, and copies this page's elements into it.
+    fn copy_to_own_array(&mut self) {
+        let filled = self.slots.iter().take(self.len).cloned();
+        self.slots = filled
+            .chain(repeat_with(OnceLock::new))
+            .take(PAGE_CHANGES)
+            .collect();
+    }
+
     /// False if this page certainly contains no change to the kind of row that `class` describes.
     /// The result is always true unless `class` stands for one particular service.
     fn may_have(&self, class: RowClass) -> bool {
-        if !matches!(class, RowClass::Instance(Some(_))) {
+        if !matches!(class, RowClass::Instance { .. }) {
             return true;
         }
-        self.has_bit(class) || self.has_bit(RowClass::Instance(None))
+        self.has_bit(class) || self.has_bit(RowClass::AnyInstance)
+    }
+
+    fn set_bit(&mut self, class: RowClass) {
+        let (word_index, bit) = class.bit_position();
+        if let Some(word) = self.class_bits.get_mut(word_index) {
+            *word |= bit;
+        }
     }
 
     fn has_bit(&self, class: RowClass) -> bool {
@@ -129,10 +145,14 @@ enum RowClass {
     Key,
     Node,
     Check,
-    /// A service instance, with a hash of the service's name. `None` stands for any service. It is
-    /// used for a subscription to all services, and for a change that moves an instance from one
-    /// service to another.
-    Instance(Option<u16>),
+    /// An instance of the service whose name has this hash.
+    Instance {
+        service_hash: u16,
+    },
+    /// An instance of any service. It is used for a subscription to all services, and for a change
+    /// that moves an instance from one service to another.
+    AnyInstance,
+    /// A configuration entry or a CA root.
     Mesh,
 }
 
@@ -151,8 +171,10 @@ impl RowClass {
 
     fn of_topic(topic: &FeedTopic) -> RowClass {
         match topic {
-            FeedTopic::Service(name) => RowClass::Instance(Some(hash_name(name.as_str()))),
-            FeedTopic::Services => RowClass::Instance(None),
+            FeedTopic::Service(name) => RowClass::Instance {
+                service_hash: hash_name(name.as_str()),
+            },
+            FeedTopic::Services => RowClass::AnyInstance,
             FeedTopic::Nodes => RowClass::Node,
             FeedTopic::Entries(_) | FeedTopic::CaRoots => RowClass::Mesh,
             FeedTopic::Key(_) | FeedTopic::Prefix(_) => RowClass::Key,
@@ -166,17 +188,21 @@ impl RowClass {
     /// hashes of service names are spread over elements 1 to 15. All other values use element 0.
     fn bit_position(self) -> (usize, u64) {
         match self {
-            RowClass::Instance(Some(hash)) => (1 + usize::from(hash / 64 % 15), 1 << (hash % 64)),
-            RowClass::Instance(None) => (0, 1),
-            _ => (0, 2),
+            RowClass::Instance { service_hash } => {
+                let word_index = 1 + usize::from(service_hash / 64 % 15);
+                let bit_index = service_hash % 64;
+                (word_index, 1 << bit_index)
+            }
+            RowClass::AnyInstance => (0, 0b01),
+            RowClass::Key | RowClass::Node | RowClass::Check | RowClass::Mesh => (0, 0b10),
         }
     }
 
-    /// True if one row can match both `self` and `other`. `Instance(None)` matches any service.
+    /// True if one row can match both `self` and `other`. `AnyInstance` matches any service.
     fn overlaps(self, other: RowClass) -> bool {
         match (self, other) {
-            (RowClass::Instance(None), RowClass::Instance(_))
-            | (RowClass::Instance(_), RowClass::Instance(None)) => true,
+            (RowClass::AnyInstance, RowClass::Instance { .. })
+            | (RowClass::Instance { .. }, RowClass::AnyInstance) => true,
             _ => self == other,
         }
     }
@@ -194,13 +220,13 @@ impl FeedJournal {
     /// Starts recording row changes, unless that has already started. Call this before applying
     /// each log entry, with the index of the previous entry.
     pub fn begin(&mut self, index: Index) {
-        self.floor.get_or_insert(index);
+        self.complete_after.get_or_insert(index);
     }
 
     /// Records the row changes of a log entry. `catalogs` holds the catalog before and after the
     /// entry, if the entry may have changed it.
     ///
-    /// Returns true if all subscribers must be woken to catch up. That is the case if the buffer
+    /// Returns true if all subscribers must be woken to catch up. That is the case if the journal
     /// was cleared, or if half of it has been filled since they were last woken.
     pub fn record(
         &mut self,
@@ -217,38 +243,37 @@ impl FeedJournal {
             .into_iter()
             .flat_map(|catalogs| catalog_changes(catalogs, events));
 
-        // Clear the buffer of recent changes if the log entry has replaced the whole state, or if
-        // its changes would fill more than half of the buffer.
+        // Clear the journal if the log entry has replaced the whole state, or if
+        // its changes would fill more than half of the journal.
         let mut must_clear = events.contains(&Event::Reset);
         let mut entry_bytes = 0;
-        for (place, [before, after]) in (0..).zip(key_rows.chain(catalog_rows).chain(mesh_rows)) {
+        let changed_rows = key_rows.chain(catalog_rows).chain(mesh_rows);
+        for (place, [before, after]) in (0..).zip(changed_rows) {
             let bytes = before.iter().chain(&after).map(Row::bytes).sum();
             entry_bytes += bytes;
             must_clear |= entry_bytes > JOURNAL_BYTES_MAX / 2;
             if must_clear {
                 break;
             }
-            self.push(
-                Change {
-                    index,
-                    place,
-                    before,
-                    after,
-                },
-                bytes,
-            );
+            let change = Change {
+                index,
+                place,
+                before,
+                after,
+            };
+            self.push(change, bytes);
         }
         if must_clear {
             self.clear(index);
         }
 
         self.bytes_since_turn += entry_bytes;
-        let turns = must_clear || self.bytes_since_turn > JOURNAL_BYTES_MAX / 2;
-        if turns {
+        let must_wake_all = must_clear || self.bytes_since_turn > JOURNAL_BYTES_MAX / 2;
+        if must_wake_all {
             self.turned = index;
             self.bytes_since_turn = 0;
         }
-        turns
+        must_wake_all
     }
 
     /// Forgets all changes up to `index`. It also sets `turned`, so that the blocking queries of
@@ -256,7 +281,7 @@ impl FeedJournal {
     pub fn clear(&mut self, index: Index) {
         let session_deletions = std::mem::take(&mut self.session_deletions);
         *self = FeedJournal {
-            floor: Some(index),
+            complete_after: Some(index),
             turned: index,
             session_deletions,
             ..FeedJournal::default()
@@ -269,7 +294,7 @@ impl FeedJournal {
         let class = match (before, after) {
             // The old and new row differ in `RowClass` only if an instance has moved to another
             // service. Tag that change as relevant to every service.
-            (Some(before), Some(after)) if before != after => RowClass::Instance(None),
+            (Some(before), Some(after)) if before != after => RowClass::AnyInstance,
             (Some(class), _) | (None, Some(class)) => class,
             (None, None) => return,
         };
@@ -284,7 +309,7 @@ impl FeedJournal {
         while self.bytes > JOURNAL_BYTES_MAX
             && let Some(oldest) = self.full_pages.pop_front()
         {
-            self.floor = oldest.newest_first().next().map(|slot| slot.change.index);
+            self.complete_after = oldest.newest_first().next().map(|slot| slot.change.index);
             self.bytes -= oldest.bytes;
         }
     }
@@ -296,12 +321,13 @@ impl FeedJournal {
     /// True if every change after `position` is still stored here. `newest` is the index of the
     /// present state. If recording has not started yet, `position` must be at least that index.
     pub fn reaches(&self, position: Position, newest: Index) -> bool {
-        self.floor.unwrap_or(newest) <= position.whole_index()
+        self.complete_after.unwrap_or(newest) <= position.whole_index()
     }
 
     /// Returns the changes after `position` that may belong to these topics, newest first.
     pub fn after(&self, position: Position, topics: &[FeedTopic]) -> impl Iterator<Item = &Change> {
         let slot_classes: Vec<_> = topics.iter().map(RowClass::of_topic).collect();
+        // The filter for pages and the filter for slots each own a copy of the classes.
         let page_classes = slot_classes.clone();
         let is_new = move |slot: &Slot| slot.change.index > position.whole_index();
 
@@ -370,30 +396,7 @@ fn catalog_changes(
         }
     }
 
-    // The row of an instance includes its node and the node's checks, so a change of either
-    // changes every instance on that node.
-    let mut nodes_with_changed_checks = BTreeSet::new();
-    for (node, id) in &checks {
-        for check in catalogs
-            .iter()
-            .filter_map(|catalog| catalog.check(node, id))
-        {
-            if check.service_id.is_empty() {
-                nodes_with_changed_checks.insert(node.clone());
-            } else {
-                instances.insert((node.clone(), check.service_id.clone()));
-            }
-        }
-    }
-    for node in nodes_with_changed_checks.union(&nodes) {
-        // Instances that were removed from the node have events of their own.
-        let [_, after] = catalogs;
-        instances.extend(
-            after
-                .services_on(node)
-                .map(|row| (node.clone(), row.id.clone())),
-        );
-    }
+    add_affected_instances(&mut instances, catalogs, &nodes, &checks);
 
     let nodes = nodes
         .into_iter()
@@ -408,6 +411,39 @@ fn catalog_changes(
         .chain(instances)
         .chain(checks)
         .filter(|rows| rows.iter().any(Option::is_some))
+}
+
+/// Adds the instances whose rows change along with these nodes and checks. The row of an instance
+/// includes its own checks, its node and the node's checks.
+fn add_affected_instances(
+    instances: &mut BTreeSet<InstanceKey>,
+    catalogs: [&CatalogTables; 2],
+    nodes: &BTreeSet<NodeName>,
+    checks: &BTreeSet<(NodeName, CheckId)>,
+) {
+    let mut nodes_with_changed_checks = BTreeSet::new();
+    for (node, id) in checks {
+        for check in catalogs
+            .iter()
+            .filter_map(|catalog| catalog.check(node, id))
+        {
+            let is_node_check = check.service_id.is_empty();
+            if is_node_check {
+                nodes_with_changed_checks.insert(node.clone());
+            } else {
+                instances.insert((node.clone(), check.service_id.clone()));
+            }
+        }
+    }
+    for node in nodes_with_changed_checks.union(nodes) {
+        // Instances that were removed from the node have events of their own.
+        let [_, after] = catalogs;
+        instances.extend(
+            after
+                .services_on(node)
+                .map(|row| (node.clone(), row.id.clone())),
+        );
+    }
 }
 
 fn instance(catalog: &CatalogTables, (node, id): &InstanceKey) -> Option<Instance> {

@@ -32,6 +32,8 @@ pub struct Groups<'a> {
 }
 
 impl<'a> Groups<'a> {
+    /// Compiles `expression`. If its groups fit in one batch, it is run on `text` at once.
+    ///
     /// # Errors
     /// Fails if the expression is invalid, or too large when compiled.
     pub fn new(expression: &str, text: &'a str) -> Result<Groups<'a>, FilterError> {
@@ -41,10 +43,17 @@ impl<'a> Groups<'a> {
         let mut openings = Vec::new();
         let mut batches = SortedMap::new();
         // `captures_len` counts the whole match as one more group.
-        if regex.captures_len() <= BATCH_GROUPS + 1 {
-            batches.insert(0, captures(&regex, text));
+        let fits_one_batch = regex.captures_len() <= BATCH_GROUPS + 1;
+        if fits_one_batch {
+            let only_batch = 0;
+            batches.insert(only_batch, captures(&regex, text));
         } else if let Ok(parsed) = ast::parse::Parser::new().parse(&source) {
-            let Ok(()) = ast::visit(&parsed, Openings(&mut openings));
+            let Ok(()) = ast::visit(
+                &parsed,
+                OpeningCollector {
+                    openings: &mut openings,
+                },
+            );
         }
         Ok(Groups {
             source,
@@ -60,9 +69,11 @@ impl<'a> Groups<'a> {
     /// # Errors
     /// Fails if the expression is too large when compiled, which does not depend on the string.
     pub fn get(&mut self, number: usize) -> Result<&'a str, FilterError> {
+        // Groups 1 to `BATCH_GROUPS` form batch 0, which also provides the whole match.
         let batch = number.saturating_sub(1) / BATCH_GROUPS;
-        let skipped = batch * BATCH_GROUPS;
-        if skipped < self.openings.len() && !self.batches.contains_key(&batch) {
+        let groups_before_batch = batch * BATCH_GROUPS;
+        let batch_has_openings = groups_before_batch < self.openings.len();
+        if batch_has_openings && !self.batches.contains_key(&batch) {
             // Allow three times the size limit that `new` has checked. `source_for` makes most
             // groups non-capturing, and an alternation (`a|b`) without captures is compiled in a
             // different form, which may be larger.
@@ -73,7 +84,7 @@ impl<'a> Groups<'a> {
         let found = self
             .batches
             .get(&batch)
-            .and_then(|groups| groups.get(number - skipped));
+            .and_then(|groups| groups.get(number - groups_before_batch));
         Ok(found.copied().unwrap_or_default())
     }
 
@@ -81,22 +92,28 @@ impl<'a> Groups<'a> {
     /// starting at position `batch * BATCH_GROUPS`. All other groups become `(?:...)`.
     fn source_for(&self, batch: usize) -> String {
         let mut source = String::new();
-        let mut copied = 0;
+        let mut copied_until = 0;
         for (position, opening) in self.openings.iter().enumerate() {
             if position / BATCH_GROUPS != batch {
-                source.push_str(self.source.get(copied..opening.start).unwrap_or_default());
+                source.push_str(
+                    self.source
+                        .get(copied_until..opening.start)
+                        .unwrap_or_default(),
+                );
                 source.push_str("(?:");
-                copied = opening.end;
+                copied_until = opening.end;
             }
         }
-        source + self.source.get(copied..).unwrap_or_default()
+        source + self.source.get(copied_until..).unwrap_or_default()
     }
 }
 
 /// A visitor that collects the byte range that opens each capturing group.
-struct Openings<'a>(&'a mut Vec<Range<usize>>);
+struct OpeningCollector<'a> {
+    openings: &'a mut Vec<Range<usize>>,
+}
 
-impl ast::Visitor for Openings<'_> {
+impl ast::Visitor for OpeningCollector<'_> {
     type Err = Infallible;
     type Output = ();
 
@@ -110,8 +127,10 @@ impl ast::Visitor for Openings<'_> {
         };
         let start = group.span.start.offset;
         match &group.kind {
-            GroupKind::CaptureIndex(_) => self.0.push(start..start + 1),
-            GroupKind::CaptureName { name, .. } => self.0.push(start..name.span.end.offset + 1),
+            GroupKind::CaptureIndex(_) => self.openings.push(start..start + "(".len()),
+            GroupKind::CaptureName { name, .. } => {
+                self.openings.push(start..name.span.end.offset + ">".len());
+            }
             GroupKind::NonCapturing(_) => {}
         }
         Ok(())
@@ -126,6 +145,7 @@ fn compile(source: &str, bytes_max: usize) -> Result<Regex, regex::Error> {
         .build()
 }
 
+/// Returns the whole match followed by each group, or an empty list if there is no match.
 fn captures<'a>(regex: &Regex, text: &'a str) -> Vec<&'a str> {
     let Some(found) = regex.captures(text) else {
         return Vec::new();

@@ -1,5 +1,6 @@
-//! Reads the terminals of the filter grammar. For error messages, the scanner records the farthest
-//! position at which a terminal failed to match, and the terminals that were expected there.
+//! Reads the terminals of the filter grammar: fixed words, and single characters of a class. For
+//! error messages, the scanner records the farthest position at which a terminal failed to match,
+//! and the terminals that were expected there.
 
 use tribune_ordering::Order;
 
@@ -9,7 +10,9 @@ use super::FilterError;
 #[derive(Debug)]
 pub(super) struct Scanner<'a> {
     text: &'a str,
+    /// The current position, as a byte offset.
     at: usize,
+    /// The highest byte offset at which a terminal has failed to match.
     farthest: usize,
     /// The terminals expected at `farthest`. Each is listed once, so the grammar limits the length.
     expected: Vec<ExpectedPart>,
@@ -149,28 +152,33 @@ impl<'a> Scanner<'a> {
         if self.has_errors() {
             return FilterError::Invalid(self.errors.join("\n"));
         }
-        let mut shown: Vec<String> = Vec::new();
+        let list = self.expected_list();
+        let place = self.format_position(self.farthest);
+        FilterError::Invalid(format!("{place}: no match found, expected: {list}"))
+    }
+
+    /// Lists the expected terminals in the form `"(", [0-9] or EOF`.
+    fn expected_list(&self) -> String {
+        let mut names: Vec<String> = Vec::new();
         for expected in &self.expected {
             match expected {
-                ExpectedPart::Word(text) => shown.push(format!("{text:?}")),
-                ExpectedPart::Class(class) => shown.push((*class).to_owned()),
+                ExpectedPart::Word(text) => names.push(format!("{text:?}")),
+                ExpectedPart::Class(class) => names.push((*class).to_owned()),
                 // `EOF` comes last in the message, so it is added below, after sorting.
                 ExpectedPart::End => {}
             }
         }
-        shown.order();
+        names.order();
         if self.expected.contains(&ExpectedPart::End) {
-            shown.push("EOF".to_owned());
+            names.push("EOF".to_owned());
         }
 
-        let list = match shown.split_last() {
+        match names.split_last() {
             Some((last, before)) if !before.is_empty() => {
                 format!("{} or {last}", before.join(", "))
             }
-            _ => shown.concat(),
-        };
-        let place = self.format_position(self.farthest);
-        FilterError::Invalid(format!("{place}: no match found, expected: {list}"))
+            _ => names.concat(),
+        }
     }
 
     fn rest(&self) -> &'a str {
@@ -192,10 +200,11 @@ impl<'a> Scanner<'a> {
     fn format_position(&self, at: usize) -> String {
         let (before, rest) = self.text.split_at_checked(at).unwrap_or((self.text, ""));
         let line = before.matches('\n').count() + 1;
-        let line_start = before.rsplit('\n').next().unwrap_or_default();
         if rest.starts_with('\n') {
             return format!("{}:0 ({at})", line + 1);
         }
-        format!("{line}:{} ({at})", line_start.chars().count() + 1)
+        let line_so_far = before.rsplit('\n').next().unwrap_or_default();
+        let column = line_so_far.chars().count() + 1;
+        format!("{line}:{column} ({at})")
     }
 }

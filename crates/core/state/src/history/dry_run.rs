@@ -1,4 +1,5 @@
-//! A dry run applies a write to a copy of the tables, so it follows the rules of the real write.
+//! Shows what a KV write would change, without making it. Such a dry run applies the write to a
+//! copy of the tables, so it follows the rules of the real write.
 
 use serde::Serialize;
 use tribune_positional::DeserializePositional;
@@ -14,6 +15,8 @@ use crate::{Index, Key, Outcome, Refusal, push};
 /// keys at one index). New variants go at the end, because the order is part of the encoding.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, DeserializePositional)]
 pub enum DryRunRequest {
+    /// Resets keys to their values at `index`, or without an index undoes the last change. With
+    /// `cas`, it is refused if a key has changed after that index.
     Undo {
         target: KeyOrPrefix,
         index: Option<Index>,
@@ -33,7 +36,12 @@ impl DryRunRequest {
         }
     }
 
-    pub(super) fn run(&self, tables: &Tables, now: Index) -> Result<Vec<KeyDiff>, Refusal> {
+    /// Returns the keys that the operation would change, or why it would be refused.
+    pub(super) fn run(
+        &self,
+        tables: &Tables,
+        current_index: Index,
+    ) -> Result<Vec<KeyDiff>, Refusal> {
         if !tables.has_safety_rules() {
             return Err(Refusal::Level {
                 have: tables.system.level.0,
@@ -41,7 +49,8 @@ impl DryRunRequest {
             });
         }
         let mut copy = tables.clone();
-        let mut writer = Writer::new(&mut copy, Index(now.0 + 1));
+        let next_index = Index(current_index.0 + 1);
+        let mut writer = Writer::new(&mut copy, next_index);
         match self {
             DryRunRequest::Undo { target, index, cas } => {
                 super::write::undo(&mut writer, target, *index, *cas)?;
@@ -52,16 +61,19 @@ impl DryRunRequest {
     }
 }
 
+/// Returns the keys that a single KV command would change, or why it would fail.
 pub(super) fn dry_run(
     tables: &Tables,
-    now: Index,
+    current_index: Index,
     command: &KvCommand,
 ) -> Result<Vec<KeyDiff>, DryRunError> {
     let row = tables.kv.get(command.key());
     let mut copy = tables.clone();
-    let mut writer = Writer::new(&mut copy, Index(now.0 + 1));
+    let next_index = Index(current_index.0 + 1);
+    let mut writer = Writer::new(&mut copy, next_index);
     match (kv::apply(&mut writer, command), command) {
         (Outcome::Refused(refusal), _) => return Err(DryRunError::Refused(refusal)),
+        // `Flag(false)` means that the command's condition does not hold.
         (Outcome::Flag(false), KvCommand::Lock(..)) => {
             return Err(DryRunError::LockHeld);
         }
@@ -77,10 +89,12 @@ pub(super) fn dry_run(
     Ok(changes(writer))
 }
 
+/// Returns the old and new row of each key that `writer` has changed.
 fn changes(writer: Writer<'_>) -> Vec<KeyDiff> {
     let changes = writer.keys.into_iter().filter_map(|(before, after)| {
+        let either_row = before.as_ref().or(after.as_ref())?;
         Some(KeyDiff {
-            key: before.as_ref().or(after.as_ref())?.key_owned(),
+            key: either_row.key_owned(),
             before,
             after,
         })

@@ -1,4 +1,4 @@
-//! All tables of the state, and the writer through which an entry changes them.
+//! All tables of the replicated state, and the writer through which a log entry changes them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,19 +22,24 @@ pub struct Tables {
     pub(crate) kv: kv::KvTables,
     pub(crate) sessions: session::SessionTables,
     pub(crate) catalog: catalog::CatalogTables,
+    /// The service mesh: its CA and its configuration entries.
     pub(crate) connect: ConnectTables,
     pub(crate) system: System,
     pub(crate) members: Members,
     pub(crate) settings: OperatorSettings,
     pub(crate) coordinates: coordinate::CoordinateTables,
+    /// The results of recent writes, kept to answer retries.
     pub(crate) write_results: WriteResults,
     pub(crate) backup: BackupTables,
     pub(crate) acl: acl::AclTables,
+    /// Earlier versions of keys.
     pub(crate) history: history::HistoryTables,
+    /// Writes of many keys at one index, which may reach the nodes in steps.
     pub(crate) pushes: push::PushTables,
     /// The prepared queries are behind an `Arc`, because they rarely change and `Tables` is cloned
     /// for every read-only copy of the state.
     pub(crate) prepared: Arc<PreparedTables>,
+    /// The state of replication between datacenters.
     pub(crate) copies: Arc<CopyTables>,
 }
 
@@ -81,6 +86,8 @@ impl Tables {
             self.system.stamp_ms = wall_ms;
         } else if behind_ms > CLOCK_SKEW_MS_MAX && self.has_safety_rules() {
             self.system.stamp_ms = wall_ms;
+            // Without a clock for the cluster's running time, lock delays end at a wall time. Move
+            // them back too, so that they do not last longer.
             if self.system.age_clock.is_none() {
                 self.sessions.lock_delays.move_back(behind_ms);
             }

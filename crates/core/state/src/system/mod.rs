@@ -1,5 +1,6 @@
-//! The cluster's own data: its id, its level, its servers and its settings. The commands in this
-//! module also perform maintenance on other tables, such as removing tombstones.
+//! The cluster's own data: its id, its level, its servers and its settings. The level is the newest
+//! data format that the cluster may write. The commands in this module also perform maintenance on
+//! other tables, such as removing tombstones.
 
 mod autopilot;
 mod feature_gates;
@@ -52,10 +53,8 @@ pub enum SystemCommand {
     /// Changes the settings of autopilot.
     Autopilot(Box<AutopilotSet>),
     /// Lets a server leave. The leader then removes it from the Raft configuration.
-    Leave {
-        raft_id: u64,
-        reason: LeaveReason,
-    },
+    Leave { raft_id: u64, reason: LeaveReason },
+    /// Changes the settings of feature gates.
     FeatureGates(Box<FeatureGatesSet>),
     /// Sets whether the cluster accepts writes normally, or is in standby and accepts only restores
     /// from a backup.
@@ -97,6 +96,8 @@ pub(crate) fn info(tables: &Tables) -> SystemInfo {
     }
 }
 
+/// Applies a command. The flag in the outcome says whether anything has changed, except for feature
+/// gates, where it says whether the check-and-set condition held.
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome {
     let system = &mut writer.tables.system;
     let is_changed = match command {
@@ -105,13 +106,7 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
             true
         }
         SystemCommand::Level(level) if *level > system.level => {
-            let earlier = std::mem::replace(&mut system.level, *level);
-            if earlier < LEVEL_EXPIRY && *level >= LEVEL_EXPIRY {
-                system.age_clock = Some(AgeClock::start(writer.index, system.stamp_ms));
-            }
-            if earlier < LEVEL_ADDRESSES && *level >= LEVEL_ADDRESSES {
-                config_entry::reserve_addresses_again(writer);
-            }
+            raise_level(writer, *level);
             true
         }
         SystemCommand::ClusterId(_) | SystemCommand::Level(_) => false,
@@ -121,16 +116,7 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
         }
         SystemCommand::Barrier => return Outcome::Done,
         SystemCommand::PutServer(row) => put_server(writer.tables, row),
-        SystemCommand::RemoveServer(raft_id) => {
-            let left = &mut writer.tables.members.left_servers;
-            if left
-                .get(raft_id)
-                .is_some_and(|left| left.reason == LeaveReason::Pruned)
-            {
-                left.remove(raft_id);
-            }
-            writer.tables.members.servers.remove(raft_id).is_some()
-        }
+        SystemCommand::RemoveServer(raft_id) => remove_server(&mut writer.tables.members, *raft_id),
         SystemCommand::Leave { raft_id, reason } => {
             let now_ms = system.running_ms();
             let Members {
@@ -166,6 +152,31 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &SystemCommand) -> Outcome
         writer.events.push(Event::System);
     }
     Outcome::Flag(is_changed)
+}
+
+/// Raises the cluster's format version, and sets up the features that the new version adds.
+fn raise_level(writer: &mut Writer<'_>, level: Level) {
+    let system = &mut writer.tables.system;
+    let earlier = std::mem::replace(&mut system.level, level);
+    if earlier < LEVEL_EXPIRY && level >= LEVEL_EXPIRY {
+        system.age_clock = Some(AgeClock::start(writer.index, system.stamp_ms));
+    }
+    if earlier < LEVEL_ADDRESSES && level >= LEVEL_ADDRESSES {
+        config_entry::reserve_addresses_again(writer);
+    }
+}
+
+/// Removes a server, and returns true if it existed. A pruned server is also dropped from the list
+/// of servers that have left.
+fn remove_server(members: &mut Members, raft_id: u64) -> bool {
+    let is_pruned = members
+        .left_servers
+        .get(&raft_id)
+        .is_some_and(|departed| departed.reason == LeaveReason::Pruned);
+    if is_pruned {
+        members.left_servers.remove(&raft_id);
+    }
+    members.servers.remove(&raft_id).is_some()
 }
 
 /// Adds or updates a server. Returns true if anything changed.

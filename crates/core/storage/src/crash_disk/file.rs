@@ -7,6 +7,9 @@ use super::content::Content;
 /// The size of a sector, which is the unit in which a torn write is kept or lost.
 pub const SECTOR_BYTES: usize = 512;
 
+/// A probability of one half, in thousandths.
+const HALF_PER_MILLE: u64 = 500;
+
 /// A simulated file, which keeps its durable content apart from the content that readers see.
 #[derive(Clone, Debug, Default)]
 pub struct File {
@@ -54,6 +57,7 @@ pub const POWER_LOSSES: [PowerLoss; 5] = [
 pub struct PowerLossCounts {
     pub lost: u64,
     pub kept: u64,
+    /// The number of changes of which only some sectors survived.
     pub torn: u64,
     /// The number of unsynced changes that survived the power loss although an earlier change did
     /// not.
@@ -109,8 +113,9 @@ impl File {
                 self.unsynced.push(change);
                 continue;
             };
-            let step = bytes.len().min(SECTOR_BYTES).div_ceil(2).max(1);
-            for (half_offset, half) in (offset..).step_by(step).zip(bytes.chunks(step)) {
+            let half_len = bytes.len().min(SECTOR_BYTES).div_ceil(2).max(1);
+            let offsets = (offset..).step_by(half_len);
+            for (half_offset, half) in offsets.zip(bytes.chunks(half_len)) {
                 self.unsynced.push(Change::Write {
                     offset: half_offset,
                     bytes: half.to_vec(),
@@ -134,18 +139,21 @@ impl File {
                 PowerLoss::Lost => false,
                 PowerLoss::Kept => true,
                 PowerLoss::Prefix => position < kept_prefix_len,
-                PowerLoss::Reordered => rng.chance(500),
+                PowerLoss::Reordered => rng.chance(HALF_PER_MILLE),
                 PowerLoss::Torn => {
                     match change.apply_torn(&mut self.durable, rng) {
-                        Sectors::All => counts.kept += 1,
-                        Sectors::Some => counts.torn += 1,
-                        Sectors::None => counts.lost += 1,
+                        KeptSectors::All => counts.kept += 1,
+                        KeptSectors::Some => counts.torn += 1,
+                        KeptSectors::None => counts.lost += 1,
                     }
                     continue;
                 }
             };
             if keep {
-                counts.reordered += u64::from(counts.lost > 0);
+                let follows_lost_change = counts.lost > 0;
+                if follows_lost_change {
+                    counts.reordered += 1;
+                }
                 counts.kept += 1;
                 change.apply(&mut self.durable);
             } else {
@@ -158,7 +166,7 @@ impl File {
 }
 
 /// How many sectors of an unsynced change survived a simulated power loss.
-enum Sectors {
+enum KeptSectors {
     All,
     Some,
     None,
@@ -173,21 +181,26 @@ impl Change {
     }
 
     /// Applies each sector of the change with a probability of one half.
-    fn apply_torn(self, to: &mut Content, rng: &mut TestRng) -> Sectors {
+    fn apply_torn(self, to: &mut Content, rng: &mut TestRng) -> KeptSectors {
         let Change::Write { offset, bytes } = self else {
-            let keep = rng.chance(500);
+            // A resize is kept or lost as a whole.
+            let keep = rng.chance(HALF_PER_MILLE);
             if keep {
                 self.apply(to);
             }
-            return if keep { Sectors::All } else { Sectors::None };
+            return if keep {
+                KeptSectors::All
+            } else {
+                KeptSectors::None
+            };
         };
         let mut kept = 0;
         let mut lost = 0;
         let mut start = 0;
         while start < bytes.len() {
-            let left = SECTOR_BYTES - (offset + start) % SECTOR_BYTES;
-            let end = (start + left).min(bytes.len());
-            if rng.chance(500) {
+            let bytes_to_sector_end = SECTOR_BYTES - (offset + start) % SECTOR_BYTES;
+            let end = (start + bytes_to_sector_end).min(bytes.len());
+            if rng.chance(HALF_PER_MILLE) {
                 to.write(offset + start, bytes.get(start..end).unwrap_or_default());
                 kept += 1;
             } else {
@@ -196,9 +209,9 @@ impl Change {
             start = end;
         }
         match (kept, lost) {
-            (_, 0) => Sectors::All,
-            (0, _) => Sectors::None,
-            _ => Sectors::Some,
+            (_, 0) => KeptSectors::All,
+            (0, _) => KeptSectors::None,
+            _ => KeptSectors::Some,
         }
     }
 }

@@ -1,4 +1,7 @@
-//! Clusters: where their instances come from, how one is chosen, and the limits of their traffic.
+//! Builds xDS clusters for Envoy and gRPC. A cluster describes one *target*, a destination of a
+//! proxy's calls: where its instances come from, how one is chosen, and the limits of its traffic.
+//!
+//! The macro `message!` builds a protobuf message, with defaults for the fields that it omits.
 
 use tribune_mesh_model::codec::Field as _;
 use tribune_mesh_model::entry::{
@@ -19,7 +22,9 @@ const CONCURRENT_RETRIES_MAX: u32 = 1024;
 /// The value that stands for no limit. grpc-java before 1.70 reads a larger number as negative.
 const UNLIMITED: u32 = i32::MAX.unsigned_abs();
 /// Envoy's default for the minimum size of a hash ring.
-const RING_SIZE: u64 = 1024;
+const RING_SIZE_MIN_DEFAULT: u64 = 1024;
+/// The least-request policy compares at least this many random instances.
+const CHOICE_COUNT_MIN: u32 = 2;
 
 /// Builds the cluster of a target for Envoy. A connection that is older than `reuse_time` gets no
 /// further requests.
@@ -29,12 +34,12 @@ pub(super) fn for_envoy(
     endpoints: &Endpoints,
     reuse_time: Option<Duration>,
 ) -> Cluster {
-    let mut cluster = discovered(name, target);
-    let is_local = target.source.kind == SourceKind::Address;
+    let mut cluster = base_cluster(name, target);
+    let is_local_application = target.source.kind == SourceKind::Address;
     if endpoints.has_host_names() {
-        list_instances(&mut cluster, DiscoveryType::StrictDns, endpoints);
-    } else if is_local {
-        list_instances(&mut cluster, DiscoveryType::Static, endpoints);
+        embed_instances(&mut cluster, DiscoveryType::StrictDns, endpoints);
+    } else if is_local_application {
+        embed_instances(&mut cluster, DiscoveryType::Static, endpoints);
     }
     match target.balancing.policy.known() {
         Some(BalancingPolicy::Maglev) => cluster.set_lb_policy(LbPolicy::Maglev),
@@ -48,9 +53,10 @@ pub(super) fn for_envoy(
                 .choice_count;
             cluster.set_lb_policy(LbPolicy::LeastRequest);
             cluster.least_request_lb_config = Some(message!(LeastRequest {
-                choice_count: choices.max(2)
+                choice_count: choices.max(CHOICE_COUNT_MIN)
             }));
         }
+        // `base_cluster` has already set these policies.
         Some(BalancingPolicy::RoundRobin | BalancingPolicy::RingHash) | None => {}
     }
     if target.is_http2 || reuse_time.is_some() {
@@ -58,7 +64,7 @@ pub(super) fn for_envoy(
             .typed_extension_protocol_options
             .push(http_options(target, reuse_time));
     }
-    if !is_local {
+    if !is_local_application {
         cluster.outlier_detection = Some(outlier_detection(&target.passive_check));
     }
     cluster
@@ -105,7 +111,7 @@ pub(super) fn without_limits() -> CircuitBreakers {
 /// Builds the cluster of a target for gRPC. It uses round robin or the ring hash, the only policies
 /// that gRPC supports in all languages.
 pub(super) fn for_grpc(name: &str, target: &Target, endpoints: &Endpoints) -> Cluster {
-    let mut cluster = discovered(name, target);
+    let mut cluster = base_cluster(name, target);
     // With xDS, gRPC by default fails all calls beyond 1,024 concurrent ones. Lift that limit,
     // since a channel to a plain address has none.
     let unlimited = message!(Thresholds {
@@ -114,8 +120,9 @@ pub(super) fn for_grpc(name: &str, target: &Target, endpoints: &Endpoints) -> Cl
     cluster.circuit_breakers = Some(CircuitBreakers {
         thresholds: vec![unlimited],
     });
-    if !endpoints.is_empty() && !endpoints.hosts().any(is_ip) {
-        list_instances(
+    let has_only_host_names = !endpoints.is_empty() && !endpoints.hosts().any(is_ip);
+    if has_only_host_names {
+        embed_instances(
             &mut cluster,
             DiscoveryType::LogicalDns,
             &endpoints.only_first(),
@@ -139,7 +146,9 @@ pub(super) fn failover(name: &str, clusters: Vec<String>) -> Cluster {
     })
 }
 
-fn discovered(name: &str, target: &Target) -> Cluster {
+/// Builds the part of a cluster that Envoy and gRPC share. The client fetches its instances
+/// separately, through endpoint discovery (EDS).
+fn base_cluster(name: &str, target: &Target) -> Cluster {
     let ring = target
         .balancing
         .ring_hash
@@ -160,6 +169,7 @@ fn discovered(name: &str, target: &Target) -> Cluster {
     })
 }
 
+/// Converts the size limits of a hash ring. A size of 0 stands for the default.
 fn ring_sizes(sizes: &RingHashSizes) -> RingHash {
     let size = |given: u32, default| {
         if given > 0 {
@@ -169,14 +179,15 @@ fn ring_sizes(sizes: &RingHashSizes) -> RingHash {
         }
     };
     let maximum_ring_size = size(sizes.maximum, RING_SIZE_MAX);
-    let minimum_ring_size = size(sizes.minimum, RING_SIZE).min(maximum_ring_size);
+    let minimum_ring_size = size(sizes.minimum, RING_SIZE_MIN_DEFAULT).min(maximum_ring_size);
     message!(RingHash {
         minimum_ring_size,
         maximum_ring_size
     })
 }
 
-fn list_instances(cluster: &mut Cluster, kind: DiscoveryType, endpoints: &Endpoints) {
+/// Puts the instances into the cluster itself, in place of endpoint discovery (EDS).
+fn embed_instances(cluster: &mut Cluster, kind: DiscoveryType, endpoints: &Endpoints) {
     cluster.set_type(kind);
     cluster.set_dns_lookup_family(DnsLookupFamily::V4Preferred);
     cluster.eds_cluster_config = None;
@@ -186,7 +197,10 @@ fn list_instances(cluster: &mut Cluster, kind: DiscoveryType, endpoints: &Endpoi
 /// Converts the limits of an upstream. A missing limit leaves Envoy's default of 1,024, as in
 /// Consul.
 fn circuit_breakers(limits: &UpstreamLimits) -> CircuitBreakers {
-    let limit = |given: Option<i64>| count(given?.try_into().ok()?);
+    let limit = |given: Option<i64>| {
+        let non_negative = u64::try_from(given?).ok()?;
+        count(non_negative)
+    };
     let thresholds = message!(Thresholds {
         max_connections: limit(limits.max_connections),
         max_pending_requests: limit(limits.max_pending_requests),
@@ -198,6 +212,7 @@ fn circuit_breakers(limits: &UpstreamLimits) -> CircuitBreakers {
     }
 }
 
+/// Converts a passive health check to Envoy's settings for ejecting instances whose calls fail.
 fn outlier_detection(check: &PassiveHealthCheck) -> OutlierDetection {
     let positive = |number: Option<u32>| number.filter(|number| *number > 0);
     let percent = |number: Option<u32>| number.map(|number| number.min(100));

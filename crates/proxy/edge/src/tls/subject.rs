@@ -9,6 +9,7 @@ use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
 /// Formats a subject in printable ASCII, with the most specific field first: `CN=ada,O=Example`.
 pub(super) fn text(name: &X509Name<'_>) -> String {
+    // Each part (a relative distinguished name) usually has one field, but may have several.
     let parts = name
         .iter_rdn()
         .map(|part| part.iter().map(field).collect::<Vec<_>>().join("+"));
@@ -17,20 +18,21 @@ pub(super) fn text(name: &X509Name<'_>) -> String {
     parts.join(",")
 }
 
+/// Formats one field as `name=value`. A field without a known name goes by its numeric id.
 fn field(attribute: &AttributeTypeAndValue<'_>) -> String {
     let id = attribute.attr_type().to_id_string();
     let name = NAMES
         .iter()
-        .find(|(known, _)| *known == id)
+        .find(|(listed_id, _)| *listed_id == id)
         .map_or(&*id, |(_, name)| name);
     let mut text = format!("{name}=");
     let value = attribute.as_slice();
     for (position, &byte) in value.iter().enumerate() {
-        let is_at_edge = position == 0 || position + 1 == value.len();
+        let is_first_or_last = position == 0 || position + 1 == value.len();
         let is_plain = match byte {
             b'"' | b'+' | b',' | b';' | b'<' | b'>' | b'\\' | b'=' => false,
             b'#' => position != 0,
-            b' ' => !is_at_edge,
+            b' ' => !is_first_or_last,
             _ => byte.is_ascii_graphic(),
         };
         if is_plain {
@@ -43,6 +45,7 @@ fn field(attribute: &AttributeTypeAndValue<'_>) -> String {
     text
 }
 
+/// The object identifier and the short name of each common field.
 const NAMES: [(&str, &str); 11] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.5", "serialNumber"),
