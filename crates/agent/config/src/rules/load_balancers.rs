@@ -141,8 +141,9 @@ pub(crate) fn read(
         };
         if is_server && !config.balancer().allow_on_server {
             findings.rule(format!(
-                "load_balancer[{position}]: a server should not balance requests, since they take time \
-                 and memory from the cluster. Use a client agent, or set allow_on_server = true"
+                "load_balancer[{position}]: a server should not balance requests, since they take \
+                 time and memory from the cluster. Use a client agent, or set allow_on_server = \
+                 true"
             ));
         }
         let mut addresses = config.addresses();
