@@ -1,4 +1,4 @@
-//! Counts the records in an archive, and which of them a restore imports or leaves out.
+//! Counts the records in a snapshot archive, and which of them a restore imports or leaves out.
 
 use std::collections::BTreeMap;
 
@@ -43,15 +43,18 @@ impl Contents {
         self.records.entry(name).or_default().add(bytes);
     }
 
+    /// Counts a row that the restore imports.
     pub(crate) fn count_taken(&mut self, row: &Row) {
-        match self.report.taken.get_mut(row.table()) {
-            Some(count) => *count += 1,
-            None => _ = self.report.taken.insert(row.table().to_owned(), 1),
+        if let Some(count) = self.report.taken.get_mut(row.table()) {
+            *count += 1;
+        } else {
+            self.report.taken.insert(row.table().to_owned(), 1);
         }
     }
 
+    /// Counts a record that the restore leaves out. Each label keeps the first reason given for it.
     pub(crate) fn count_left_out(&mut self, label: &str, reason: &str) {
-        let first = || LeftOut {
+        let new_entry = || LeftOut {
             count: 0,
             reason: reason.to_owned(),
         };
@@ -59,7 +62,7 @@ impl Contents {
             .report
             .left_out
             .entry(label.to_owned())
-            .or_insert_with(first);
+            .or_insert_with(new_entry);
         left_out.count += 1;
     }
 }

@@ -29,34 +29,8 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Makes scheduled backups, reports their metrics, and warns when they are late. Never returns.
 pub async fn run(server: Server, configs: Configs, registry: Registry, long_work: Handle) {
-    let measured = server.clone();
-    registry.compute(move |gauges| {
-        let Some(schedule) = measured.view().backup_schedule() else {
-            return;
-        };
-        let mut put = |name, value| {
-            gauges.push(ComputedGauge {
-                name,
-                labels: Vec::new(),
-                value,
-            })
-        };
-        let last_success_s = if schedule.last.is_some() {
-            schedule.since_ms / 1000
-        } else {
-            0
-        };
-        put("backup.last_success", count_as_f64(last_success_s));
-        put(
-            "backup.age",
-            count_as_f64(wall_ms().saturating_sub(schedule.since_ms) / 1000),
-        );
-        put(
-            "backup.interval",
-            count_as_f64(schedule.interval_ms) / 1000.0,
-        );
-        put("backup.late", schedule.is_late(wall_ms()).into());
-    });
+    let server_for_gauges = server.clone();
+    registry.compute(move |gauges| add_gauges(&server_for_gauges, gauges));
     tokio::join!(
         make_backups(&server, &configs, &registry, &long_work),
         warn_if_late(&server, &configs),
@@ -64,83 +38,124 @@ pub async fn run(server: Server, configs: Configs, registry: Registry, long_work
     );
 }
 
+/// Adds the gauges that describe the backup schedule, if the cluster has one.
+fn add_gauges(server: &Server, gauges: &mut Vec<ComputedGauge>) {
+    let Some(schedule) = server.view().backup_schedule() else {
+        return;
+    };
+    let mut add = |name, value| {
+        gauges.push(ComputedGauge {
+            name,
+            labels: Vec::new(),
+            value,
+        })
+    };
+    let has_succeeded = schedule.last.is_some();
+    let last_success_s = if has_succeeded {
+        schedule.since_ms / 1000
+    } else {
+        0
+    };
+    let age_s = wall_ms().saturating_sub(schedule.since_ms) / 1000;
+    add("backup.last_success", count_as_f64(last_success_s));
+    add("backup.age", count_as_f64(age_s));
+    add(
+        "backup.interval",
+        count_as_f64(schedule.interval_ms) / 1000.0,
+    );
+    add("backup.late", schedule.is_late(wall_ms()).into());
+}
+
+/// While this server leads, makes each backup that is due, and updates the replicated schedule.
 async fn make_backups(server: &Server, configs: &Configs, registry: &Registry, long_work: &Handle) {
-    let mut failures = None;
+    // The counter is registered only at the first failure.
+    let mut failure_counter = None;
     let mut leader_changes = server.watch_leader();
-    let mut known = None::<BackupConfig>;
+    let mut prepared_config = None::<BackupConfig>;
     let mut not_before = Instant::now();
     loop {
         let runtime_config = configs.borrow().clone();
         let config = &runtime_config.backup;
-        if known.as_ref() != Some(config) {
+        if prepared_config.as_ref() != Some(config) {
             destination::prepare(config).await;
-            known = Some(config.clone());
+            prepared_config = Some(config.clone());
             not_before = Instant::now();
         }
-        let last = server.view().backup_schedule();
+        let stored = server.view().backup_schedule();
         let interval_ms = whole_ms(config.interval);
         // The backup schedule is stored in the replicated state, and only an explicit interval of
         // "0s" deletes it. If the leader's configuration has no `backup` block at all, the leader
         // keeps the schedule and warns that the backup is late.
-        if !needs_timer(config, interval_ms == 0 && leads_schedule(server)) {
+        let must_delete_schedule = interval_ms == 0 && is_leader_with_schedule(server);
+        if !needs_timer(config, must_delete_schedule) {
             await_change(configs, config, &mut leader_changes).await;
             continue;
         }
 
-        let is_due = last
+        let is_due = stored
             .as_ref()
-            .is_none_or(|last| last.is_due(wall_ms(), interval_ms));
-        let next = if !server.status().is_leader {
-            last.clone()
+            .is_none_or(|schedule| schedule.is_due(wall_ms(), interval_ms));
+        // The schedule that the cluster should store from now on. `None` deletes it.
+        let updated = if !server.status().is_leader {
+            stored.clone()
         } else if interval_ms == 0 {
             None
         } else if Instant::now() < not_before {
-            last.clone()
+            stored.clone()
         } else if is_due {
             let began = Instant::now();
-            let next = tokio::select! {
-                next = attempt(server, &runtime_config, long_work, last.as_deref()) => next,
+            let schedule = tokio::select! {
+                schedule = attempt(server, &runtime_config, long_work, stored.as_deref()) => {
+                    schedule
+                }
                 () = config_changed(configs, config) => continue,
             };
-            if !next.error.is_empty() {
-                let new = || registry.counter("backup.failed", Vec::new());
-                failures.get_or_insert_with(new).incr();
+            let has_failed = !schedule.error.is_empty();
+            if has_failed {
+                let register = || registry.counter("backup.failed", Vec::new());
+                failure_counter.get_or_insert_with(register).incr();
             }
             // Also remember locally when the next backup may start. Otherwise, if the cluster
             // failed to record this attempt, the next one would start immediately.
-            let pause_max = if next.error.is_empty() {
-                Duration::MAX
+            let pause = if has_failed {
+                config.interval.min(RETRY_PAUSE_MAX)
             } else {
-                RETRY_PAUSE_MAX
+                config.interval
             };
-            not_before = began + config.interval.min(pause_max);
-            Some(Arc::new(next))
+            not_before = began + pause;
+            Some(Arc::new(schedule))
         } else {
-            last.as_deref().map(|last| {
+            // No backup is due, but the configured interval may have changed.
+            stored.as_deref().map(|schedule| {
                 Arc::new(Schedule {
                     interval_ms,
-                    ..last.clone()
+                    ..schedule.clone()
                 })
             })
         };
 
-        if next != last {
-            let command = Command::Backup(BackupCommand::Schedule(next));
-            let error = match server.propose(command, Write::of_server()).await {
-                Ok(Outcome::Refused(_)) => Some("a server runs an older version".to_owned()),
-                result => result.err().map(|error| error.to_string()),
-            };
-            if let Some(error) = error {
-                tracing::warn!(
-                    error,
-                    "cannot record the last backup: the next one may come early"
-                );
-            }
+        if updated != stored {
+            store_schedule(server, updated).await;
         }
         sleep(CHECK_INTERVAL).await;
     }
 }
 
+/// Replaces the replicated schedule, or deletes it if `schedule` is `None`. Only logs a failure.
+async fn store_schedule(server: &Server, schedule: Option<Arc<Schedule>>) {
+    let command = Command::Backup(BackupCommand::Schedule(schedule));
+    let error = match server.propose(command, Write::of_server()).await {
+        Ok(Outcome::Refused(_)) => "a server runs an older version".to_owned(),
+        Ok(_) => return,
+        Err(error) => error.to_string(),
+    };
+    tracing::warn!(
+        error,
+        "cannot record the last backup: the next one may come early"
+    );
+}
+
+/// Waits until the backup configuration differs from `config`.
 async fn config_changed(configs: &Configs, config: &BackupConfig) {
     let mut configs = configs.clone();
     let is_closed = configs
@@ -165,7 +180,7 @@ async fn await_change(
     }
 }
 
-fn leads_schedule(server: &Server) -> bool {
+fn is_leader_with_schedule(server: &Server) -> bool {
     server.status().is_leader && server.view().backup_schedule().is_some()
 }
 
@@ -203,26 +218,29 @@ async fn attempt(
     server: &Server,
     runtime_config: &RuntimeConfig,
     long_work: &Handle,
-    last: Option<&Schedule>,
+    previous: Option<&Schedule>,
 ) -> Schedule {
     let config = &runtime_config.backup;
     let interval_ms = whole_ms(config.interval);
     let since_ms = wall_ms();
-    let first = Schedule {
+    let fresh = Schedule {
         interval_ms,
         since_ms,
         ..Schedule::default()
     };
-    let late = |_| format!("not finished within backup.timeout, {:?}", config.timeout);
-    let saved = timeout(config.timeout, save(server, config, long_work.clone()))
-        .await
-        .map_err(late);
-    match saved.and_then(|saved| saved.map_err(|error| error.to_string())) {
+    let saved = match timeout(config.timeout, save(server, config, long_work.clone())).await {
+        Ok(result) => result.map_err(|error| error.to_string()),
+        Err(_) => Err(format!(
+            "not finished within backup.timeout, {:?}",
+            config.timeout
+        )),
+    };
+    match saved {
         Ok(name) => {
             tracing::info!(name, "saved a backup");
             Schedule {
                 last: Some((runtime_config.node.name.clone(), name)),
-                ..first
+                ..fresh
             }
         }
         Err(error) => {
@@ -231,32 +249,33 @@ async fn attempt(
             Schedule {
                 interval_ms,
                 error,
-                ..last.cloned().unwrap_or(first)
+                ..previous.cloned().unwrap_or(fresh)
             }
         }
     }
 }
 
+/// While this server leads, warns at intervals if the next backup is long overdue.
 async fn warn_if_late(server: &Server, configs: &Configs) {
     let mut was_late = false;
     let mut leader_changes = server.watch_leader();
     loop {
         let config = configs.borrow().backup.clone();
-        if !needs_timer(&config, leads_schedule(server)) {
+        if !needs_timer(&config, is_leader_with_schedule(server)) {
             was_late = false;
             await_change(configs, &config, &mut leader_changes).await;
             continue;
         }
 
-        let late = server
+        let late_schedule = server
             .view()
             .backup_schedule()
             .filter(|schedule| schedule.is_late(wall_ms()));
-        let is_late = late.is_some() && server.status().is_leader;
+        let is_late = late_schedule.is_some() && server.status().is_leader;
         // Warn only at the second check in a row, so that a new leader has time to make a backup.
         let is_still_late = was_late && is_late;
         was_late = is_late;
-        if is_still_late && let Some(schedule) = late {
+        if is_still_late && let Some(schedule) = late_schedule {
             tracing::warn!(
                 last = schedule.last.as_ref().map(|(_, name)| name),
                 error = schedule.error,

@@ -1,8 +1,12 @@
 //! Follows key prefixes and the instances of services, using blocking queries to one agent.
 //! Queries run only while the caller waits, so a slow caller may miss intermediate values, but
 //! never the latest one.
+//!
+//! Each prefix or service is a `Source`, with its own `Reader` that runs as a stream of changes.
+//! `Inputs` merges these streams, and keeps the latest data or error of each source.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,14 +28,17 @@ pub type Fetch = Arc<dyn Fn(String) -> BoxFuture<'static, Result<Fetched, Error>
 
 /// The pause after a failed read.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-const PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/');
+/// The characters that are percent-encoded in a URL.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/');
 
 /// Watches KV prefixes and services with blocking queries, and holds the newest data of each. A
 /// prefix or service has no entry until it has been read.
 pub struct Inputs {
     fetch: Fetch,
     streams: SelectAll<BoxStream<'static, (Source, Result<Data, ReadError>)>>,
+    /// The handle that stops the stream of each source.
     followed: HashMap<Source, AbortHandle>,
+    /// The error of each source whose last read has failed.
     errors: SortedMap<Source, ReadError>,
     /// The keys under each watched KV prefix.
     pub keys: BTreeMap<String, Keys>,
@@ -46,11 +53,14 @@ pub struct Keys {
     /// The values, by key name without the prefix. Keys that end with a slash stand for
     /// directories, and are left out.
     pub values: BTreeMap<String, Bytes>,
+    /// The cluster that the keys were read from, if the agent reports it.
     origin: Option<KeysOrigin>,
+    /// True if one of the keys was created before the cluster's last restore.
     has_restored_key: bool,
 }
 
 impl Keys {
+    /// Returns the names and the origin of the keys, without their values.
     pub fn held(&self) -> HeldKeys {
         let names = self.values.keys().cloned().collect();
         let origin = self.origin.clone();
@@ -93,6 +103,30 @@ impl Source {
             Source::Keys(_) => true,
             Source::Service(name) => services.contains(name),
         }
+    }
+
+    /// The error for a read of this source that may succeed later.
+    fn temporary_error(&self, reason: &dyn Display) -> ReadError {
+        ReadError {
+            text: self.error_text(reason),
+            is_refusal: false,
+        }
+    }
+
+    /// The error for a read of this source that the agent refused, or whose answer is unusable.
+    fn refusal(&self, reason: &dyn Display) -> ReadError {
+        ReadError {
+            text: self.error_text(reason),
+            is_refusal: true,
+        }
+    }
+
+    fn error_text(&self, reason: &dyn Display) -> String {
+        let (what, name) = match self {
+            Source::Keys(prefix) => ("the keys of", prefix),
+            Source::Service(name) => ("the service", name),
+        };
+        format!("cannot read {what} {name:?}: {reason}")
     }
 }
 
@@ -153,11 +187,11 @@ impl Inputs {
     /// data or with an error.
     pub fn is_complete(&self) -> bool {
         self.followed.keys().all(|source| {
-            self.errors.contains_key(source)
-                || match source {
-                    Source::Keys(prefix) => self.keys.contains_key(prefix),
-                    Source::Service(name) => self.services.contains_key(name),
-                }
+            let has_data = match source {
+                Source::Keys(prefix) => self.keys.contains_key(prefix),
+                Source::Service(name) => self.services.contains_key(name),
+            };
+            has_data || self.errors.contains_key(source)
         })
     }
 
@@ -193,10 +227,11 @@ impl Inputs {
         let Some(first) = self.streams.next().await else {
             return std::future::pending().await;
         };
-        let others = std::iter::from_fn(|| self.streams.next().now_or_never().flatten());
+        // Also take the changes that are ready now, but no more than there are sources.
+        let already_ready = std::iter::from_fn(|| self.streams.next().now_or_never().flatten());
         let changes: Vec<_> = [first]
             .into_iter()
-            .chain(others.take(self.followed.len()))
+            .chain(already_ready.take(self.followed.len()))
             .collect();
         for (source, result) in changes {
             self.errors.remove(&source);
@@ -210,12 +245,14 @@ impl Inputs {
                 (Source::Service(name), Ok(Data::Service(instances))) => {
                     self.services.insert(name, instances);
                 }
+                // A source never yields data of the other kind.
                 _ => {}
             }
         }
     }
 }
 
+/// Reads one KV prefix or service again and again, with blocking queries.
 struct Reader {
     fetch: Fetch,
     source: Source,
@@ -225,17 +262,18 @@ struct Reader {
 }
 
 impl Reader {
+    /// Reads until the result differs from the previous one, and returns it.
     async fn next(&mut self) -> Result<Data, ReadError> {
         loop {
             if matches!(self.last, Some(Err(_))) {
                 tokio::time::sleep(RETRY_AFTER).await;
             }
-            let (last, result) = match self.read().await {
-                Ok((last, data)) => (Ok(last), Ok(data)),
+            let (latest, result) = match self.read().await {
+                Ok((wait_params, data)) => (Ok(wait_params), Ok(data)),
                 Err(error) => (Err(error.clone()), Err(error)),
             };
-            if self.last.as_ref() != Some(&last) {
-                self.last = Some(last);
+            if self.last.as_ref() != Some(&latest) {
+                self.last = Some(latest);
                 return result;
             }
         }
@@ -244,87 +282,89 @@ impl Reader {
     /// Reads the KV prefix or the service once. Returns the URL parameters that make the next read
     /// a blocking query, and the data.
     async fn read(&self) -> Result<(String, Data), ReadError> {
-        let (what, path, name) = match &self.source {
-            Source::Keys(prefix) => ("the keys of", "/v1/agent/kv/", prefix),
-            Source::Service(name) => ("the service", "/v1/health/service/", name),
+        let source = &self.source;
+        let (path, name) = match source {
+            Source::Keys(prefix) => ("/v1/agent/kv/", prefix),
+            Source::Service(name) => ("/v1/health/service/", name),
         };
-        let failed = |reason: &dyn std::fmt::Display, is_refusal| ReadError {
-            text: format!("cannot read {what} {name:?}: {reason}"),
-            is_refusal,
+        let wait_params = match &self.last {
+            Some(Ok(wait_params)) => wait_params.as_str(),
+            Some(Err(_)) | None => "",
         };
-        let wait_params = self
-            .last
-            .as_ref()
-            .and_then(|last| last.as_deref().ok())
-            .unwrap_or_default();
         let target = format!(
             "{path}{}?stale&passing{wait_params}",
-            utf8_percent_encode(name, PATH)
+            utf8_percent_encode(name, ESCAPED)
         );
         let answer = (self.fetch)(target)
             .await
-            .map_err(|error| failed(&error, false))?;
+            .map_err(|error| source.temporary_error(&error))?;
         let text = || String::from_utf8_lossy(&answer.body);
         match answer.status {
             200 => {}
-            404 => return Err(failed(&"the agent runs an older version", true)),
-            status => return Err(failed(&text().trim(), matches!(status, 400 | 403))),
+            404 => return Err(source.refusal(&"the agent runs an older version")),
+            400 | 403 => return Err(source.refusal(&text().trim())),
+            _ => return Err(source.temporary_error(&text().trim())),
         }
 
-        let Source::Keys(prefix) = &self.source else {
-            let instances: Vec<Value> =
-                serde_json::from_slice(&answer.body).map_err(|error| failed(&error, true))?;
-            // If ACLs hide every instance, fail instead of rendering a file without instances.
-            if instances.is_empty() && answer.is_filtered {
-                return Err(failed(
-                    &"the token may not read its instances or their nodes",
-                    true,
-                ));
-            }
-            return Ok((
-                format!("&index={}", answer.index),
-                Data::Service(instances.into()),
-            ));
-        };
+        match source {
+            Source::Keys(prefix) => self.decode_keys(prefix, &answer),
+            Source::Service(_) => self.decode_instances(&answer),
+        }
+    }
 
-        let found = serde_json::from_slice(&answer.body).map_err(|error| failed(&error, true))?;
+    /// Returns the URL parameters for the next blocking query, and the instances in `answer`.
+    fn decode_instances(&self, answer: &Fetched) -> Result<(String, Data), ReadError> {
+        let instances: Vec<Value> =
+            serde_json::from_slice(&answer.body).map_err(|error| self.source.refusal(&error))?;
+        // If ACLs hide every instance, fail instead of rendering a file without instances.
+        if instances.is_empty() && answer.is_filtered {
+            let reason = "the token may not read its instances or their nodes";
+            return Err(self.source.refusal(&reason));
+        }
+        let wait_params = format!("&index={}", answer.index);
+        Ok((wait_params, Data::Service(instances.into())))
+    }
+
+    /// Returns the URL parameters for the next blocking query, and the keys in `answer`.
+    fn decode_keys(&self, prefix: &str, answer: &Fetched) -> Result<(String, Data), ReadError> {
         let NodeKeysWithOrigin {
-            keys:
-                NodeKeys {
-                    version,
-                    steps_index,
-                    keys,
-                },
+            keys: node_keys,
             origin,
-        } = found;
-        let restored = 1..origin.as_ref().map_or(0, |origin| origin.start_index);
-        let has_restored_key = keys
+        } = serde_json::from_slice(&answer.body).map_err(|error| self.source.refusal(&error))?;
+        let NodeKeys {
+            version,
+            steps_index,
+            keys: pairs,
+        } = node_keys;
+
+        let restore_index = origin.as_ref().map_or(0, |origin| origin.start_index);
+        let indexes_before_restore = 1..restore_index;
+        let has_restored_key = pairs
             .iter()
-            .any(|pair| restored.contains(&pair.create_index));
-        let values = keys
+            .any(|pair| indexes_before_restore.contains(&pair.create_index));
+        let values = pairs
             .into_iter()
             .filter(|pair| !pair.key.ends_with('/'))
             .filter_map(|pair| Some((pair.key.strip_prefix(prefix)?.to_owned(), pair.value.0)));
+
         // Pass the id of the cluster that supplied these keys, so that the next blocking query also
         // ends if the agent is moved to a different cluster. If the id is not known yet, block for
         // only a second, in order to learn it soon.
         let origin_params = match origin.as_ref().map(|origin| origin.cluster.as_str()) {
             None => String::new(),
             Some("") => "&wait=1s".to_owned(),
-            Some(cluster) => format!("&cluster={}", utf8_percent_encode(cluster, PATH)),
+            Some(cluster) => format!("&cluster={}", utf8_percent_encode(cluster, ESCAPED)),
         };
         let wait_params = format!(
             "&index={}&steps={steps_index}{origin_params}",
             version.index
         );
-        Ok((
-            wait_params,
-            Data::Keys(Keys {
-                version,
-                values: values.collect_map(),
-                origin,
-                has_restored_key,
-            }),
-        ))
+        let keys = Keys {
+            version,
+            values: values.collect_map(),
+            origin,
+            has_restored_key,
+        };
+        Ok((wait_params, Data::Keys(keys)))
     }
 }

@@ -35,6 +35,7 @@ impl Subscriber for Log {
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {
+        // Spans are ignored, so all get the same id. An id must not be 0.
         Id::from_u64(1)
     }
 

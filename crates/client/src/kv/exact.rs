@@ -19,7 +19,7 @@ pub(crate) const ROUTE: &str = "/v1/kv/";
 /// Returns true if an agent's path normalisation leaves `path` unchanged. A query string in `path`
 /// is ignored.
 pub fn is_clean(path: &str) -> bool {
-    let path = path.split('?').next().unwrap_or_default();
+    let (path, _query) = path.split_once('?').unwrap_or((path, ""));
     let mut segments = path.split('/').skip(1).peekable();
     while let Some(segment) = segments.next() {
         if matches!(segment, "." | "..") {
@@ -41,11 +41,11 @@ pub fn is_clean(path: &str) -> bool {
 /// converted, and a transaction cannot be a blocking query.
 pub(crate) fn transaction(call: &Call) -> Result<Call, Error> {
     let refused = || Error::Invalid(format!("{:?} cannot be asked for: {SHORTENED}", call.path));
-    let name = call
+    let encoded_key = call
         .path
         .strip_prefix(ROUTE)
-        .filter(|name| !name.contains('?'));
-    let key = percent_decode_str(name.ok_or_else(refused)?)
+        .filter(|key| !key.contains('?'));
+    let key = percent_decode_str(encoded_key.ok_or_else(refused)?)
         .decode_utf8()
         .map_err(|_| refused())?;
     let mut op = KvOp {
@@ -106,8 +106,8 @@ pub(crate) fn transaction(call: &Call) -> Result<Call, Error> {
 /// # Errors
 /// The response to the transaction cannot be decoded.
 pub(crate) fn answer(call: &Call, reply: Reply) -> Result<Reply, Error> {
-    let status = reply.status;
-    if !matches!(status, 200 | CONFLICT) {
+    let txn_status = reply.status;
+    if !matches!(txn_status, 200 | CONFLICT) {
         return Ok(reply);
     }
     let mut reply = Reply {
@@ -115,9 +115,9 @@ pub(crate) fn answer(call: &Call, reply: Reply) -> Result<Reply, Error> {
         ..reply
     };
     let (status, body) = match (call.method, outcome(reply.clone())?) {
-        ("GET", TxnOutcome::Applied(found)) if !found.is_empty() => {
+        ("GET", TxnOutcome::Applied(results)) if !results.is_empty() => {
             let mut pairs: Vec<KvPair> = Vec::new();
-            for result in found {
+            for result in results {
                 if let TxnResult::Kv(pair) = result {
                     pairs.push(pair);
                 }
@@ -127,11 +127,11 @@ pub(crate) fn answer(call: &Call, reply: Reply) -> Result<Reply, Error> {
         ("GET", _) => (404, Bytes::new()),
         (_, TxnOutcome::Applied(_)) => (200, Bytes::from_static(b"true")),
         (_, TxnOutcome::Refused(errors)) => {
-            let what = errors.into_iter().next().unwrap_or_default().what;
-            if is_failed_condition(&what) {
+            let message = errors.into_iter().next().unwrap_or_default().what;
+            if is_failed_condition(&message) {
                 (200, Bytes::from_static(b"false"))
             } else {
-                (status, Bytes::from(what))
+                (txn_status, Bytes::from(message))
             }
         }
     };

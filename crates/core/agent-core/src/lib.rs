@@ -3,7 +3,8 @@
 //! orders. So this crate only decides, and a driver does the IO: a test can replay any order.
 //!
 //! [`AgentCore::step`] takes an input and the time, and returns effects. It has no clock, socket,
-//! file or thread; the same inputs give the same effects.
+//! file or thread; the same inputs give the same effects. `anti_entropy` writes the registrations
+//! to the catalog, `journal` saves them in a file, and the reply to a request waits for both.
 //! Invariants: the node's rows in the catalog converge to its registrations; rows of other nodes
 //! never change; a probe result for an earlier registration is dropped.
 
@@ -76,6 +77,7 @@ pub use crate::registration_file::{REGISTRATIONS_FILE, Save, read_registrations}
 #[derive(Debug)]
 pub struct AgentCore {
     state: State,
+    /// The requests that have been carried out, but not answered yet.
     waiting: SortedMap<RequestId, Waiting>,
     /// How long the agent was not running before this start.
     downtime: Downtime,
@@ -86,10 +88,10 @@ pub struct AgentCore {
 struct Waiting {
     /// A position in the queue of changes for the catalog. The reply is held back until all changes
     /// up to that position are in the catalog, or their write has failed.
-    synced: Option<anti_entropy::QueuePosition>,
+    catalog_position: Option<anti_entropy::QueuePosition>,
     /// The reply is held back until this many lines have been synced to the file in which the agent
     /// saves its registrations.
-    saved: u64,
+    journal_lines: u64,
 }
 
 impl AgentCore {
@@ -243,14 +245,14 @@ impl AgentCore {
     pub fn step(&mut self, now: Duration, input: Input) -> Vec<Effect> {
         // The caller may report that the machine was suspended, and an overdue timer may reveal the
         // same suspension. Use the longer of the two durations, not their sum.
-        let reported = if let Input::Suspended(span) = &input {
+        let reported_pause = if let Input::Suspended(span) = &input {
             *span
         } else {
             Duration::ZERO
         };
-        let suspended = reported.max(run::suspended(&self.state, now));
-        if !suspended.is_zero() {
-            run::on_suspended(&mut self.state, suspended);
+        let pause = reported_pause.max(run::suspended(&self.state, now));
+        if !pause.is_zero() {
+            run::on_suspended(&mut self.state, pause);
         }
 
         self.state.now = self.state.now.max(now);
@@ -258,6 +260,7 @@ impl AgentCore {
             Input::Tick | Input::Suspended(_) => {}
             Input::Request(id, request) => {
                 self.on_request(id, *request);
+                // The permissions that `authorize` has stored apply to only this request.
                 self.state.tokens.of_request = Permissions::All;
             }
             Input::Probed(result) => run::on_result(&mut self.state, *result),
@@ -265,15 +268,16 @@ impl AgentCore {
             Input::Proposed(result) => self.on_proposed(result),
             Input::Catalog(snapshot) => {
                 anti_entropy::on_catalog(&mut self.state, &snapshot);
-                if self.state.sync.is_held {
-                    self.answer_unsynced();
+                let are_writes_paused = self.state.sync.is_held;
+                if are_writes_paused {
+                    self.stop_waiting_for_catalog();
                 } else {
                     inherit::on_catalog(&mut self.state, &snapshot);
                 }
             }
             Input::CatalogUnavailable => {
                 anti_entropy::on_catalog_unavailable(&mut self.state);
-                self.answer_unsynced();
+                self.stop_waiting_for_catalog();
             }
             Input::Persisted(saved) => self.on_persisted(saved),
             Input::NameHolder(holder) => anti_entropy::set_name_holder(&mut self.state, holder),
@@ -297,6 +301,8 @@ impl AgentCore {
     /// catalog and on disk.
     fn on_request(&mut self, id: RequestId, request: Request) {
         let state = &mut self.state;
+        // These two counters show afterwards whether the request has queued anything for the
+        // catalog (`touches`) or for the file of registrations (`put`).
         let touches_before = state.sync.touches;
         let put = state.journal.put;
         let waits_for_catalog = matches!(request, Request::SyncNow);
@@ -355,17 +361,18 @@ impl AgentCore {
         }
 
         let mut waiting = Waiting {
-            synced: None,
-            saved: 0,
+            catalog_position: None,
+            journal_lines: 0,
         };
-        if waits_for_catalog || state.sync.touches != touches_before {
+        let changes_catalog = state.sync.touches != touches_before;
+        if waits_for_catalog || changes_catalog {
             // The client expects to find its change in the catalog after the reply. So write to the
             // catalog immediately, even if the last write there failed.
             state.sync.is_held = false;
-            waiting.synced = Some(state.sync.last_position);
+            waiting.catalog_position = Some(state.sync.last_position);
         }
         if waits_for_disk && state.journal.put != put {
-            waiting.saved = state.journal.put;
+            waiting.journal_lines = state.journal.put;
         }
         self.waiting.insert(id, waiting);
     }
@@ -390,23 +397,27 @@ impl AgentCore {
     fn on_proposed(&mut self, result: WriteResult) {
         anti_entropy::on_proposed(&mut self.state, result);
         if result == WriteResult::Failed {
-            self.answer_unsynced();
+            self.stop_waiting_for_catalog();
         }
     }
 
     /// Lets all pending requests be answered although their changes have not reached the catalog.
     /// Otherwise, after a failure, their clients would have to wait for the next attempt to write.
-    fn answer_unsynced(&mut self) {
+    fn stop_waiting_for_catalog(&mut self) {
         for waiting in self.waiting.values_mut() {
-            waiting.synced = None;
+            waiting.catalog_position = None;
         }
     }
 
+    /// Handles the result of a save. If it has failed, fails the requests that waited for it.
     fn on_persisted(&mut self, saved: Result<(), String>) {
         journal::on_persisted(&mut self.state, saved.is_ok());
         let Err(reason) = saved else { return };
-        let on_disk = self.state.journal.saved;
-        for (id, _) in self.waiting.remove_if(|_, waiting| waiting.saved > on_disk) {
+        let lines_on_disk = self.state.journal.saved;
+        for (id, _) in self
+            .waiting
+            .remove_if(|_, waiting| waiting.journal_lines > lines_on_disk)
+        {
             let error = RequestError::NotSaved(reason.clone());
             self.state.effects.push(Effect::Reply(id, Err(error)));
         }
@@ -418,13 +429,13 @@ impl AgentCore {
         let state = &mut self.state;
         let mut effects = state.effects.take();
         let first_unwritten = state.sync.first_unwritten();
-        let saved = state.journal.saved;
+        let lines_on_disk = state.journal.saved;
         self.waiting.retain(|request, waiting| {
-            let is_synced = match (waiting.synced, first_unwritten) {
+            let is_in_catalog = match (waiting.catalog_position, first_unwritten) {
                 (Some(needed), Some(unwritten)) => unwritten > needed,
                 _ => true,
             };
-            let is_done = is_synced && waiting.saved <= saved;
+            let is_done = is_in_catalog && waiting.journal_lines <= lines_on_disk;
             if is_done {
                 effects.push(Effect::Reply(*request, Ok(())));
             }

@@ -1,6 +1,9 @@
-//! The state machine of a pool, which takes inputs and the time, and returns effects. Failures are
-//! detected by timeouts, so a process that was paused would blame other nodes for acks that it has
-//! not read yet. The pool therefore keeps its own clock, which stops while the process is paused.
+//! This node's part in a gossip pool, the group of nodes that watch each other. It is a state
+//! machine without IO: `Pool::step` takes an input and the time, and returns effects.
+//!
+//! Failures are detected by timeouts, so a process that was paused would blame other nodes for acks
+//! that it has not read yet. The pool therefore keeps its own clock, which stops while the process
+//! is paused.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -228,9 +231,9 @@ impl Pool {
     /// nodes may have answered in that time, and their packets are still waiting to be read. This
     /// keeps a stopped process or an overloaded machine from declaring the rest of the pool dead.
     fn advance_clock(&mut self, now: Duration) {
-        let late = now.saturating_sub(self.next_deadline());
-        if late > LATE_MAX {
-            self.clock_offset += late;
+        let lateness = now.saturating_sub(self.next_deadline());
+        if lateness > LATE_MAX {
+            self.clock_offset += lateness;
             let deadline = self.state.timers.next().unwrap_or_default();
             if deadline > self.postponed_deadline {
                 // Postpone the timer so that the waiting packets are read first. Each timer is
@@ -240,8 +243,8 @@ impl Pool {
                 self.postponed_deadline = deadline;
             }
         }
-        if late > PAUSE_NOTICED {
-            self.state.notice(Notice::Paused(late));
+        if lateness > PAUSE_NOTICED {
+            self.state.notice(Notice::Paused(lateness));
         }
         self.state.now = self.state.now.max(now.saturating_sub(self.clock_offset));
     }
@@ -292,14 +295,13 @@ fn read_packet(state: &mut State, from: SocketAddr, bytes: &[u8]) -> Result<(), 
     // Pings are handled last, so that the ack can carry the refutation of any accusation that
     // arrived in the same packet.
     parts.order_by_key(|part| message::is_ping(part));
-    let mut result = Ok(());
+    let mut first_error = None;
     for part in parts {
-        let outcome = on_message(state, from, part);
-        if result.is_ok() {
-            result = outcome;
+        if let Err(error) = on_message(state, from, part) {
+            first_error.get_or_insert(error);
         }
     }
-    result
+    first_error.map_or(Ok(()), Err)
 }
 
 fn on_message(state: &mut State, from: SocketAddr, bytes: &[u8]) -> Result<(), WireError> {
@@ -316,8 +318,10 @@ fn on_message(state: &mut State, from: SocketAddr, bytes: &[u8]) -> Result<(), W
     Ok(())
 }
 
+/// Announces on behalf of the member `name` that it leaves. Such a message is a "leave intent".
 fn force_leave(state: &mut State, name: &str, prune: bool) {
-    let time = state.members.clock.advance(true);
+    let is_leaving = true;
+    let time = state.members.clock.advance(is_leaving);
     let intent = LeaveIntent {
         time,
         node: name,
@@ -329,6 +333,8 @@ fn force_leave(state: &mut State, name: &str, prune: bool) {
     }
 }
 
+/// Replaces this node's tags. While the node pretends to have failed (an "absence"), the tags are
+/// only stored for its return.
 fn set_tags(state: &mut State, tags: Tags) {
     if let Some(absence) = &mut state.local.absence {
         absence.tags = tags;

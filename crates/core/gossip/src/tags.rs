@@ -1,4 +1,6 @@
 //! The tags of a member, which every other member knows.
+//!
+//! Gossip carries them as the node's metadata ("meta"): a marker byte, and then a MessagePack map.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +23,7 @@ impl Tags {
     /// # Errors
     /// Fails if the encoded tags are larger than 512 bytes.
     pub fn new(tags: &BTreeMap<String, String>) -> Result<Self, TagsError> {
-        let mut meta = vec![MAP];
+        let mut meta = vec![MAP_MARKER];
         let writer = &mut Writer::new(&mut meta);
         writer.map(tags.len());
         for (name, value) in tags {
@@ -44,24 +46,29 @@ impl Tags {
 
     pub fn get(&self, name: &str) -> Option<&str> {
         self.iter()
-            .find(|(known, _)| *known == name)
+            .find(|(tag_name, _)| *tag_name == name)
             .map(|(_, value)| value)
     }
 
     /// Returns all tags, in no particular order. Iteration stops at a tag that cannot be decoded.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         // The oldest serf agents send a bare role string instead of a map of tags.
-        let (role, map) = match &self.0[..] {
-            [MAP, map @ ..] => (None, map),
-            role => (
-                str::from_utf8(role).ok().filter(|role| !role.is_empty()),
-                &[][..],
-            ),
+        let (bare_role, map): (Option<&str>, &[u8]) = match self.meta() {
+            [MAP_MARKER, map @ ..] => (None, map),
+            bytes => (str::from_utf8(bytes).ok(), [].as_slice()),
         };
+        let role_tag = bare_role
+            .filter(|role| !role.is_empty())
+            .map(|role| ("role", role));
+
         let mut reader = Reader::new(map);
         let count = reader.map().unwrap_or_default();
-        let tags = (0..count).map_while(move |_| Some((reader.text().ok()?, reader.text().ok()?)));
-        role.map(|role| ("role", role)).into_iter().chain(tags)
+        let tags = (0..count).map_while(move |_| {
+            let name = reader.text().ok()?;
+            let value = reader.text().ok()?;
+            Some((name, value))
+        });
+        role_tag.into_iter().chain(tags)
     }
 }
 
@@ -73,7 +80,7 @@ impl std::fmt::Debug for Tags {
 
 /// The first byte of an encoded map of tags. The oldest serf agents send just a role name instead
 /// of a map, without this byte.
-const MAP: u8 = 0xff;
+const MAP_MARKER: u8 = 0xff;
 /// The maximum size of a node's encoded tags, which is memberlist's limit for node metadata.
 pub const META_BYTES_MAX: usize = 512;
 

@@ -1,4 +1,5 @@
-//! Decides when the leader checks the roots, and when it replaces the active one.
+//! Decides when the leader checks the root certificates of the mesh's CA, and when it replaces the
+//! active root, which is the one that signs new certificates.
 
 use std::time::Duration;
 
@@ -15,9 +16,9 @@ const INTERVAL_MAX: Duration = Duration::from_secs(10);
 const CHECKS_PER_LIFE: u32 = 50;
 /// A root is normally rotated once the cluster has been running for half of the root's lifetime.
 /// After a restore or a long downtime, that would be too late. So a root is also rotated once the
-/// wall clock has shown it to be past half of its lifetime for this long. A twentieth of the root's
-/// lifetime applies instead, if that is shorter.
+/// wall clock has shown it to be past half of its lifetime for this long.
 const OVERDUE_TIME_MAX: Duration = Duration::from_hours(7 * 24);
+/// A short-lived root is overdue for at most its lifetime divided by this number.
 const OVERDUE_PARTS_OF_LIFE: u32 = 20;
 
 /// Returns how long the leader waits between two checks of the roots.
@@ -29,6 +30,7 @@ pub fn interval(context: CaContext<'_>) -> Duration {
 /// memory, and is reset by an election.
 #[derive(Debug, Default)]
 pub struct RootRenewal {
+    /// When the leader first saw that the root is past half of its lifetime, by the wall clock.
     overdue_since: Option<Duration>,
 }
 
@@ -51,8 +53,9 @@ impl RootRenewal {
 
         let overdue_since = *self.overdue_since.get_or_insert(now);
         let overdue_time = now.saturating_sub(overdue_since);
-        let is_due = running_age(context, root) >= life / 2
-            || overdue_time >= OVERDUE_TIME_MAX.min(life / OVERDUE_PARTS_OF_LIFE);
+        let overdue_time_max = OVERDUE_TIME_MAX.min(life / OVERDUE_PARTS_OF_LIFE);
+        let has_run_for_half_life = running_age(context, root) >= life / 2;
+        let is_due = has_run_for_half_life || overdue_time >= overdue_time_max;
         if is_due {
             self.overdue_since = None;
         }
@@ -66,6 +69,7 @@ fn running_age(context: CaContext<'_>, root: &CaRoot) -> Duration {
     Duration::from_millis(clock.map_or(0, |clock| clock.age_ms(root.create_index)))
 }
 
+/// Returns the lifetime of certificates for services or for client agents, whichever is shorter.
 fn shorter_life(context: CaContext<'_>) -> Duration {
     context.service_life.min(context.agent_life)
 }

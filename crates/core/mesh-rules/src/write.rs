@@ -1,5 +1,9 @@
 //! Turns a client's write of a configuration entry into a Raft command, after checking that the
 //! client has permission and that the write breaks no discovery chain.
+//!
+//! A service's discovery chain is compiled from the routers, splitters and resolvers that its
+//! requests pass. A write is applied to a copy of the entries, and the chains that it may affect
+//! are compiled from that copy.
 
 use std::collections::BTreeSet;
 
@@ -138,34 +142,33 @@ pub fn plan(
     datacenter: &str,
     write: &EntryWrite,
 ) -> Result<Option<EntryCommand>, WriteError> {
-    let (key, new, cas) = match write {
+    // `new_entry` is `None` if the write deletes the entry.
+    let (key, new_entry, cas) = match write {
         EntryWrite::Put { json, cas } => {
             let entry = Entry::parse(json.expose())?;
-            (
-                authorize(entries, permissions, entry.kind(), entry.name())?,
-                Some(entry),
-                *cas,
-            )
+            let key = authorize(entries, permissions, entry.kind(), entry.name())?;
+            (key, Some(entry), *cas)
         }
         EntryWrite::Delete { kind, name, cas } => {
-            (authorize(entries, permissions, kind, name)?, None, *cas)
+            let key = authorize(entries, permissions, kind, name)?;
+            (key, None, *cas)
         }
-        EntryWrite::Intention(write, json) => {
+        EntryWrite::Intention(operation, json) => {
             let sent = ApiIntention::parse(json)?;
-            let destination = destination(entries, *write, &sent)?;
+            let destination = destination(entries, *operation, &sent)?;
             let key = authorize(entries, permissions, kind::INTENTIONS, &destination)?;
-            let entry = intention::write::changed(entries, *write, &destination, sent)?;
+            let entry = intention::write::changed(entries, *operation, &destination, sent)?;
             (key, entry, None)
         }
         EntryWrite::Addresses(service, addresses) => {
             authorize(entries, permissions, kind::MANUAL_ADDRESSES, service)?;
-            let command = assign(entries, service, addresses);
-            applied(entries, &command)?;
+            let command = assign_addresses(entries, service, addresses);
+            apply_within_limits(entries, &command)?;
             return Ok(Some(command));
         }
     };
 
-    let new = match new {
+    let new = match new_entry {
         Some(entry) => {
             let row = entry.to_row();
             validate(&entry, &row)?;
@@ -174,11 +177,10 @@ pub fn plan(
         None => None,
     };
     let old = entries.get(&key.kind, &key.name);
-    let mut command = EntryCommand {
-        checked_at: entries.indexes.all,
-        ..EntryCommand::default()
-    };
-    let cas_matches = cas.is_none_or(|cas| cas == old.map_or(0, |old| old.modify_index.0));
+    let mut command = empty_command(entries);
+    // For check-and-set, an entry that does not exist has the index 0.
+    let stored_index = old.map_or(0, |old| old.modify_index.0);
+    let cas_matches = cas.is_none_or(|cas| cas == stored_index);
     match (old, new) {
         (None, None) => return Ok(Some(command)),
         _ if !cas_matches => return Ok(None),
@@ -187,29 +189,40 @@ pub fn plan(
         (_, None) => command.delete.push(key.clone()),
     }
 
-    let after = applied(entries, &command)?;
-    let name = command
-        .put
-        .first()
-        .or(old.map(|old| &**old))
-        .map_or("", |row| &row.name);
+    let after = apply_within_limits(entries, &command)?;
+    let changed_row = command.put.first().or(old.map(|old| &**old));
+    let name = changed_row.map_or("", |row| &row.name);
     // A chain may be too large after this write only if it was too large before. A restore or an
     // earlier version can leave such a chain, and the operator must be able to shrink it
     // step by step.
-    for service in &check_graph(&after, datacenter, &key.kind, name)? {
-        let request = ChainRequest {
-            service,
-            datacenter,
-            ..ChainRequest::default()
-        };
-        if !matches!(
-            chain::compile(entries, &request),
-            Err(ChainError::TooLarge(_))
-        ) {
+    let too_large_after = check_graph(&after, datacenter, &key.kind, name)?;
+    for service in &too_large_after {
+        if !is_chain_too_large(entries, datacenter, service) {
             return Err(ChainError::TooLarge(service.clone()).into());
         }
     }
     Ok(Some(command))
+}
+
+/// Returns a command that changes nothing yet, and records the version of `entries` that it was
+/// checked against.
+fn empty_command(entries: &EntryTables) -> EntryCommand {
+    EntryCommand {
+        checked_at: entries.indexes.all,
+        ..EntryCommand::default()
+    }
+}
+
+fn is_chain_too_large(entries: &EntryTables, datacenter: &str, service: &str) -> bool {
+    let request = ChainRequest {
+        service,
+        datacenter,
+        ..ChainRequest::default()
+    };
+    matches!(
+        chain::compile(entries, &request),
+        Err(ChainError::TooLarge(_))
+    )
 }
 
 /// Checks that `permissions` allow writing an entry, and returns the entry's key. Entry names are
@@ -231,7 +244,10 @@ fn authorize(
 
 /// Returns the entries as they would be after `command`, and checks their number and total size.
 /// If the entries already exceed a limit, any change is allowed that does not make them grow.
-fn applied(entries: &EntryTables, command: &EntryCommand) -> Result<EntryTables, WriteError> {
+fn apply_within_limits(
+    entries: &EntryTables,
+    command: &EntryCommand,
+) -> Result<EntryTables, WriteError> {
     let mut after = entries.clone();
     for key in &command.delete {
         after.remove(key);
@@ -271,11 +287,8 @@ fn destination(
 }
 
 /// Returns the command that assigns virtual addresses to `service`, and removes them from others.
-fn assign(entries: &EntryTables, service: &str, addresses: &[String]) -> EntryCommand {
-    let mut command = EntryCommand {
-        checked_at: entries.indexes.all,
-        ..EntryCommand::default()
-    };
+fn assign_addresses(entries: &EntryTables, service: &str, addresses: &[String]) -> EntryCommand {
+    let mut command = empty_command(entries);
     for other in entries.list(kind::MANUAL_ADDRESSES) {
         let held = read_row::<ManualAddresses>(other).addresses;
         let (lost, kept): (Vec<_>, _) = held
@@ -319,16 +332,17 @@ pub fn check_graph(
     if kind::GATEWAYS.contains(&changed)
         && let Some(other) = kind::GATEWAYS.into_iter().find(|other| *other != changed)
     {
+        let is_name_shared = kind::GATEWAYS
+            .iter()
+            .all(|kind| entries.get(kind, name).is_some());
         require!(
-            kind::GATEWAYS
-                .iter()
-                .any(|kind| entries.get(kind, name).is_none()),
+            !is_name_shared,
             "cannot create a {changed:?} config entry with name {name:?}, a {other:?} config entry \
              with that name already exists"
         );
     }
 
-    let services = affected(entries, changed, name);
+    let services = affected_services(entries, changed, name);
     let listeners = listener_protocols(entries, &services);
     let mut too_large = Vec::new();
     for service in &services {
@@ -374,49 +388,32 @@ fn listener_protocols<'a>(
     entries: &EntryTables,
     services: &'a [String],
 ) -> SortedMap<&'a String, Vec<Keyword<Protocol>>> {
-    let mut found = SortedMap::new();
+    let mut by_service = SortedMap::new();
     for service in services {
-        found.insert(service, Vec::new());
+        by_service.insert(service, Vec::new());
     }
     for row in entries.list(kind::INGRESS) {
-        if !row.links.iter().any(|link| found.contains_key(link)) {
+        if !row.links.iter().any(|link| by_service.contains_key(link)) {
             continue;
         }
         for listener in read_row::<IngressGateway>(row).listeners.iter() {
             for service in listener.services.iter() {
-                if let Some(known) = found.get_mut(&service.name)
-                    && !known.contains(&listener.protocol)
+                if let Some(protocols) = by_service.get_mut(&service.name)
+                    && !protocols.contains(&listener.protocol)
                 {
-                    known.push(listener.protocol.clone());
+                    protocols.push(listener.protocol.clone());
                 }
             }
         }
     }
-    found
+    by_service
 }
 
 /// Returns the services whose discovery chains a changed entry may affect, starting with the ones
 /// that refer to it most directly. `changed` is the kind of the entry.
-fn affected(entries: &EntryTables, changed: &str, name: &str) -> Vec<String> {
+fn affected_services(entries: &EntryTables, changed: &str, name: &str) -> Vec<String> {
     let mut services = match changed {
-        kind::PROXY_DEFAULTS => {
-            let kinds = [
-                kind::ROUTER,
-                kind::SPLITTER,
-                kind::RESOLVER,
-                kind::INTENTIONS,
-            ];
-            let mut named = Vec::new();
-            for named_kind in kinds {
-                for row in entries.list(named_kind) {
-                    named.push(row.name.clone());
-                }
-            }
-            for row in entries.list(kind::INGRESS) {
-                named.extend_from_slice(&row.links);
-            }
-            named
-        }
+        kind::PROXY_DEFAULTS => configured_services(entries),
         kind::INGRESS => entries
             .get(changed, name)
             .map(|row| row.links.clone())
@@ -427,5 +424,25 @@ fn affected(entries: &EntryTables, changed: &str, name: &str) -> Vec<String> {
     };
     let mut seen = BTreeSet::new();
     services.retain(|service| service != WILDCARD && seen.insert(service.clone()));
+    services
+}
+
+/// Returns the services that have a router, a splitter, a resolver or intentions, or that an
+/// ingress gateway lists. A service may appear more than once.
+fn configured_services(entries: &EntryTables) -> Vec<String> {
+    let mut services = Vec::new();
+    for entry_kind in [
+        kind::ROUTER,
+        kind::SPLITTER,
+        kind::RESOLVER,
+        kind::INTENTIONS,
+    ] {
+        for row in entries.list(entry_kind) {
+            services.push(row.name.clone());
+        }
+    }
+    for row in entries.list(kind::INGRESS) {
+        services.extend_from_slice(&row.links);
+    }
     services
 }

@@ -28,8 +28,10 @@ pub struct NameConflict {
 }
 
 impl NameConflict {
+    /// Finds every datacenter name that the live servers of several clusters use.
     pub fn all(members: &Members) -> Vec<NameConflict> {
-        let mut by_name = SortedMap::<&str, SortedMap<Uuid, Vec<_>>>::new();
+        // The live servers, by the name of their datacenter and then by the id of their cluster.
+        let mut by_datacenter = SortedMap::<&str, SortedMap<Uuid, Vec<_>>>::new();
         for member in members.values() {
             if member.status != MemberStatus::Alive {
                 continue;
@@ -40,23 +42,23 @@ impl NameConflict {
             let Some(cluster) = ClusterTag::of(member).cluster() else {
                 continue;
             };
-            let clusters = by_name.entry(datacenter).or_default();
+            let clusters = by_datacenter.entry(datacenter).or_default();
             let servers = clusters.entry(cluster.id).or_default();
             servers.push((member.name.to_string(), member.address));
         }
 
-        let shared = by_name
-            .into_iter()
-            .filter(|(_, clusters)| clusters.len() > 1);
-        let conflicts = shared.map(|(name, clusters)| {
-            let mut clusters: Vec<_> = clusters.into_values().collect();
-            clusters.order();
-            NameConflict {
-                datacenter: name.to_owned(),
-                clusters,
+        let mut conflicts = Vec::new();
+        for (datacenter, servers_by_cluster) in by_datacenter {
+            if servers_by_cluster.len() > 1 {
+                let mut clusters: Vec<_> = servers_by_cluster.into_values().collect();
+                clusters.order();
+                conflicts.push(NameConflict {
+                    datacenter: datacenter.to_owned(),
+                    clusters,
+                });
             }
-        });
-        conflicts.collect()
+        }
+        conflicts
     }
 
     pub fn is_about(&self, datacenter: &str) -> bool {

@@ -1,4 +1,7 @@
 //! Finds the service for a request from its host and its path.
+//!
+//! One path has many spellings, such as `/admin` and `/a/../admin`. So that no spelling gets past a
+//! route, paths are normalized first, and a path that could belong to two services is refused.
 
 use std::borrow::Cow;
 
@@ -36,7 +39,7 @@ pub enum RouteError {
     Ambiguous,
 }
 
-/// Finds the service for a request with this host and the path `sent`. The routes in `settings`
+/// Finds the service for a request with this host and path. The routes in `settings`
 /// must have [canonical](path::canonical) paths.
 ///
 /// # Errors
@@ -44,25 +47,29 @@ pub enum RouteError {
 pub fn destination<'a>(
     settings: &'a LoadBalancer,
     host: &str,
-    sent: &str,
+    sent_path: &str,
 ) -> Result<Destination<'a>, RouteError> {
-    let service_of = |path: &str| service_of(settings, host, path);
-    let tests_path = |route: &Route| !matches!(&*route.path, "" | "/") && is_for(route, host);
-    let (service, path) = if settings.routes.iter().any(tests_path) {
-        let normal = path::normalized(sent);
-        let service = path::in_all_readings(&normal, service_of).ok_or(RouteError::Ambiguous)?;
-        let can_keep_path = if normal == sent {
-            true
-        } else {
-            !path::has_dots(sent) && service_of(sent) == service
-        };
-        if can_keep_path {
-            (service, None)
-        } else {
-            (service, Some(normal.into_owned()))
-        }
+    let service_for = |path: &str| service_of(settings, host, path);
+    let does_path_matter = settings
+        .routes
+        .iter()
+        .any(|route| restricts_path(route) && matches_host(route, host));
+    if !does_path_matter {
+        let service = service_for(sent_path).ok_or(RouteError::NoService)?;
+        return Ok(Destination {
+            service,
+            path: None,
+        });
+    }
+
+    let normalized = path::normalized(sent_path);
+    let service = path::in_all_readings(&normalized, service_for).ok_or(RouteError::Ambiguous)?;
+    let can_keep_path = normalized == sent_path
+        || (!path::has_dots(sent_path) && service_for(sent_path) == service);
+    let path = if can_keep_path {
+        None
     } else {
-        (service_of(sent), None)
+        Some(normalized.into_owned())
     };
     Ok(Destination {
         service: service.ok_or(RouteError::NoService)?,
@@ -70,14 +77,19 @@ pub fn destination<'a>(
     })
 }
 
-fn is_for(route: &Route, host: &str) -> bool {
+/// False if the route matches every path.
+fn restricts_path(route: &Route) -> bool {
+    !matches!(route.path.as_str(), "" | "/")
+}
+
+fn matches_host(route: &Route, host: &str) -> bool {
     route.host.is_empty() || host::matches(&route.host, host)
 }
 
 /// Returns the service of the first route that matches a request, or else the balancer's default
 /// service, if it has one.
 fn service_of<'a>(settings: &'a LoadBalancer, host: &str, path: &str) -> Option<Cow<'a, str>> {
-    let fits = |route: &&Route| is_for(route, host) && is_below(path, &route.path);
+    let fits = |route: &&Route| matches_host(route, host) && is_below(path, &route.path);
     if let Some(route) = settings.routes.iter().find(fits) {
         return Some(Cow::Borrowed(&route.service));
     }

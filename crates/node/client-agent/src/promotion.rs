@@ -67,6 +67,8 @@ pub async fn promote(
         return Ok(report);
     }
 
+    // `report.is_done` becomes true when the datacenter has taken over. From then on, the other
+    // datacenters get their own time to follow it.
     let mut until = Instant::now() + MOVE_TIME_MAX;
     loop {
         let was_done = report.is_done;
@@ -94,9 +96,10 @@ async fn poll_primaries(
     federation: &Arc<Federation>,
     report: &mut Promotion,
 ) -> Result<(), PromotionError> {
-    let silent = &report.unanswered;
-    let all = federation.ask_all(|cluster, name| {
-        let is_silent = silent.iter().any(|silent| silent == name);
+    let unanswered = &report.unanswered;
+    let statuses = federation.ask_all(|cluster, name| {
+        // A datacenter that did not answer before the promotion is not asked again.
+        let is_silent = unanswered.iter().any(|silent| silent == name);
         async move {
             if is_silent {
                 Err(ClusterError::NoLeader)
@@ -106,12 +109,15 @@ async fn poll_primaries(
             }
         }
     });
-    let primaries = all.await.into_iter().map(|(name, outcome)| match outcome {
-        Ok(CallOutcome::Copies(CopyOutcome::FederationStatus(Some(status)))) => {
-            (name, Some(status.primary))
-        }
-        _ => (name, None),
-    });
+    let primaries = statuses
+        .await
+        .into_iter()
+        .map(|(name, outcome)| match outcome {
+            Ok(CallOutcome::Copies(CopyOutcome::FederationStatus(Some(status)))) => {
+                (name, Some(status.primary))
+            }
+            _ => (name, None),
+        });
     note_followers(report, primaries)
 }
 
@@ -129,6 +135,8 @@ fn note_followers(
         // expected to switch to the new primary. The previous primary is an exception.
         let is_independent = primary.as_ref() == Some(&name) && name != report.previous;
         if name == report.datacenter {
+            // If the promoted datacenter names neither itself nor the previous primary, another
+            // promotion has won.
             if !follows
                 && let Some(winner) = primary
                 && winner != report.previous

@@ -1,5 +1,9 @@
 //! An answer that many requests share. Each encoding of it is made once, by the first request that
 //! needs that encoding.
+//!
+//! There are three caches: numbered encodings ("forms") for the HTTP API, named ones for other
+//! protocols, and one for client agents. A request that misses a cache takes the `encoder` lock and
+//! looks again before it encodes, because another request may have done the work meanwhile.
 
 use std::convert::Infallible;
 use std::ops::Deref;
@@ -19,6 +23,7 @@ use crate::{ClusterError, Contact};
 #[derive(Debug)]
 pub struct SharedAnswer {
     answer: CountedAnswer,
+    /// The encodings for the HTTP API, by their numbers.
     encodings: [OnceLock<Bytes>; FORMS],
     for_agents: OnceLock<EncodedForAgents>,
     /// On a client agent: whether the server that sent this answer knew a leader, and how long ago
@@ -43,6 +48,7 @@ pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// each entry, and because entries from before an upgrade may exceed that limit.
 const COPIED_ENTRIES_BYTES_MAX: usize = 128 << 20;
 
+/// An answer whose rows are larger than this should be encoded on a thread for blocking work.
 const LONG_ROWS_BYTES: usize = 64 << 10;
 
 /// The maximum size of the list in which an answer caches its encoded bytes by name, for protocols
@@ -151,7 +157,7 @@ impl SharedAnswer {
         let named = self.named.read().unwrap_or_else(PoisonError::into_inner);
         named
             .iter()
-            .find(|(known, _)| **known == *name)
+            .find(|(cached_name, _)| **cached_name == *name)
             .map(|(_, bytes)| bytes.clone())
     }
 
@@ -169,10 +175,10 @@ impl SharedAnswer {
         if let Some(bytes) = self.named_encoding(name) {
             return Ok(bytes);
         }
-        Ok(self.keep_named(name, render()?))
+        Ok(self.cache_named(name, render()?))
     }
 
-    fn keep_named(&self, name: &str, bytes: Bytes) -> Bytes {
+    fn cache_named(&self, name: &str, bytes: Bytes) -> Bytes {
         self.answer.add_bytes(name.len() + bytes.len());
         let mut named = self.named.write().unwrap_or_else(PoisonError::into_inner);
         if named.len() >= NAMED_ENCODINGS_MAX {
@@ -207,8 +213,8 @@ impl SharedAnswer {
 
         let reserved = match memory {
             Some(memory) => {
-                let bytes = u32::try_from(encoded_bytes(self.answer())).unwrap_or(u32::MAX);
-                let permit = memory.clone().try_acquire_many_owned(bytes);
+                let size = u32::try_from(encoded_bytes(self.answer())).unwrap_or(u32::MAX);
+                let permit = memory.clone().try_acquire_many_owned(size);
                 Some(permit.map_err(|_| ClusterError::Overloaded)?)
             }
             None => None,
@@ -221,6 +227,7 @@ impl SharedAnswer {
     }
 }
 
+/// Returns the size limit for the encoding of this body for client agents.
 fn bytes_max(body: &Body) -> usize {
     let Body::Copies(Some(changes)) = body else {
         return ANSWER_BYTES_MAX;
@@ -234,7 +241,8 @@ fn bytes_max(body: &Body) -> usize {
 /// A shared answer that dereferences to its rows, with the type that its query returns.
 pub struct Rows<T> {
     shared: Arc<SharedAnswer>,
-    rows: fn(&Body) -> Option<&T>,
+    /// Finds the rows in the answer's body.
+    extract: fn(&Body) -> Option<&T>,
 }
 
 impl<T> Rows<T> {
@@ -247,14 +255,17 @@ impl<T> Rows<T> {
         rows: fn(&Body) -> Option<&T>,
     ) -> Result<Self, ClusterError> {
         rows(&shared.answer().body).ok_or(ClusterError::UnknownRequest)?;
-        Ok(Rows { shared, rows })
+        Ok(Rows {
+            shared,
+            extract: rows,
+        })
     }
 
     /// Returns another handle to the same answer, whereas `clone` would copy the rows.
     pub fn share(&self) -> Self {
         Rows {
             shared: self.shared.clone(),
-            rows: self.rows,
+            extract: self.extract,
         }
     }
 
@@ -271,7 +282,7 @@ impl<T> Deref for Rows<T> {
         reason = "`of` has found them, and an answer never changes"
     )]
     fn deref(&self) -> &T {
-        (self.rows)(&self.shared.answer().body).expect("the rows")
+        (self.extract)(&self.shared.answer().body).expect("the rows")
     }
 }
 

@@ -1,7 +1,10 @@
-//! Implements the `Disk` of `storage` with the files of a directory.
+//! Implements the `Disk` trait of `tribune_storage` with the files of a directory.
 //!
-//! `storage` decides what to write, and handles the errors. Invariants: only the owner can access
-//! the files, a full disk and a broken one have different errors, and a failed sync is never
+//! Files stay open, and their lengths are tracked, so that the server notices if somebody removes,
+//! replaces or truncates one. A new file is written to its full length in advance ("prefilled").
+//!
+//! `tribune_storage` decides what to write, and handles the errors. Invariants: only the owner can
+//! access the files, a full disk and a broken one have different errors, and a failed sync is never
 //! retried.
 
 #![deny(clippy::indexing_slicing, clippy::string_slice)]
@@ -31,6 +34,8 @@ const PREFILL_BYTES: usize = 4 << 10;
 /// While a large new file is written to its full length in advance, it is synced after this many
 /// bytes. The number is small because a sync of the Raft log must wait for a sync in progress.
 const PREFILL_SYNC_BYTES: u64 = 256 << 10;
+/// A new file of at most this length is not synced while it is written in advance.
+const PREFILL_UNSYNCED_BYTES_MAX: u64 = 4 * PREFILL_SYNC_BYTES;
 /// The multiplier of the 128-bit PCG generators, which gives the longest period.
 const GENERATOR_MULTIPLIER: u128 = 0x2360_ed05_1fc6_5da4_4385_df64_9fcc_f645;
 
@@ -61,10 +66,10 @@ impl OpenFile {
     /// False if somebody else has removed, replaced or truncated the file.
     fn is_in_place(&mut self) -> bool {
         let [at_path, opened] = statuses(&self.path, &self.file);
-        if opened
+        let is_truncated = opened
             .as_ref()
-            .is_ok_and(|opened| opened.len < self.len_min)
-        {
+            .is_ok_and(|status| status.len < self.len_min);
+        if is_truncated {
             // Somebody else has truncated the file. Make every later check fail too: the file might
             // regain its length by being restored from a copy, but would lack the last writes.
             self.len_min = u64::MAX;
@@ -228,26 +233,28 @@ impl FileDisk {
         Ok(())
     }
 
+    /// Writes a new file to its full length `len`, with the pages that `next_page` produces.
     fn prefill(
         file: &File,
-        bytes: u64,
-        mut page: impl FnMut() -> [u8; PREFILL_BYTES],
+        len: u64,
+        mut next_page: impl FnMut() -> [u8; PREFILL_BYTES],
     ) -> io::Result<()> {
-        if bytes == 0 {
+        if len == 0 {
             return Ok(());
         }
         // On Linux this reserves all space at once, or fails before anything is written.
-        preallocate(file, bytes)?;
+        preallocate(file, len)?;
         // The first write to reserved space changes the file's metadata. Writing the whole file now
         // spares later writes that cost.
         let mut offset = 0;
-        while offset < bytes {
-            let left = usize::try_from(bytes - offset).unwrap_or(usize::MAX);
-            let page = page();
-            let step = page.get(..left).unwrap_or(&page);
-            file.write_all_at(step, offset)?;
-            offset += step.len() as u64;
-            if offset.is_multiple_of(PREFILL_SYNC_BYTES) && bytes > 4 * PREFILL_SYNC_BYTES {
+        while offset < len {
+            let remaining_bytes = usize::try_from(len - offset).unwrap_or(usize::MAX);
+            let page = next_page();
+            // Only the last chunk can be shorter than a page.
+            let chunk = page.get(..remaining_bytes).unwrap_or(&page);
+            file.write_all_at(chunk, offset)?;
+            offset += chunk.len() as u64;
+            if offset.is_multiple_of(PREFILL_SYNC_BYTES) && len > PREFILL_UNSYNCED_BYTES_MAX {
                 sync_data(file)?;
             }
         }
@@ -281,18 +288,21 @@ impl Disk for FileDisk {
 
     fn read(&self, name: &str, offset: u64, len: usize) -> Result<Vec<u8>, DiskError> {
         let file = self.file(name)?;
-        let left = self.len(name)?.saturating_sub(offset);
-        let mut bytes = vec![0; usize::try_from(left).map_or(len, |left| left.min(len))];
-        let mut done = 0;
-        while let Some(rest) = bytes.get_mut(done..).filter(|rest| !rest.is_empty()) {
-            match file.read_at(rest, offset + done as u64) {
+        let bytes_to_end = self.len(name)?.saturating_sub(offset);
+        let bytes_to_end = usize::try_from(bytes_to_end).unwrap_or(usize::MAX);
+        let mut bytes = vec![0; len.min(bytes_to_end)];
+        let mut filled = 0;
+        while let Some(unfilled) = bytes.get_mut(filled..)
+            && !unfilled.is_empty()
+        {
+            match file.read_at(unfilled, offset + filled as u64) {
                 Ok(0) => break,
-                Ok(step) => done += step,
+                Ok(count) => filled += count,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(translate("read", name, &error)),
             }
         }
-        bytes.truncate(done);
+        bytes.truncate(filled);
         Ok(bytes)
     }
 
@@ -328,6 +338,7 @@ impl Disk for FileDisk {
         let mut files = self.files();
         let renamed = fs::rename(self.path(from), self.path(to));
         renamed.map_err(|error| translate("rename", from, &error))?;
+        // An open file that had the name `to` has been replaced, so its handle must go either way.
         match files.remove(from) {
             Some(open) => files.insert(
                 to.to_owned(),
@@ -398,16 +409,19 @@ fn is_same_file(at_path: io::Result<FileStatus>, opened: io::Result<FileStatus>)
 pub(crate) fn make_directory(path: &Path) -> io::Result<()> {
     let missing: Vec<&Path> = path
         .ancestors()
-        .take_while(|above| !above.exists())
+        .take_while(|ancestor| !ancestor.exists())
         .collect();
-    for part in missing
+    for directory in missing
         .into_iter()
         .rev()
-        .filter(|part| !part.as_os_str().is_empty())
+        .filter(|directory| !directory.as_os_str().is_empty())
     {
         // With `recursive`, it is not an error if another agent has just created the same parent.
-        DirBuilder::new().recursive(true).mode(0o700).create(part)?;
-        let parent = part
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(directory)?;
+        let parent = directory
             .parent()
             .filter(|parent| !parent.as_os_str().is_empty());
         sync_all(&File::open(parent.unwrap_or(Path::new(".")))?)?;
@@ -428,6 +442,7 @@ fn check_plain_name(name: &str) -> Result<(), DiskError> {
     Ok(())
 }
 
+/// Converts the error of the operation `call` on the file `name` into a `DiskError`.
 fn translate(call: &'static str, name: &str, error: &io::Error) -> DiskError {
     let name = name.to_owned();
     match Errno::from_io_error(error) {

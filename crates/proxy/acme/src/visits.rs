@@ -1,7 +1,7 @@
 //! Records visits: TLS handshakes in which a client asks for a name that the CA could not validate.
 //! Such a connection suggests that the name now resolves to this balancer.
 //!
-//! Invariant: only the names that the schedule watches use memory, whatever clients ask for.
+//! Invariant: only the names passed to `set_watched` use memory, whatever clients ask for.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -17,8 +17,11 @@ pub(crate) struct Visits {
 }
 
 impl Visits {
+    /// Records that a client has asked for `name`, if that name is watched.
     pub fn note(&self, name: &str) {
-        if let Some(is_visited @ false) = self.watched().get_mut(name) {
+        if let Some(is_visited) = self.watched().get_mut(name)
+            && !*is_visited
+        {
             *is_visited = true;
             self.first_visit.notify_one();
         }

@@ -1,6 +1,9 @@
 //! The state that lasts until a request or a TCP connection ends: its log record, its permits, and
 //! the changes that its route makes to the response. A request that needs none of this has no
 //! exchange.
+//!
+//! A route divides its traffic among backends, called splits. A sticky cookie ties a client to one
+//! split and to one instance, which it identifies by a hash called the pin.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
@@ -20,24 +23,29 @@ use crate::sticky::Affinity;
 
 #[derive(Default)]
 pub(crate) struct OpenExchange {
-    entry: OnceCell<Arc<Entry>>,
+    /// The entry of the routing table that the request has matched.
+    route: OnceCell<Arc<Entry>>,
     /// How many of the route's steps (middleware such as authentication or header edits) may change
     /// the response, counted from the first. Steps that the request never reached are excluded. On
     /// the response, the steps run in reverse order.
     response_steps: Cell<usize>,
     /// True if the client uses TLS, either to this balancer or to a proxy in front of it.
     is_secure: Cell<bool>,
+    /// The request's places in the limits on concurrent requests, which are freed when it ends.
     permits: RefCell<Vec<Permit>>,
     stickiness: Cell<Option<Stickiness>>,
+    /// The request's record for the log, which is completed when the exchange is dropped.
     record: OnceCell<Record>,
     /// The index, among the route's splits, of the split that gets the request.
     split: Cell<Option<usize>>,
 }
 
+/// The facts that decide whether the response sets a new sticky cookie.
 #[derive(Clone, Copy)]
 struct Stickiness {
     /// The backend and the instance that the client's sticky cookie asks for.
     sent: Option<Affinity>,
+    /// The index of the backend that was chosen.
     split: usize,
     /// Identifies the last instance that was tried. `None` if that instance has failed.
     pin: Option<u64>,
@@ -55,7 +63,7 @@ impl OpenExchange {
     }
 
     pub fn set_route(&self, entry: &Arc<Entry>) {
-        self.entry.get_or_init(|| entry.clone());
+        self.route.get_or_init(|| entry.clone());
     }
 
     /// Records that the request has passed the route's step at index `position`, and that this step
@@ -81,11 +89,13 @@ impl OpenExchange {
         }));
     }
 
+    /// Records which instance the sticky cookie should name. `pin` is called only if the request
+    /// uses such a cookie.
     fn set_pin(&self, pin: impl FnOnce() -> Option<u64>) {
-        if let Some(known) = self.stickiness.get() {
+        if let Some(stickiness) = self.stickiness.get() {
             self.stickiness.set(Some(Stickiness {
                 pin: pin(),
-                ..known
+                ..stickiness
             }));
         }
     }
@@ -117,7 +127,7 @@ impl OpenExchange {
 
 impl Exchange for OpenExchange {
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str) {
-        if let Some(plan) = self.entry.get().and_then(|entry| entry.attached()) {
+        if let Some(plan) = self.route.get().and_then(|entry| entry.attached()) {
             self.change_response(plan, headers);
         }
         if let Some(record) = self.record.get() {
@@ -157,7 +167,7 @@ impl Drop for OpenExchange {
         let Some(record) = self.record.get() else {
             return;
         };
-        let plan = self.entry.get().and_then(|entry| entry.attached::<Plan>());
+        let plan = self.route.get().and_then(|entry| entry.attached::<Plan>());
         let split = plan
             .zip(self.split.get())
             .and_then(|(plan, position)| plan.splits.get(position));

@@ -1,5 +1,7 @@
 //! `print` and `printf` as in Go's `fmt` package, where a mismatched verb is reported in the output
 //! itself. Only the verbs for strings, numbers, booleans and addresses are supported.
+//!
+//! In `%-8.3s`, `-` is a flag, 8 is the width, 3 is the precision, and `s` is the verb.
 
 use super::error::EvaluationError;
 use super::lexer::split_while;
@@ -8,6 +10,7 @@ use super::value::Value;
 /// Concatenates the values, with a space between two neighbours if neither of them is a string.
 pub fn print(values: &[Value]) -> String {
     let mut text = String::new();
+    // Starts as true so that no space precedes the first value.
     let mut was_text = true;
     for value in values {
         let is_text = matches!(value, Value::Text(_));
@@ -24,31 +27,34 @@ pub fn print(values: &[Value]) -> String {
 struct Directive<'a> {
     /// The flag characters, out of `+`, `-`, `#`, space and `0`.
     flags: &'a str,
+    /// The minimum number of characters to print.
     width: usize,
-    precision: usize,
+    /// The maximum number of characters to take from a string.
+    precision: Option<usize>,
 }
 
 /// The largest width or precision that a directive may ask for.
 const WIDTH_MAX: usize = 1_000;
 
+/// Replaces each directive in `format` with the next of the `values`.
+///
 /// # Errors
 /// If the width or precision of a directive exceeds `WIDTH_MAX`.
 pub fn printf(format: &str, values: &[Value]) -> Result<String, EvaluationError> {
     let mut text = String::new();
     let mut rest = format;
     let mut values = values.iter();
-    while let Some((before, directive)) = rest.split_once('%') {
+    while let Some((before, after_percent)) = rest.split_once('%') {
         text.push_str(before);
-        let parsed;
-        (parsed, rest) = parse(directive)?;
-        let mut characters = rest.chars();
+        let (directive, from_verb) = parse(after_percent)?;
+        let mut characters = from_verb.chars();
         let verb = characters.next();
         rest = characters.as_str();
         match verb {
             None => text.push_str("%!(NOVERB)"),
             Some('%') => text.push('%'),
             Some(verb) => match values.next() {
-                Some(value) => text.push_str(&parsed.apply(verb, value)),
+                Some(value) => text.push_str(&directive.apply(verb, value)),
                 None => text.push_str(&format!("%!{verb}(MISSING)")),
             },
         }
@@ -67,9 +73,13 @@ pub fn printf(format: &str, values: &[Value]) -> Result<String, EvaluationError>
 fn parse(text: &str) -> Result<(Directive<'_>, &str), EvaluationError> {
     let (flags, rest) = split_while(text, |flag| "+-# 0".contains(flag));
     let (width, rest) = leading_number(rest)?;
-    let (precision, rest) = rest
-        .strip_prefix('.')
-        .map_or(Ok((usize::MAX, rest)), leading_number)?;
+    let (precision, rest) = match rest.strip_prefix('.') {
+        Some(after_dot) => {
+            let (precision, rest) = leading_number(after_dot)?;
+            (Some(precision), rest)
+        }
+        None => (None, rest),
+    };
     Ok((
         Directive {
             flags,
@@ -80,6 +90,7 @@ fn parse(text: &str) -> Result<(Directive<'_>, &str), EvaluationError> {
     ))
 }
 
+/// Splits `text` into the number at its start, which is 0 if there is none, and the rest.
 fn leading_number(text: &str) -> Result<(usize, &str), EvaluationError> {
     let (digits, rest) = split_while(text, |character| character.is_ascii_digit());
     if digits.is_empty() {
@@ -94,14 +105,34 @@ fn leading_number(text: &str) -> Result<(usize, &str), EvaluationError> {
 }
 
 impl Directive<'_> {
+    /// Formats one value with this directive's flags, width and precision.
     fn apply(&self, verb: char, value: &Value) -> String {
-        let has = |flag: char| self.flags.contains(flag);
-        let sign = if matches!(value, Value::Integer(..0)) {
+        let Some(text) = self.convert(verb, value) else {
+            return format!("%!{verb}({}={value})", value.type_name());
+        };
+        let is_number = matches!(value, Value::Integer(_)) && verb != 'T';
+        let text = if is_number { self.add_sign(text) } else { text };
+
+        let padding = self.width.saturating_sub(text.chars().count());
+        if self.has_flag('-') {
+            return text + &" ".repeat(padding);
+        }
+        if self.has_flag('0') && is_number {
+            // The zeros go between the sign and the digits.
+            let (sign, digits) = split_while(&text, |character| "-+ ".contains(character));
+            return format!("{sign}{}{digits}", "0".repeat(padding));
+        }
+        " ".repeat(padding) + &text
+    }
+
+    /// Converts a value to text, without padding. Returns `None` if the verb does not fit its type.
+    fn convert(&self, verb: char, value: &Value) -> Option<String> {
+        let sign = if matches!(value, Value::Integer(number) if *number < 0) {
             "-"
         } else {
             ""
         };
-        let shown = match (verb, value) {
+        let text = match (verb, value) {
             ('T', value) => value.type_name().to_owned(),
             ('d' | 'v', Value::Integer(_)) | ('t', Value::Bool(_)) => value.to_string(),
             ('x', Value::Integer(number)) => {
@@ -121,31 +152,29 @@ impl Directive<'_> {
             ('q', Value::Text(text)) => format!("{text:?}"),
             ('s', Value::Text(_) | Value::Address(_) | Value::Addresses(_)) | ('v', _) => {
                 let text = value.to_string();
-                text.chars().take(self.precision).collect()
+                text.chars()
+                    .take(self.precision.unwrap_or(usize::MAX))
+                    .collect()
             }
-            (verb, value) => return format!("%!{verb}({}={value})", value.type_name()),
+            _ => return None,
         };
-        let is_number = matches!(value, Value::Integer(_)) && verb != 'T';
-        let is_non_negative = is_number && !shown.starts_with('-');
-        let shown = if is_non_negative && has('+') {
-            format!("+{shown}")
-        } else if is_non_negative && has(' ') {
-            format!(" {shown}")
-        } else {
-            shown
-        };
+        Some(text)
+    }
 
-        let missing = self.width.saturating_sub(shown.chars().count());
-        if has('-') {
-            return shown + &" ".repeat(missing);
+    /// Puts `+` or a space before a number that is not negative, if a flag asks for that.
+    fn add_sign(&self, number: String) -> String {
+        if number.starts_with('-') {
+            number
+        } else if self.has_flag('+') {
+            format!("+{number}")
+        } else if self.has_flag(' ') {
+            format!(" {number}")
+        } else {
+            number
         }
-        if has('0') && is_number {
-            let (sign, digits) = match shown.strip_prefix(['-', '+', ' ']) {
-                Some(digits) => (shown.strip_suffix(digits).unwrap_or_default(), digits),
-                None => ("", shown.as_str()),
-            };
-            return format!("{sign}{}{digits}", "0".repeat(missing));
-        }
-        " ".repeat(missing) + &shown
+    }
+
+    fn has_flag(&self, flag: char) -> bool {
+        self.flags.contains(flag)
     }
 }

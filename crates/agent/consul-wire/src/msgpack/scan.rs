@@ -1,4 +1,7 @@
 //! Finds where MessagePack values begin and end, without decoding them.
+//!
+//! Each value starts with a head, which gives its type and length. A scan jumps from head to head,
+//! and counts the values still to come: an array or a map adds its contents to that count.
 //! Invariant: scanning allocates nothing, and reads bytes again only if a head was incomplete.
 
 use rmp::Marker;
@@ -16,6 +19,7 @@ pub fn read_head(input: &mut &[u8]) -> Result<Head, CodecError> {
     Head::read(&mut Slice(input))
 }
 
+/// Lets `Head::read` consume bytes from the front of a slice.
 struct Slice<'a, 'b>(&'a mut &'b [u8]);
 
 impl HeadInput for Slice<'_, '_> {
@@ -39,6 +43,7 @@ pub struct Scanner {
     /// The offset of the next value's head. After a long string, it may lie beyond the buffer's
     /// end.
     offset: usize,
+    /// How many values, including nested ones, are known to follow from `offset` on.
     values_left: usize,
 }
 
@@ -64,7 +69,7 @@ impl Scanner {
                 continue;
             }
             let mut rest = buffer.get(self.offset..).unwrap_or_default();
-            let (bytes, values) = match read_head(&mut rest) {
+            let (content_bytes, nested_values) = match read_head(&mut rest) {
                 Err(CodecError::Truncated) => return Ok(None),
                 Err(error) => return Err(error),
                 Ok(Head::Bytes(bytes)) => (bytes, 0),
@@ -72,8 +77,9 @@ impl Scanner {
                 Ok(Head::Map(pairs)) => (0, pairs.saturating_mul(2)),
                 Ok(_) => (0, 0),
             };
-            self.offset = (buffer.len() - rest.len()).saturating_add(bytes);
-            self.values_left = (self.values_left - 1).saturating_add(values);
+            let head_end = buffer.len() - rest.len();
+            self.offset = head_end.saturating_add(content_bytes);
+            self.values_left = (self.values_left - 1).saturating_add(nested_values);
         }
         if self.offset > buffer.len() {
             return Ok(None);
@@ -83,6 +89,7 @@ impl Scanner {
 
     /// Returns a lower bound for the length of the value that is being scanned, in bytes.
     pub fn bytes_min(&self) -> usize {
+        // Each remaining value takes at least one byte.
         self.offset.saturating_add(self.values_left)
     }
 
@@ -109,8 +116,8 @@ pub fn split_value(input: &[u8]) -> Result<(&[u8], &[u8]), CodecError> {
         .ok_or(CodecError::Truncated)
 }
 
-/// Returns the length of a value if its first byte determines it. This fast path covers most of a
-/// call, namely the field names and their zero values.
+/// Returns the length of a value if its first byte determines it. This fast path covers most of an
+/// RPC request, namely the field names and their zero values.
 #[inline]
 fn short_length(first: u8) -> Option<usize> {
     match Marker::from_u8(first) {

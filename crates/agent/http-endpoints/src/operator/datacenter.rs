@@ -25,9 +25,9 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .await
     });
     let reports = reports.await;
-    let pool = federation.datacenters().await;
+    let datacenters = federation.datacenters().await;
     let conflicts = federation.name_conflicts().await;
-    let home = pool
+    let home = datacenters
         .iter()
         .find(|datacenter| datacenter.is_named(federation.home()));
     // A client agent reaches other datacenters only through its own datacenter's servers. The first
@@ -38,8 +38,10 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
     let mut statuses = Vec::new();
     for (name, outcome) in reports {
-        let found = pool.iter().find(|datacenter| datacenter.is_named(&name));
-        let servers = found.iter().flat_map(|datacenter| &datacenter.servers);
+        let datacenter = datacenters
+            .iter()
+            .find(|datacenter| datacenter.is_named(&name));
+        let servers = datacenter.iter().flat_map(|datacenter| &datacenter.servers);
         let conflict = conflicts
             .iter()
             .find(|conflict| conflict.is_about(&name))
@@ -56,7 +58,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             ),
             Err(_) => (None, NO_SERVER_ANSWERS),
         };
-        let round_trip_ms = match (found, home) {
+        let round_trip_ms = match (datacenter, home) {
             (Some(other), Some(home)) if name != federation.home() => other.round_trip_ms(home),
             _ => None,
         };
@@ -72,8 +74,9 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(Reply::json(&statuses, api.layout(&call.params)))
 }
 
+/// Tests the links between this datacenter and the one that the path names.
 pub async fn test(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let name = name(&api, &call)?;
+    let name = name_in_path(&api, &call)?;
     if name == api.config.node.datacenter {
         return Err(HttpError::bad(format!(
             "the test starts in {name:?}: name another datacenter"
@@ -89,15 +92,18 @@ pub async fn test(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     }
 }
 
+/// Removes the datacenter that the path names.
 pub async fn remove(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    let request = ServerCall::RemoveDatacenter(name(&api, &call)?);
+    let request = ServerCall::RemoveDatacenter(name_in_path(&api, &call)?);
     match api.cluster.call(request, call.caller).await? {
         CallOutcome::Failed(message) => Err(HttpError::bad(message)),
         _ => Ok(Reply::done()),
     }
 }
 
-fn name(api: &Api, call: &Call) -> Result<String, HttpError> {
+/// Returns the datacenter name in the path, in lower case. Fails if the request's parameters ask
+/// for another datacenter than this agent's.
+fn name_in_path(api: &Api, call: &Call) -> Result<String, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     Ok(call.rest_or("Missing datacenter name")?.to_lowercase())
 }

@@ -1,4 +1,9 @@
-//! The destination's side of a call: the healthy proxies that receive it, and their certificates.
+//! Diagnoses the destination's side of a call in the mesh, in three steps: `find` looks up the
+//! healthy proxies that receive the call, `verify` checks their certificates, and
+//! `dead_application` asks whether they can reach their applications.
+//!
+//! A target is a service's instances in one datacenter. Each branch of a call's route has a
+//! failover list of targets, of which the first usable one gets the traffic.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,6 +35,7 @@ pub(super) struct Callee<'a> {
 /// The target that gets the traffic of a failover.
 struct Choice<'a> {
     callee: Callee<'a>,
+    /// True if `callee` is the first target of its failover list.
     is_first: bool,
     /// True if `callee` is a last resort, for example because an operator has drained its
     /// instances. It gets the traffic only because no other failover target is ready.
@@ -71,23 +77,23 @@ enum TargetState {
 pub(super) fn find<'a>(
     catalog: &Catalog,
     destination: &str,
-    way: &'a CallPath,
+    call_path: &'a CallPath,
 ) -> Result<PassedStep<Vec<Callee<'a>>>, StepError> {
     let mut callees = Vec::new();
-    let mut counts = Vec::new();
+    let mut summaries = Vec::new();
     let mut notes = Vec::new();
-    for failover in &way.choices {
+    for failover in &call_path.choices {
         let choice = choose(catalog, destination, failover)?;
-        counts.push(choice.summary());
+        summaries.push(choice.summary());
         let callee = choice.callee;
-        notes
-            .append(&mut catalog.check_configuration(&callee.healthy, &callee.target.source.name)?);
+        let service = &callee.target.source.name;
+        notes.append(&mut catalog.check_configuration(&callee.healthy, service)?);
         notes.extend(missing_sni(&catalog.entries, &callee));
         callees.push(callee);
     }
     Ok(PassedStep {
         result: callees,
-        detail: [vec![counts.join(", ")], notes].concat().join("; "),
+        detail: [vec![summaries.join(", ")], notes].concat().join("; "),
     })
 }
 
@@ -98,8 +104,8 @@ fn choose<'a>(
     destination: &str,
     failover: &'a [Target],
 ) -> Result<Choice<'a>, StepError> {
-    let mut drained = None;
-    let mut unconfirmed = None;
+    let mut first_drained = None;
+    let mut first_unconfirmed = None;
     let mut faults = Vec::new();
     for (position, target) in failover.iter().enumerate() {
         let choice = |healthy| Choice {
@@ -110,22 +116,22 @@ fn choose<'a>(
         match state_of(catalog, target) {
             TargetState::Ready(healthy) => return Ok(choice(healthy)),
             TargetState::Drained(healthy) => {
-                drained.get_or_insert(Choice {
+                first_drained.get_or_insert(Choice {
                     is_drained: true,
                     ..choice(healthy)
                 });
             }
             TargetState::Unconfirmed(why) => {
-                unconfirmed.get_or_insert(target);
+                first_unconfirmed.get_or_insert(target);
                 faults.push(why);
             }
             TargetState::Failing(why) => faults.push(why),
         }
     }
-    if let Some(choice) = drained {
+    if let Some(choice) = first_drained {
         return Ok(choice);
     }
-    if let Some(target) = unconfirmed
+    if let Some(target) = first_unconfirmed
         && !has_failing_calls(catalog, target)
     {
         return Err(StepError::Unknown(Failure::text(format!(
@@ -135,10 +141,10 @@ fn choose<'a>(
             faults.join("; ")
         ))));
     }
-    if failover
+    let is_redirected = failover
         .first()
-        .is_some_and(|target| target.source.name != destination)
-    {
+        .is_some_and(|target| target.source.name != destination);
+    if is_redirected {
         faults.push(format!(
             "a service-router, service-splitter or service-resolver of {destination} sends its \
              calls there"
@@ -164,7 +170,8 @@ fn read_state(catalog: &Catalog, target: &Target) -> Result<TargetState, Request
     let filter = source.catalog_filter().unwrap_or_default();
     let mut proxies = read_rows(catalog, "/v1/health/connect/", target, &filter)?;
     // The filter of a subset selects sidecars, and need not match the instances behind them.
-    let behind_sidecars = read_rows(catalog, "/v1/health/service/", target, "")?;
+    let no_filter = "";
+    let behind_sidecars = read_rows(catalog, "/v1/health/service/", target, no_filter)?;
     service_health::join_instances(&mut proxies, &behind_sidecars);
     let usable = service_health::usable(&proxies, source.only_passing);
     if usable.is_empty() {
@@ -180,15 +187,12 @@ fn read_state(catalog: &Catalog, target: &Target) -> Result<TargetState, Request
     if !healthy.iter().all(service_health::is_last_resort) {
         healthy.retain(|endpoint| !service_health::is_last_resort(endpoint));
     }
-    Ok(
-        match FailoverRank::of(&proxies, Some(&behind_gateways), source.only_passing) {
-            FailoverRank::Normal => TargetState::Ready(healthy),
-            FailoverRank::Drained | FailoverRank::Unconfirmed => TargetState::Drained(healthy),
-            FailoverRank::Failing => {
-                TargetState::Failing(why_no_instance(target, &behind_gateways))
-            }
-        },
-    )
+    let rank = FailoverRank::of(&proxies, Some(&behind_gateways), source.only_passing);
+    Ok(match rank {
+        FailoverRank::Normal => TargetState::Ready(healthy),
+        FailoverRank::Drained | FailoverRank::Unconfirmed => TargetState::Drained(healthy),
+        FailoverRank::Failing => TargetState::Failing(why_no_instance(target, &behind_gateways)),
+    })
 }
 
 fn read_rows(
@@ -270,8 +274,9 @@ pub(super) fn verify(
     } = catalog.get("/v1/connect/ca/roots", "", &[])?;
     let pem: String = roots.into_iter().map(|root| root.root_cert).collect();
     let verifier = Arc::new(Identity::trusting(&trust_domain, &pem));
-    let of_source = callers.iter().take(PROBES_MAX).map(|proxy| (proxy, None));
-    let of_targets = callees.iter().flat_map(|Callee { target, healthy }| {
+    // Each proxy is paired with the target that it serves, or with `None` if it is a caller's.
+    let caller_proxies = callers.iter().take(PROBES_MAX).map(|proxy| (proxy, None));
+    let callee_proxies = callees.iter().flat_map(|Callee { target, healthy }| {
         healthy
             .iter()
             .take(PROBES_MAX)
@@ -279,36 +284,30 @@ pub(super) fn verify(
     });
     let mut valid = 0;
     let mut unreachable = 0;
-    for (proxy, target) in of_source.chain(of_targets) {
+    for (proxy, target) in caller_proxies.chain(callee_proxies) {
         let address = address_of(proxy);
-        let expected = target.map_or(source, |target| &target.source.name);
-        let server_name = format!(
-            "{}{trust_domain}",
-            target.map_or("", |target| &target.server_name)
-        );
-        let why =
-            match catalog
-                .agent
-                .runtime
-                .block_on(verifier.probe(&address, expected, &server_name))
-            {
-                Probe::Valid => {
-                    valid += 1;
-                    continue;
-                }
-                Probe::Unreachable => {
-                    unreachable += 1;
-                    continue;
-                }
-                // Envoy closes the connection if the application behind it does not listen. That is
-                // no error for the calling service's sidecar (`target` is `None`), because an
-                // application that only makes calls need not listen.
-                Probe::Closed if target.is_none() => continue,
-                Probe::Closed => {
-                    "it closes the connection, as Envoy does if its application is down".to_owned()
-                }
-                Probe::Invalid(why) => why.to_string(),
-            };
+        let expected_service = target.map_or(source, |target| &target.source.name);
+        let server_name_prefix = target.map_or("", |target| &target.server_name);
+        let server_name = format!("{server_name_prefix}{trust_domain}");
+        let probe = verifier.probe(&address, expected_service, &server_name);
+        let why = match catalog.agent.runtime.block_on(probe) {
+            Probe::Valid => {
+                valid += 1;
+                continue;
+            }
+            Probe::Unreachable => {
+                unreachable += 1;
+                continue;
+            }
+            // Envoy closes the connection if the application behind it does not listen. That is
+            // no error for the calling service's sidecar (`target` is `None`), because an
+            // application that only makes calls need not listen.
+            Probe::Closed if target.is_none() => continue,
+            Probe::Closed => {
+                "it closes the connection, as Envoy does if its application is down".to_owned()
+            }
+            Probe::Invalid(why) => why.to_string(),
+        };
         return Err(StepError::Broken(format!(
             "{} at {address}: {why}",
             proxy.service.id

@@ -4,9 +4,9 @@
 //! When the current server seems unhealthy ("suspected"), another one gets a copy of its requests,
 //! and the first answer wins. The servers apply a write once, however many of them receive it.
 //!
-//! The type `W` is the handle with which the driver wakes a caller. The driver passes in the time
-//! since the agent started, and carries out the effects in order.
-//! Invariants: only a stream has more than one answer. Identical waiting queries are sent once.
+//! This module does no IO. Its owner, the driver, passes in the time since the agent started, and
+//! carries out the effects in order. `W` is the handle with which the driver wakes a caller.
+//! Invariants: only a stream has more than one answer. Identical blocking queries are sent once.
 
 mod connections;
 mod effect;
@@ -30,7 +30,9 @@ use self::watch::{ServerState, ServerWatch};
 /// Identifies a caller of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ticket {
+    /// The number of the request.
     number: u64,
+    /// Tells apart the callers that share the request.
     caller: u64,
 }
 
@@ -39,25 +41,29 @@ pub struct Ticket {
 const LOSSES_MAX: u32 = 4;
 /// How often a server without a leader is asked whether it has one.
 const LEADERLESS_ASK_INTERVAL: Duration = Duration::from_secs(1);
-/// A server ends a waiting query after this time even without a change. It is then sent again.
+/// A server ends a blocking query after this time even without a change. It is then sent again.
 pub const WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// The requests of a client agent that have no answer yet.
 #[derive(Debug)]
 pub struct ServerRequests<W> {
     connections: Connections,
+    /// The requests by their numbers.
     requests: BTreeMap<u64, Request<W>>,
     /// Maps the encoded body of each outstanding blocking query to its key in `requests`. Callers
     /// with identical queries can thus share one request.
-    waits: BTreeMap<Bytes, u64>,
+    blocking_queries: BTreeMap<Bytes, u64>,
     /// The numbers of the writes that have not been answered yet.
     writes: BTreeSet<u64>,
+    /// The number that was last given to a request, a caller or a status request.
     last_number: u64,
+    /// The total size of the bodies in `requests`.
     bytes: usize,
-    /// The requests by their deadlines.
+    /// The deadline and the number of each request that has a deadline, earliest first.
     deadlines: BTreeSet<(Duration, u64)>,
     /// How long a request waits for a server to become reachable.
     server_wait: Duration,
+    /// Decides when to ask the current server for its status, and whether it still works.
     watch: ServerWatch,
     effects: Vec<ServerEffect<W>>,
 }
@@ -86,7 +92,7 @@ impl<W> ServerRequests<W> {
         ServerRequests {
             connections: Connections::new(seed),
             requests: BTreeMap::new(),
-            waits: BTreeMap::new(),
+            blocking_queries: BTreeMap::new(),
             writes: BTreeSet::new(),
             last_number: 0,
             bytes: 0,
@@ -139,15 +145,19 @@ impl<W> ServerRequests<W> {
     /// When [`ServerRequests::tick`] must be called next, unless something else happens first.
     pub fn next_deadline(&self) -> Option<Duration> {
         let first_expiry = self.deadlines.first().map(|(deadline, _)| *deadline);
-        let watch = if self.is_connected() {
-            Some(self.watch.next_deadline(self.oldest()))
+        let next_server_check = if self.is_connected() {
+            Some(self.watch.next_deadline(self.oldest_begun_at()))
         } else {
             None
         };
-        [first_expiry, watch, self.connections.next_deadline()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            first_expiry,
+            next_server_check,
+            self.connections.next_deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Sets the addresses of all servers. Connections to the `foreign` servers, which belong to
@@ -170,12 +180,12 @@ impl<W> ServerRequests<W> {
     pub fn begin(&mut self, now: Duration, kind: RequestKind, body: Bytes, caller: W) -> Ticket {
         self.last_number += 1;
         let caller_number = self.last_number;
-        let shared = if kind == RequestKind::Wait {
-            self.waits.get(&body)
+        let identical_request = if kind == RequestKind::Wait {
+            self.blocking_queries.get(&body)
         } else {
             None
         };
-        if let Some(number) = shared.copied()
+        if let Some(number) = identical_request.copied()
             && let Some(request) = self.requests.get_mut(&number)
         {
             request.callers.insert(caller_number, caller);
@@ -188,7 +198,7 @@ impl<W> ServerRequests<W> {
         let number = caller_number;
         match kind {
             RequestKind::Wait => {
-                self.waits.insert(body.clone(), number);
+                self.blocking_queries.insert(body.clone(), number);
             }
             RequestKind::Write | RequestKind::Sync => {
                 self.writes.insert(number);
@@ -306,7 +316,8 @@ impl<W> ServerRequests<W> {
             // The server has no leader, so fail the requests that have already waited for
             // `server_wait`. Otherwise a request could move from server to server and wait for a
             // leader on each one, and its client would have to sit through all those waits.
-            self.fail_due(now + self.answer_wait() - self.server_wait);
+            let deadline_of_new_request = now + self.answer_wait();
+            self.fail_due(deadline_of_new_request - self.server_wait);
         }
         self.tick(now);
     }
@@ -324,7 +335,7 @@ impl<W> ServerRequests<W> {
         let mut request = self.remove(number)?;
         request.sent_to.remove(&connection);
         self.cancel(number, request.sent_to);
-        self.release(connection);
+        self.close_if_unused(connection);
         let is_uncertain = request.sends > 1;
         Some(AnsweredRequest {
             callers: request.callers.into_values().collect(),
@@ -339,7 +350,7 @@ impl<W> ServerRequests<W> {
         if request.sent_to.len() > 1 {
             let was_outstanding = request.sent_to.remove(&connection);
             if was_outstanding {
-                self.release(connection);
+                self.close_if_unused(connection);
                 return None;
             }
         }
@@ -361,7 +372,7 @@ impl<W> ServerRequests<W> {
         self.refused(connection, number)
     }
 
-    /// Sends a waiting query again, after it has timed out on the server without a change.
+    /// Sends a blocking query again, after it has timed out on the server without a change.
     pub fn unchanged(&mut self, now: Duration, connection: ConnectionId, number: u64) {
         let Some(request) = self.requests.get_mut(&number) else {
             return;
@@ -380,7 +391,8 @@ impl<W> ServerRequests<W> {
     /// Handles a newly opened connection, which gets all requests from now on.
     pub fn connected(&mut self, now: Duration, connection: ConnectionId) {
         let was_suspected = self.connections.is_suspected();
-        let Some(earlier) = self.connections.connected(now, connection) else {
+        let Some(replaced) = self.connections.connected(now, connection) else {
+            // The agent no longer waits for this connection.
             self.effects.push(ServerEffect::Close(connection));
             return;
         };
@@ -406,8 +418,8 @@ impl<W> ServerRequests<W> {
             self.send(now, number);
         }
 
-        if let Some(earlier) = earlier {
-            self.release(earlier);
+        if let Some(previous_connection) = replaced {
+            self.close_if_unused(previous_connection);
         }
         self.tick(now);
     }
@@ -420,59 +432,70 @@ impl<W> ServerRequests<W> {
         }
         self.fail_streams(|other| other == connection);
 
-        let mut lost = Vec::new();
+        self.detach_requests(now, connection);
+        if self.connections.is_unreachable() {
+            self.fail_those_that_cannot_wait();
+        }
+        self.fail_due(now);
+        self.send_unsent(now);
+        self.tick(now);
+    }
+
+    /// Removes a closed connection from all requests. A request that is then outstanding on no
+    /// server gets a new deadline, which is due at once if the request must not be sent again.
+    fn detach_requests(&mut self, now: Duration, connection: ConnectionId) {
+        let mut new_deadlines = Vec::new();
         let answer_wait = self.answer_wait();
         for (number, request) in &mut self.requests {
             let was_outstanding = request.sent_to.remove(&connection);
             if was_outstanding && request.sent_to.is_empty() {
                 request.losses += 1;
                 let may_repeat = request.losses < LOSSES_MAX && request.kind != RequestKind::Once;
-                let wait = if may_repeat {
-                    self.server_wait
+                let resend_by = if may_repeat {
+                    now + self.server_wait
                 } else {
-                    Duration::ZERO
+                    now
                 };
-                lost.push((*number, (now + wait).min(request.begun_at + answer_wait)));
+                let answer_by = request.begun_at + answer_wait;
+                new_deadlines.push((*number, resend_by.min(answer_by)));
             }
         }
-        for (number, deadline) in lost {
+        for (number, deadline) in new_deadlines {
             self.set_deadline(number, deadline);
         }
+    }
 
-        if self.connections.is_unreachable() {
-            let failing: Vec<u64> = self
-                .requests
-                .iter()
-                .filter(|(_, request)| !self.waits_for_server(request.kind))
-                .map(|(number, _)| *number)
-                .collect();
-            for number in failing {
-                self.fail(number);
-            }
+    /// Fails the requests that do not wait for a server to become reachable.
+    fn fail_those_that_cannot_wait(&mut self) {
+        let failing: Vec<u64> = self
+            .requests
+            .iter()
+            .filter(|(_, request)| !self.waits_for_server(request.kind))
+            .map(|(number, _)| *number)
+            .collect();
+        for number in failing {
+            self.fail(number);
         }
-        self.fail_due(now);
-        self.send_all(now);
-        self.tick(now);
     }
 
     /// Fails overdue requests, checks on the current server, and dials another one if that is due.
     pub fn tick(&mut self, now: Duration) {
         self.fail_due(now);
-        let oldest = self.oldest();
+        let oldest_begun_at = self.oldest_begun_at();
         if let Some(connection) = self.connections.current() {
-            match self.watch.judge(now, oldest) {
+            match self.watch.judge(now, oldest_begun_at) {
                 ServerState::Works => {}
                 ServerState::Suspect => self.connections.suspect(now),
                 ServerState::Gone => return self.give_up(now, connection),
             }
-            if let Some(number) = self.watch.ask(now, oldest, self.last_number + 1) {
+            if let Some(number) = self.watch.ask(now, oldest_begun_at, self.last_number + 1) {
                 self.last_number = number;
                 self.effects
                     .push(ServerEffect::AskStatus(connection, number));
             }
         }
-        if let Some(late) = self.connections.late(now) {
-            return self.give_up(now, late);
+        if let Some(overdue_dial) = self.connections.late(now) {
+            return self.give_up(now, overdue_dial);
         }
         if let Some((connection, address)) = self.connections.dial(now) {
             self.effects
@@ -495,11 +518,11 @@ impl<W> ServerRequests<W> {
         self.server_wait * 2
     }
 
-    /// When the oldest unanswered request began, as derived from the earliest deadline. Waiting
+    /// When the oldest unanswered request began, as derived from the earliest deadline. Blocking
     /// queries and streams have no deadline and do not count.
-    fn oldest(&self) -> Option<Duration> {
-        let oldest = self.deadlines.first().map(|(deadline, _)| *deadline);
-        oldest.map(|deadline| deadline.saturating_sub(self.answer_wait()))
+    fn oldest_begun_at(&self) -> Option<Duration> {
+        let (earliest_deadline, _) = self.deadlines.first()?;
+        Some(earliest_deadline.saturating_sub(self.answer_wait()))
     }
 
     /// Fails the requests whose deadline is at or before `until`.
@@ -549,12 +572,12 @@ impl<W> ServerRequests<W> {
     fn cancel(&mut self, number: u64, sent_to: BTreeSet<ConnectionId>) {
         for connection in sent_to {
             self.effects.push(ServerEffect::Cancel(connection, number));
-            self.release(connection);
+            self.close_if_unused(connection);
         }
     }
 
-    /// Sets the time at which a request fails. Waiting queries and streams get no deadline, because
-    /// their callers decide when to give up.
+    /// Sets the time at which a request fails. Blocking queries and streams get no deadline,
+    /// because their callers decide when to give up.
     fn set_deadline(&mut self, number: u64, deadline: Duration) {
         let Some(request) = self.requests.get_mut(&number) else {
             return;
@@ -569,7 +592,7 @@ impl<W> ServerRequests<W> {
     }
 
     /// Closes a connection that another one has replaced, once no request is outstanding on it.
-    fn release(&mut self, connection: ConnectionId) {
+    fn close_if_unused(&mut self, connection: ConnectionId) {
         if !self.connections.is_replaced(connection) {
             return;
         }
@@ -583,7 +606,7 @@ impl<W> ServerRequests<W> {
         }
     }
 
-    fn send_all(&mut self, now: Duration) {
+    fn send_unsent(&mut self, now: Duration) {
         let unsent = self
             .requests
             .iter()
@@ -598,10 +621,11 @@ impl<W> ServerRequests<W> {
         let Some(connection) = self.connections.current() else {
             return;
         };
+        // Tells the server that the agent needs no answer to any write up to this number.
         let answered = self
             .writes
             .first()
-            .map_or(self.last_number, |first| first - 1);
+            .map_or(self.last_number, |first_unanswered| first_unanswered - 1);
         let answer_wait = self.answer_wait();
         let Some(request) = self.requests.get_mut(&number) else {
             return;
@@ -632,7 +656,7 @@ impl<W> ServerRequests<W> {
             self.deadlines.remove(&(deadline, number));
         }
         if request.kind == RequestKind::Wait {
-            self.waits.remove(&request.body);
+            self.blocking_queries.remove(&request.body);
         }
         Some(request)
     }

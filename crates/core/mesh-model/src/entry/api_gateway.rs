@@ -1,4 +1,8 @@
-//! The entries of Consul's API gateway. Tribune stores them, but has no such gateway.
+//! The configuration entries of Consul's API gateway. Tribune stores them, but has no such gateway.
+//!
+//! In `objects!`, each field is followed by its JSON key. `[Always]` means that the field is
+//! encoded even if it is zero or empty. A `NullableList` is `null` if it was never given, and
+//! `Opaque` is JSON that Tribune stores without interpreting it.
 
 use super::{
     GatewayTls, HeaderEdits, JwtRequirement, KindOf, SdsCertificate, ServiceTls, StringMap,

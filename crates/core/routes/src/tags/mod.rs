@@ -15,14 +15,14 @@ use crate::settings::{Settings, TagSettings};
 /// Returns the routes, middlewares and Traefik services that the tags of one instance declare.
 ///
 /// # Errors
-/// Fails if the regular expressions in the tags need more memory than `room` allows.
+/// Fails if the regular expressions in the tags need more memory than `budget` allows.
 pub fn read(
     service: &str,
     tags: &[String],
     settings: &Settings,
-    room: PatternBudget<'_>,
+    budget: PatternBudget<'_>,
 ) -> Result<Declarations, Problem> {
-    let reader = Reader::new(service, &settings.tags, room);
+    let reader = Reader::new(service, &settings.tags, budget);
     let mut declared = Declarations::default();
     let routing_tag_count = tags
         .iter()
@@ -31,29 +31,24 @@ pub fn read(
     if routing_tag_count > ROUTING_TAGS_MAX {
         // There are too many routing tags, so ignore all of them. Using only the first ones could
         // expose a route whose authentication or allow list is in a later tag.
-        reader.warn(
-            "",
-            Problem::TooMany {
-                what: "routing tags",
-                max: ROUTING_TAGS_MAX,
-            },
-            Effect::Dropped,
-        );
+        warn_of_limit(&reader, "routing tags", ROUTING_TAGS_MAX);
     } else if service.len() > SERVICE_NAME_BYTES_MAX {
-        let what = "bytes in the name of the service";
-        reader.warn(
-            "",
-            Problem::TooMany {
-                what,
-                max: SERVICE_NAME_BYTES_MAX,
-            },
-            Effect::Dropped,
+        warn_of_limit(
+            &reader,
+            "bytes in the name of the service",
+            SERVICE_NAME_BYTES_MAX,
         );
     } else {
         declared.routes = fabio::read(&reader, tags);
         traefik::read(&reader, tags, &mut declared);
     }
     reader.finish(declared)
+}
+
+/// Warns that all routing tags are ignored, because the instance has more than `max` of `what`.
+fn warn_of_limit(reader: &Reader<'_>, what: &'static str, max: usize) {
+    let no_subject = "";
+    reader.warn(no_subject, Problem::TooMany { what, max }, Effect::Dropped);
 }
 
 /// True if any of the tags starts with Fabio's or Traefik's prefix.

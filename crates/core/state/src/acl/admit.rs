@@ -1,6 +1,10 @@
 //! The permissions that each write needs. A write that replaces a row also needs permission for
 //! the old row. A write needs the same permissions inside a transaction as it does on its own.
 //!
+//! `Key.write(name)` stands for the permission to write that key, and `.and_below()` extends it to
+//! all names with that prefix. A `Denial` means that a permission is missing. A `Refusal` means
+//! that the write is turned down for another reason, such as a row that does not exist.
+//!
 //! Source: Consul 2.1 documentation, "ACL Required" of each route; recording acl/denied.
 
 // Wildcard arms are forbidden so that a new command does not compile until it has permissions.
@@ -80,6 +84,7 @@ pub fn admit(
             | PushCommand::FinishIf { prefix, .. }
             | PushCommand::Stop { prefix, .. },
         ) => permissions.require(Key.write(prefix).and_below())?,
+        // Only the servers themselves may propose these commands.
         Command::System(_)
         | Command::Push(PushCommand::Pass { .. } | PushCommand::Follow(_))
         | Command::History(HistoryCommand::PurgeDeleted { .. })
@@ -156,7 +161,7 @@ pub fn op_denials(
         permissions,
     };
     let mut written_services = Vec::new();
-    let mut errors = Vec::new();
+    let mut denials = Vec::new();
     for (position, op) in ops.iter().enumerate() {
         let result = match op {
             TxnOp::Kv(KvOp::Write(command)) => kv(permissions, command),
@@ -181,10 +186,10 @@ pub fn op_denials(
             }
         };
         if let Err(denial) = result {
-            errors.push((position, denial));
+            denials.push((position, denial));
         }
     }
-    errors
+    denials
 }
 
 /// Checks the permission for a KV write. A recursive delete needs it for every key in the tree.
@@ -269,6 +274,7 @@ impl CatalogWrite<'_> {
         let node = self.registered_name(&deregister.node);
         let service_id = deregister.service_id.as_ref().filter(|id| !id.is_empty());
         let check_id = deregister.check_id.as_ref().filter(|id| !id.is_empty());
+        // The id of the service instance that is removed, or whose check is removed.
         let owner = match (service_id, check_id) {
             (Some(id), _) => match self.tables.service(node, id) {
                 Some(_) => Ok(id),
@@ -286,6 +292,7 @@ impl CatalogWrite<'_> {
 
         let owner_id = match owner {
             Ok(id) => id,
+            // A caller that may write the node may also remove a row that does not exist.
             Err(_) if self.permissions.allows(Node.write(node)) => return Ok(None),
             Err(message) => return Ok(Some(Refusal::Acl(message))),
         };
@@ -341,7 +348,8 @@ impl CatalogWrite<'_> {
         // instance, whatever the check's own `service_id` says.
         let check_id = check_id_of(row);
         if [SERF_HEALTH, NODE_MAINTENANCE_CHECK].contains(&check_id.as_str()) {
-            self.authorize_owner(node, &ServiceId::default())?;
+            let no_service = ServiceId::default();
+            self.authorize_owner(node, &no_service)?;
         }
         if let Some(service_id) = check_id.as_str().strip_prefix(SERVICE_MAINTENANCE_CHECK)
             && service_id != row.service_id.as_str()

@@ -1,5 +1,8 @@
 //! Tokens, policies, roles, auth methods and binding rules. All five are created, read, listed and
-//! deleted in the same way, so they share one row type. Variants are appended, never reordered.
+//! deleted in the same way, so they share one row type.
+//!
+//! The encoding identifies an enum's variant by its position, so variants are appended, never
+//! reordered.
 
 use std::sync::Arc;
 
@@ -35,6 +38,7 @@ impl AclKind {
         Self::Token,
     ];
 
+    /// The name of this kind in messages.
     pub fn noun(self) -> &'static str {
         match self {
             AclKind::Policy => "policy",
@@ -120,9 +124,11 @@ impl AclRow {
             modify_index: Index(0),
             ..self.clone()
         };
-        for grant in row.grants_mut().into_iter().flatten() {
-            if let Grant::Link { name, .. } = grant {
-                name.clear();
+        if let Some(grants) = row.grants_mut() {
+            for grant in grants {
+                if let Grant::Link { name, .. } = grant {
+                    name.clear();
+                }
             }
         }
         row
@@ -131,7 +137,7 @@ impl AclRow {
     pub fn has_expired(&self, wall_ms: u64) -> bool {
         self.token()
             .and_then(|token| token.expires_ms)
-            .is_some_and(|at_ms| at_ms <= wall_ms)
+            .is_some_and(|expires_ms| expires_ms <= wall_ms)
     }
 
     /// The links, identities and templated policies of a token or role. Other rows have none.
@@ -198,6 +204,7 @@ pub struct MethodDetails {
     pub kind: String,
     pub display_name: String,
     pub token_ttl_ns: i64,
+    /// Whether a login creates a `local` or a `global` token. It may also be empty.
     pub token_locality: String,
     pub token_name_format: String,
     /// The auth method's configuration as JSON. It is treated as a secret, because it may contain
@@ -208,9 +215,13 @@ pub struct MethodDetails {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, DeserializePositional)]
 pub struct BindingDetails {
     pub method: String,
+    /// The condition that a login must meet for this binding rule to apply.
     pub selector: String,
+    /// What the rule grants: `service`, `node`, `role`, `policy` or `templated-policy`.
     pub bind_type: String,
+    /// The name of the service, node, role, policy or template that the rule grants.
     pub bind_name: String,
+    /// The value for the variable of a templated policy.
     pub variable: Option<String>,
 }
 
@@ -224,14 +235,14 @@ pub enum Grant {
         id: String,
         name: String,
     },
+    /// A service identity: the permissions that the named service needs.
     Service {
         name: String,
         datacenters: Vec<String>,
     },
-    Node {
-        name: String,
-        datacenter: String,
-    },
+    /// A node identity: the permissions that the agent of the named node needs.
+    Node { name: String, datacenter: String },
+    /// A templated policy. `name` is the value of the template's variable, if it has one.
     Template {
         template: String,
         name: Option<String>,
@@ -262,6 +273,7 @@ impl Grant {
     }
 }
 
+/// Returns the SHA-256 hash of a value's binary encoding.
 pub(crate) fn digest(value: &impl Serialize) -> [u8; 32] {
     Sha256::digest(append(value, Vec::new())).into()
 }

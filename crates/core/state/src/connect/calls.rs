@@ -15,6 +15,7 @@ pub const BAD_CALLS_MIN: u64 = 3;
 pub struct Calls {
     pub requests: u64,
     pub errors: u64,
+    /// The number of requests that the destination's proxy did not allow.
     pub denied: u64,
     /// True if the proxy has ever allowed a request between the two services.
     pub was_allowed: bool,
@@ -160,8 +161,10 @@ pub struct PairCalls {
     pub is_received: bool,
     /// True if a proxy of the destination has ever allowed a call from the source.
     pub was_allowed: bool,
+    /// The totals of the last minute.
     pub minute: CallSummary,
     pub failing: Option<Failing>,
+    /// The history of the last hour. It is set only for `PairSelection::Service`.
     pub hour: Option<Box<CallHistory>>,
 }
 
@@ -182,7 +185,9 @@ pub struct CallSummary {
     pub requests: u64,
     pub errors: u64,
     pub denied: u64,
+    /// The median latency in microseconds, or `None` if no latency was measured.
     pub p50_us: Option<u32>,
+    /// The 99th percentile of the latency, in microseconds.
     pub p99_us: Option<u32>,
 }
 

@@ -87,12 +87,9 @@ pub fn selects(query: &ServiceQuery, instance: &Instance) -> bool {
         .checks
         .iter()
         .all(|check| !consumer.excludes(&check.status) || is_ignored(query, check));
+    let mut wanted_tags = query.tags.iter().flatten();
     is_healthy
-        && query
-            .tags
-            .iter()
-            .flatten()
-            .all(|tag| matches_tag(instance, tag))
+        && wanted_tags.all(|tag| matches_tag(instance, tag))
         && has_meta(instance.node.meta.as_ref(), query.node_meta.as_ref())
         && has_meta(instance.service.meta.as_ref(), query.service_meta.as_ref())
 }
@@ -123,8 +120,10 @@ fn has_meta(meta: Option<&TextMap>, wanted: Option<&BTreeMap<String, String>>) -
 /// it has no coordinate.
 pub fn sort_from(coordinates: &CoordinateTables, node: &NodeName, instances: &mut [Instance]) {
     sort_near(coordinates, node, instances, |instance| &instance.node.node);
-    let node = node.folded();
-    instances.sort_by_cached_key(|instance| instance.node.node.folded() != node);
+    // Node names are compared without regard to case. `false` sorts before `true`.
+    let origin = node.folded();
+    let is_on_other_node = |instance: &Instance| instance.node.node.folded() != origin;
+    instances.sort_by_cached_key(is_on_other_node);
 }
 
 /// Returns the failover targets in the order in which to try them. `home` is the query's own
@@ -132,10 +131,8 @@ pub fn sort_from(coordinates: &CoordinateTables, node: &NodeName, instances: &mu
 /// duplicates are skipped.
 pub fn failover_order(query: &ServiceQuery, home: &str, others: &[&str]) -> Vec<QueryTarget> {
     let failover = &query.failover;
-    let nearest = others
-        .iter()
-        .copied()
-        .take(usize::try_from(failover.nearest_n).unwrap_or(0));
+    let nearest_count = usize::try_from(failover.nearest_n).unwrap_or(0);
+    let nearest = others.iter().copied().take(nearest_count);
     let listed = failover.datacenters.iter().flatten().map(String::as_str);
     let targets = failover
         .targets
@@ -163,12 +160,12 @@ pub fn failover_order(query: &ServiceQuery, home: &str, others: &[&str]) -> Vec<
             service
         };
         let mut known_datacenters = others.iter().copied().chain([home]);
-        let Some(known) = known_datacenters.find(|known| is_same_datacenter(known, datacenter))
-        else {
+        let known_spelling = known_datacenters.find(|name| is_same_datacenter(name, datacenter));
+        let Some(datacenter) = known_spelling else {
             continue;
         };
         let target = QueryTarget {
-            datacenter: known.to_owned(),
+            datacenter: datacenter.to_owned(),
             service: service.to_owned(),
         };
         if !order.contains(&target) {

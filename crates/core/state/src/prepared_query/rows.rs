@@ -1,4 +1,7 @@
 //! The table of prepared queries, and the rules by which a name resolves to one of them.
+//!
+//! A plain query answers only to its id or its name. A template also answers to every name that
+//! starts with its own.
 
 use std::sync::Arc;
 
@@ -19,6 +22,7 @@ pub struct PreparedRow {
     /// The query's UUID, in lower case.
     pub id: String,
     pub name: String,
+    /// The id of the session that the query is bound to, or empty if there is none.
     pub session: String,
     pub token: Credential,
     pub is_template: bool,
@@ -158,6 +162,7 @@ impl PreparedTables {
         self.by_id.len()
     }
 
+    /// Returns the ids of the queries that are bound to a session, given its lowercase id.
     pub(super) fn of_session(&self, session: String) -> Vec<String> {
         self.by_session.seconds_of(session).cloned().collect()
     }

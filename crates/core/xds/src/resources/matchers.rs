@@ -1,4 +1,6 @@
-//! The conditions on requests that routes and intentions have in common.
+//! Converts conditions on requests into Envoy's matchers, for both routes and intentions.
+//!
+//! `message!` builds an Envoy message from the listed fields, with defaults for all others.
 
 use regex_syntax::escape;
 use tribune_mesh_model::condition::{NamedCondition, RequestCondition, TextCondition, TextTest};
@@ -30,27 +32,31 @@ pub(super) fn text(condition: &TextCondition) -> Option<StringMatcher> {
 /// Converts the conditions on headers and on the method, which Envoy matches as the `:method`
 /// header.
 pub(super) fn headers(condition: &RequestCondition) -> Vec<HeaderMatcher> {
-    let header = |NamedCondition { name, value }: &NamedCondition| {
-        let string_match = text(value);
-        message!(HeaderMatcher {
-            name: if name == "host" { ":authority" } else { name },
-            present_match: string_match.is_none(),
-            string_match,
-            invert_match: value.is_inverted,
-        })
-    };
-    let methods = condition
+    let methods_pattern = condition
         .methods
         .iter()
         .map(|method| escape(method))
         .collect::<Vec<_>>()
         .join("|");
     let mut matchers: Vec<HeaderMatcher> = condition.headers.iter().map(header).collect();
-    if !methods.is_empty() {
+    if !methods_pattern.is_empty() {
         matchers.push(message!(HeaderMatcher {
             name: ":method",
-            string_match: regex(methods)
+            string_match: regex(methods_pattern)
         }));
     }
     matchers
+}
+
+/// Converts the condition on one header. Envoy knows the `host` header as `:authority`.
+fn header(condition: &NamedCondition) -> HeaderMatcher {
+    let NamedCondition { name, value } = condition;
+    let string_match = text(value);
+    let accepts_any_value = string_match.is_none();
+    message!(HeaderMatcher {
+        name: if name == "host" { ":authority" } else { name },
+        present_match: accepts_any_value,
+        string_match,
+        invert_match: value.is_inverted,
+    })
 }

@@ -27,11 +27,14 @@ impl<'a> Url<'a> {
         let (rest, _fragment) = rest.split_once('#').unwrap_or((rest, ""));
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        let (login, host) = authority.rsplit_once('@').unzip();
+        let (login, host) = match authority.rsplit_once('@') {
+            Some((login, host)) => (Some(login), host),
+            None => (None, authority),
+        };
         Url {
             scheme,
             login,
-            host: host.unwrap_or(authority),
+            host,
             path,
             query,
         }
@@ -43,8 +46,8 @@ impl<'a> Url<'a> {
         let url = Url::split(text);
         // An unescaped `#` or `?` in a password ends the authority early. In
         // `http://user:12#34@host`, for example, `user:12` would be mistaken for a host and a port.
-        let is_cut = url.path.is_empty() && query_and_fragment(text).contains('@');
-        if url.port().is_none() || !url.has_valid_host() || is_cut {
+        let is_login_cut_short = url.path.is_empty() && query_and_fragment(text).contains('@');
+        if url.port().is_none() || !url.has_valid_host() || is_login_cut_short {
             return None;
         }
         Some(url)
@@ -55,6 +58,7 @@ impl<'a> Url<'a> {
     }
 
     pub fn has_port(&self) -> bool {
+        // An IPv6 address, such as `[::1]`, contains colons even without a port.
         self.host.contains(':') && !self.host.ends_with(']')
     }
 
@@ -104,7 +108,8 @@ fn split_scheme(text: &str) -> Option<(&str, &str)> {
 }
 
 fn query_and_fragment(text: &str) -> &str {
-    text.split_once(['?', '#']).unwrap_or_default().1
+    let (_, after_path) = text.split_once(['?', '#']).unwrap_or_default();
+    after_path
 }
 
 #[cfg(test)]

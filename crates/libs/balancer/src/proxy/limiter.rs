@@ -14,8 +14,11 @@ use crate::limits::Limits;
 /// Counts the client connections and HTTP/2 requests of all threads against `max_connections`.
 #[derive(Debug, Default)]
 pub struct ConnectionLimiter {
+    /// The number of permits that exist.
     used: AtomicU32,
-    size: AtomicU32,
+    /// The maximum number of permits.
+    limit: AtomicU32,
+    /// Wakes one waiting client when a permit is dropped.
     freed: Notify,
     /// Tells the worker threads that a client needs a permit, so that they close idle connections.
     wanted: Notify,
@@ -38,7 +41,7 @@ pub struct PauseLimit {
 impl ConnectionLimiter {
     /// Changes the limit. Lowering it does not revoke any existing permit.
     pub fn resize(&self, size: u32) {
-        self.size.store(size, Relaxed);
+        self.limit.store(size, Relaxed);
     }
 
     /// Waits until a permit is available, and takes it.
@@ -49,15 +52,15 @@ impl ConnectionLimiter {
             }
             // Retry periodically, because connections that are busy now may become idle, and each
             // attempt asks the threads to close idle ones.
-            let _ = timeout(INTERVAL, self.freed.notified()).await;
+            let _ = timeout(RETRY_INTERVAL, self.freed.notified()).await;
         }
     }
 
     /// Takes a permit. If none is free, asks the threads to close idle connections and returns
     /// `None`.
     pub fn try_acquire(self: &Arc<ConnectionLimiter>) -> Option<Permit> {
-        let one_more = |used| (used < self.size.load(Relaxed)).then_some(used + 1);
-        let reserved = self.used.fetch_update(Relaxed, Relaxed, one_more);
+        let increment_if_free = |used| (used < self.limit.load(Relaxed)).then_some(used + 1);
+        let reserved = self.used.fetch_update(Relaxed, Relaxed, increment_if_free);
         if reserved.is_err() {
             self.report_full();
             return None;
@@ -78,7 +81,7 @@ impl ConnectionLimiter {
             .unwrap_or_else(PoisonError::into_inner);
         if warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             *warned_at = Some(Instant::now());
-            let max_connections = self.size.load(Relaxed);
+            let max_connections = self.limit.load(Relaxed);
             tracing::warn!(
                 max_connections,
                 "a proxy is full, so clients wait or are refused: raise the limit"
@@ -87,7 +90,7 @@ impl ConnectionLimiter {
     }
 
     pub fn is_full(&self) -> bool {
-        self.used.load(Relaxed) >= self.size.load(Relaxed)
+        self.used.load(Relaxed) >= self.limit.load(Relaxed)
     }
 }
 
@@ -119,9 +122,9 @@ impl PauseLimit {
     /// Returns how often to call `is_over` while a client is not reading its response.
     pub fn interval(&self) -> Duration {
         if self.send_timeout.is_zero() {
-            return PAUSE_WHEN_FULL_MAX / 4;
+            return PAUSE_WHEN_FULL_MAX / CHECKS_PER_PAUSE;
         }
-        self.send_timeout.min(PAUSE_WHEN_FULL_MAX) / 4
+        self.send_timeout.min(PAUSE_WHEN_FULL_MAX) / CHECKS_PER_PAUSE
     }
 
     /// Waits until a client that has stopped reading should be disconnected. The time without
@@ -135,11 +138,13 @@ impl PauseLimit {
 }
 
 /// How often a client that waits for a permit asks the threads to close idle connections.
-const INTERVAL: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// While the proxy is at its connection limit, it disconnects any client that has read nothing for
 /// this long. Otherwise, stalled clients could occupy all connections and lock out everyone else.
 const PAUSE_WHEN_FULL_MAX: Duration = Duration::from_secs(60);
+/// How many times a client that reads nothing is checked within the pause that it is allowed.
+const CHECKS_PER_PAUSE: u32 = 4;
 
 #[cfg(test)]
 mod tests {

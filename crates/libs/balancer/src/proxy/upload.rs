@@ -3,6 +3,10 @@
 //! The start of the body is buffered, so that a request with a short body can be retried. If the
 //! response arrives before the whole body, the rest is read and discarded: many clients read the
 //! response only after they have sent everything, or treat an HTTP/2 reset as a failure.
+//!
+//! Each attempt to deliver the request has a `RequestBody`, and all of them share one `Upload`. An
+//! attempt first sends what is buffered, and then reads on from the client. Only the latest attempt
+//! may read.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::future::poll_fn;
@@ -53,27 +57,31 @@ pub struct Deadline {
 /// The state that all handles to one request body share.
 struct Upload {
     /// The part of the body that has not been read from the client. `None` after the body's end.
-    rest: RefCell<Option<Source>>,
+    source: RefCell<Option<Source>>,
     /// The data that is buffered for retries. It is a copy, because holding the original frames
     /// would keep the connection's read buffers allocated.
-    kept: RefCell<Vec<u8>>,
-    kept_bytes_max: Cell<usize>,
+    buffer: RefCell<Vec<u8>>,
+    buffer_bytes_max: Cell<usize>,
     trailers: RefCell<Option<HeaderMap>>,
     /// False once data has been forwarded without being buffered, which rules out a retry.
     is_replayable: Cell<bool>,
+    /// True once any part of the body has been read from the client.
     has_begun: Cell<bool>,
     /// When the last byte of the body arrived from the client.
     completed_at: Cell<Option<Instant>>,
     /// When the latest frame arrived from the client, or the current attempt started.
-    last_at: Cell<Instant>,
+    last_progress_at: Cell<Instant>,
+    /// When the client's connection was last active. It is shared with that connection.
     active_at: Rc<Cell<Instant>>,
     /// True if the instance is ready for more of the body, but the client has not sent any more.
     waits_for_client: Cell<bool>,
     /// The number of the current delivery attempt. Handles of earlier attempts can no longer read.
     attempt: Cell<u32>,
+    /// How long the rest of the body is read and discarded, once nobody needs it.
     discard_timeout: Duration,
     /// How many more bytes the client may send. `None` once the client has exceeded its limit.
     allowed_bytes: Cell<Option<u64>>,
+    /// The observer of the request, which is told the size of each frame.
     exchange: OnceCell<Weak<dyn Exchange>>,
     trailer_filter: OnceCell<TrailerFilter>,
 }
@@ -89,14 +97,14 @@ impl RequestBody {
             return RequestBody::default();
         }
         let upload = Upload {
-            rest: RefCell::new(Some(source)),
-            kept: RefCell::default(),
-            kept_bytes_max: Cell::new(limits.max_retry_bytes as usize),
+            source: RefCell::new(Some(source)),
+            buffer: RefCell::default(),
+            buffer_bytes_max: Cell::new(limits.max_retry_bytes as usize),
             trailers: RefCell::default(),
             is_replayable: Cell::new(true),
             has_begun: Cell::new(false),
             completed_at: Cell::new(None),
-            last_at: Cell::new(Instant::now()),
+            last_progress_at: Cell::new(Instant::now()),
             active_at: active_at.clone(),
             waits_for_client: Cell::new(false),
             attempt: Cell::new(0),
@@ -123,7 +131,7 @@ impl RequestBody {
     pub fn filter_trailers(&self, make: impl FnOnce() -> TrailerFilter) {
         let Some(upload) = &self.upload else { return };
         if upload
-            .rest
+            .source
             .borrow()
             .as_ref()
             .is_some_and(Source::may_have_trailers)
@@ -155,15 +163,17 @@ impl RequestBody {
         let Some(upload) = &self.upload else {
             return Ok(());
         };
-        let all = async {
-            while upload.kept.borrow().len() < GATHER_BYTES_MAX
+        let fill_buffer = async {
+            while upload.buffer.borrow().len() < GATHER_BYTES_MAX
                 && let Some(data) = poll_fn(|context| upload.poll_data(context)).await?
             {
-                upload.kept.borrow_mut().extend_from_slice(&data);
+                upload.buffer.borrow_mut().extend_from_slice(&data);
             }
             Ok(())
         };
-        timeout(GATHER_TIME_MAX, all).await.unwrap_or(Ok(()))
+        timeout(GATHER_TIME_MAX, fill_buffer)
+            .await
+            .unwrap_or(Ok(()))
     }
 
     /// Returns true if the body can be sent again, because all data sent so far is buffered.
@@ -177,7 +187,7 @@ impl RequestBody {
     pub fn restart(&mut self) {
         let Some(upload) = &self.upload else { return };
         upload.attempt.set(upload.attempt.get() + 1);
-        upload.last_at.set(Instant::now());
+        upload.last_progress_at.set(Instant::now());
         self.sent_bytes = 0;
         self.has_sent_trailers = false;
         self.attempt = upload.attempt.get();
@@ -186,7 +196,7 @@ impl RequestBody {
     /// Stops buffering the body, because the request will not be retried.
     pub fn stop_buffering(&self) {
         if let Some(upload) = &self.upload {
-            upload.kept_bytes_max.set(0);
+            upload.buffer_bytes_max.set(0);
         }
     }
 
@@ -223,8 +233,8 @@ impl RequestBody {
         let Some(upload) = &self.upload else {
             return sleep(time).await;
         };
-        while let Some(left) = time.checked_sub(upload.last_at.get().elapsed()) {
-            sleep(left).await;
+        while let Some(remaining) = time.checked_sub(upload.last_progress_at.get().elapsed()) {
+            sleep(remaining).await;
         }
     }
 }
@@ -278,48 +288,63 @@ impl Upload {
     /// stored in `self.trailers`.
     fn poll_data(&self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, BoxError>> {
         let allowed_bytes = self.allowed_bytes.get().ok_or(TOO_LONG)?;
-        let mut rest = self.rest.borrow_mut();
-        let Some(source) = rest.as_mut() else {
+        let mut open_source = self.source.borrow_mut();
+        let Some(source) = open_source.as_mut() else {
             return Poll::Ready(Ok(None));
         };
-        let frame = source.poll_frame(context);
-        self.waits_for_client.set(frame.is_pending());
-        let data = match ready!(frame).transpose()?.map(Frame::into_data) {
+        let polled = source.poll_frame(context);
+        self.waits_for_client.set(polled.is_pending());
+        let frame = ready!(polled).transpose()?;
+        let data = match frame.map(Frame::into_data) {
             Some(Ok(data)) => Some(data),
-            Some(Err(last)) => {
-                let mut trailers = clean_trailers(last.into_trailers().unwrap_or_default());
-                if let Some(filter) = self.trailer_filter.get() {
-                    filter(&mut trailers);
-                }
-                self.trailers
-                    .replace(Some(trailers).filter(|trailers| !trailers.is_empty()));
+            // A frame without data holds the trailers, which end the body.
+            Some(Err(last_frame)) => {
+                self.store_trailers(last_frame.into_trailers().unwrap_or_default());
                 None
             }
             None => None,
         };
+        let has_ended = data.is_none();
 
         let bytes = data.as_ref().map_or(0, Bytes::len);
         if let Some(exchange) = self.exchange.get().and_then(Weak::upgrade) {
             exchange.note_received(bytes);
         }
-        self.allowed_bytes
-            .set(allowed_bytes.checked_sub(bytes as u64));
-        self.allowed_bytes.get().ok_or(TOO_LONG)?;
+        let still_allowed = allowed_bytes.checked_sub(bytes as u64);
+        self.allowed_bytes.set(still_allowed);
+        if still_allowed.is_none() {
+            return Poll::Ready(Err(TOO_LONG.into()));
+        }
 
         self.has_begun.set(true);
-        self.last_at.set(Instant::now());
-        self.active_at.set(self.last_at.get());
-        if data.is_none() || source.bytes_left() == Some(0) {
-            self.completed_at.set(Some(self.last_at.get()));
+        self.last_progress_at.set(Instant::now());
+        self.active_at.set(self.last_progress_at.get());
+        if has_ended || source.bytes_left() == Some(0) {
+            self.completed_at.set(Some(self.last_progress_at.get()));
         }
-        if data.is_none() || source.is_end_stream() {
-            *rest = None;
+        if has_ended || source.is_end_stream() {
+            *open_source = None;
         }
         Poll::Ready(Ok(data))
     }
 
+    /// Stores those of the client's trailers that may be forwarded, if any remain.
+    fn store_trailers(&self, received: HeaderMap) {
+        let mut trailers = clean_trailers(received);
+        if let Some(filter) = self.trailer_filter.get() {
+            filter(&mut trailers);
+        }
+        let remaining = if trailers.is_empty() {
+            None
+        } else {
+            Some(trailers)
+        };
+        self.trailers.replace(remaining);
+    }
+
+    /// Returns how many bytes the client has yet to send, if that is known.
     fn bytes_to_come(&self) -> Option<u64> {
-        self.rest
+        self.source
             .borrow()
             .as_ref()
             .map_or(Some(0), Source::bytes_left)
@@ -328,7 +353,7 @@ impl Upload {
 
 impl Drop for Upload {
     fn drop(&mut self) {
-        if let Some(rest) = self.rest.take() {
+        if let Some(rest) = self.source.take() {
             spawn_boxed(rest.discard(self.discard_timeout));
         }
     }
@@ -365,7 +390,7 @@ impl Source {
 
     /// Reads the rest of a body that nobody needs.
     async fn discard(mut self, time_max: Duration) {
-        let all = async {
+        let read_to_end = async {
             loop {
                 let next = poll_fn(|context| self.poll_frame(context));
                 let Ok(Some(Ok(_))) = timeout(DISCARD_SILENCE_MAX, next).await else {
@@ -375,7 +400,7 @@ impl Source {
         };
         // If the time runs out, the unfinished body is dropped. That closes the client's
         // connection, or resets its HTTP/2 stream.
-        let _ = timeout(time_max, all).await;
+        let _ = timeout(time_max, read_to_end).await;
     }
 }
 
@@ -398,10 +423,11 @@ impl Body for RequestBody {
         }
 
         // A retry first replays the data that earlier attempts have buffered.
-        let mut kept = upload.kept.borrow_mut();
-        if let Some(rest @ [_, ..]) = kept.get(this.sent_bytes..) {
-            this.sent_bytes += rest.len();
-            return Poll::Ready(Some(Ok(Frame::data(Bytes::copy_from_slice(rest)))));
+        let mut buffer = upload.buffer.borrow_mut();
+        let unsent = buffer.get(this.sent_bytes..).unwrap_or_default();
+        if !unsent.is_empty() {
+            this.sent_bytes += unsent.len();
+            return Poll::Ready(Some(Ok(Frame::data(Bytes::copy_from_slice(unsent)))));
         }
         let Some(data) = ready!(upload.poll_data(context))? else {
             if this.has_sent_trailers {
@@ -412,21 +438,23 @@ impl Body for RequestBody {
             return Poll::Ready(trailers.map(Frame::trailers).map(Ok));
         };
 
-        let length = (kept.len() + data.len()) as u64;
-        let length = length.saturating_add(upload.bytes_to_come().unwrap_or(0));
-        if upload.is_replayable.get() && length <= upload.kept_bytes_max.get() as u64 {
-            kept.extend_from_slice(&data);
+        // Give up buffering as soon as it is clear that the whole body will not fit.
+        let received_bytes = (buffer.len() + data.len()) as u64;
+        let body_bytes_min = received_bytes.saturating_add(upload.bytes_to_come().unwrap_or(0));
+        let may_fit = body_bytes_min <= upload.buffer_bytes_max.get() as u64;
+        if upload.is_replayable.get() && may_fit {
+            buffer.extend_from_slice(&data);
         } else {
             upload.is_replayable.set(false);
-            *kept = Vec::new();
+            *buffer = Vec::new();
         }
-        this.sent_bytes = kept.len();
+        this.sent_bytes = buffer.len();
         Poll::Ready(Some(Ok(Frame::data(data))))
     }
 
     fn is_end_stream(&self) -> bool {
         self.upload.as_ref().is_none_or(|upload| {
-            upload.rest.borrow().is_none() && self.size_hint().exact() == Some(0)
+            upload.source.borrow().is_none() && self.size_hint().exact() == Some(0)
         })
     }
 
@@ -438,9 +466,9 @@ impl Body for RequestBody {
             // HTTP/1.1 can only send trailers in a chunked body, which has no declared length.
             return SizeHint::default();
         }
-        let kept_bytes = upload.kept.borrow().len().saturating_sub(self.sent_bytes) as u64;
+        let buffered_bytes = upload.buffer.borrow().len().saturating_sub(self.sent_bytes) as u64;
         match upload.bytes_to_come() {
-            Some(unread_bytes) => SizeHint::with_exact(unread_bytes + kept_bytes),
+            Some(unread_bytes) => SizeHint::with_exact(unread_bytes + buffered_bytes),
             None => SizeHint::default(),
         }
     }
@@ -457,6 +485,7 @@ pub(super) fn head_of<B>(request: &Request<B>) -> Request<()> {
 }
 
 const TOO_LONG: &str = "the body is longer than its limit";
+/// `RequestBody::gather` stops waiting for the end of a body once it has buffered this much.
 const GATHER_BYTES_MAX: usize = 16 << 10;
 /// How long the proxy waits for the end of a body of unknown length. A client that streams
 /// interactively to an instance sees this delay once, at the start of its request.

@@ -32,7 +32,8 @@ use super::store::CacheStore;
 use crate::cache_file;
 use crate::keepers::credentials::KeeperCredentials;
 
-const FILE: &str = "keepers.bin";
+/// The file in the data directory that holds the addresses of the keepers.
+const ADDRESSES_FILE: &str = "keepers.bin";
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// How often an agent renews its `Note`, the server-signed statement with which it authenticates to
@@ -73,15 +74,18 @@ pub(super) async fn run(
         listener,
     } = config;
     if let Some(data_dir) = &data_dir
-        && let Some(pass) = KeeperCredentials::load(data_dir)
+        && let Some(saved) = KeeperCredentials::load(data_dir)
     {
-        if wall_ms() < pass.note.until_ms {
+        let is_still_valid = wall_ms() < saved.note.until_ms;
+        if is_still_valid {
             own_permissions::load(store, &tokens.borrow(), data_dir);
         }
-        keepers.pass.store(Some(Arc::new(pass)));
+        keepers.pass.store(Some(Arc::new(saved)));
     }
-    let has_keepers = watch::Sender::new(listener.is_some());
-    let keep = async {
+    let is_keeper = listener.is_some();
+    // Becomes true once any keeper is known. Until then, no credentials are requested.
+    let has_keepers = watch::Sender::new(is_keeper);
+    let keeping = async {
         if let Some(listener) = listener {
             let keeper = Keeper {
                 store: store.clone(),
@@ -90,7 +94,7 @@ pub(super) async fn run(
             tokio::join!(keeper.hold(agent, &tokens), keeper.serve(listener));
         }
     };
-    let renew = renew(
+    let renewing = renew_credentials(
         agent,
         store,
         keepers,
@@ -98,8 +102,8 @@ pub(super) async fn run(
         tokens.clone(),
         data_dir.clone(),
     );
-    let follow = follow_pool(keepers, &store.link.dialer, members, &has_keepers, data_dir);
-    tokio::join!(follow, renew, keep);
+    let following = follow_pool(keepers, &store.link.dialer, members, &has_keepers, data_dir);
+    tokio::join!(following, renewing, keeping);
 }
 
 /// Watches the gossip pool for live keepers (client agents that store services for others to use
@@ -116,7 +120,7 @@ async fn follow_pool(
         greeting,
         ..
     } = dialer;
-    let file = data_dir.map(|dir| dir.join(FILE));
+    let file = data_dir.map(|dir| dir.join(ADDRESSES_FILE));
     let saved = file
         .as_ref()
         .and_then(|file| cache_file::read(file, FILE_BYTES_MAX));
@@ -125,8 +129,12 @@ async fn follow_pool(
         .store(Arc::new(saved.unwrap_or_default()));
 
     loop {
-        let cluster = own_cluster.borrow().id().map(|cluster| cluster.id);
-        let living = agents::keepers(&members.borrow_and_update(), &greeting.datacenter, cluster);
+        let cluster_id = own_cluster.borrow().id().map(|cluster| cluster.id);
+        let living = agents::keepers(
+            &members.borrow_and_update(),
+            &greeting.datacenter,
+            cluster_id,
+        );
         if !living.is_empty() {
             has_keepers.send_if_modified(|has_keepers| {
                 let is_first_keeper = !*has_keepers;
@@ -157,7 +165,7 @@ async fn follow_pool(
 /// Periodically asks a server for new credentials, with which client agents authenticate each other
 /// to share stored services during an outage. Does nothing until the gossip pool has an agent that
 /// stores services for others.
-async fn renew(
+async fn renew_credentials(
     agent: &dyn Cluster,
     store: &Arc<CacheStore>,
     keepers: &Keepers,
@@ -165,18 +173,21 @@ async fn renew(
     mut tokens: watch::Receiver<AgentTokens>,
     data_dir: Option<PathBuf>,
 ) {
-    let mut is_reported = false;
+    let mut has_logged_refusal = false;
     // The wait cannot fail, because `run` holds the sender for longer than this function runs.
-    let _ = has_keepers.wait_for(|has| *has).await.map(drop);
+    let _ = has_keepers
+        .wait_for(|has_keepers| *has_keepers)
+        .await
+        .map(drop);
     loop {
         let agent_tokens = tokens.borrow_and_update().clone();
         let caller = agent_tokens.agent.or(&agent_tokens.default);
         let began = Instant::now();
         let pause = match KeeperCredentials::request(agent, caller, data_dir.clone()).await {
-            Ok(pass) => {
-                keepers.pass.store(Some(Arc::new(pass)));
+            Ok(renewed) => {
+                keepers.pass.store(Some(Arc::new(renewed)));
                 own_permissions::renew(store, &agent_tokens, data_dir.as_deref()).await;
-                is_reported = false;
+                has_logged_refusal = false;
                 RENEWAL_INTERVAL
             }
             Err(error @ (ClusterError::Denied(_) | ClusterError::UnknownRequest)) => {
@@ -186,8 +197,8 @@ async fn renew(
                         KeeperCredentials::remove(data_dir);
                     }
                 }
-                if !is_reported {
-                    is_reported = true;
+                if !has_logged_refusal {
+                    has_logged_refusal = true;
                     tracing::info!(
                         %error,
                         "this agent cannot be or ask a keeper: acl.tokens.agent must read all \

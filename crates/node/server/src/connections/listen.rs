@@ -1,5 +1,8 @@
 //! Accepts connections on the server port. This server receives messages on the connections that
 //! other servers dial, and hands the connections of client agents on.
+//!
+//! The dialling side states a connection's purpose as a number during the handshake: messages of a
+//! server, snapshots, requests of a client agent, or a request for a certificate.
 
 use std::collections::HashMap;
 use std::io::{self, ErrorKind};
@@ -45,6 +48,11 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// key.
 const FIRST_MESSAGE_BYTES_MAX: usize = 32 << 10;
 
+/// The purpose of a connection that carries Raft's own messages.
+const CONSENSUS: u8 = Channel::Consensus as u8;
+/// The purpose of a connection that carries the other messages between servers.
+const REQUESTS: u8 = Channel::Requests as u8;
+
 /// The connection of a client agent that is waiting for the answer to its first message.
 #[derive(Debug)]
 pub(crate) struct ClientConnection {
@@ -70,6 +78,7 @@ pub(super) struct ServerPort {
     ///
     /// Source: Consul 2.1 documentation, "Agent telemetry reference".
     accepted: Counter,
+    /// Counts the accepted connections that carry Raft's own messages.
     accepted_consensus: Counter,
 }
 
@@ -112,14 +121,15 @@ impl ServerPort {
                 }
             };
 
+            // Forget the connections that have ended, and the addresses that have none left.
             while connections.try_join_next().is_some() {}
             handshakes_by_address.retain(|_, semaphore| Arc::strong_count(semaphore) > 1);
             let address_handshakes = handshakes_by_address
                 .entry(address.ip())
                 .or_insert_with(|| Arc::new(Semaphore::new(ADDRESS_HANDSHAKES_MAX)));
-            if connections.len() >= PORT_CONNECTIONS_MAX
-                || Arc::strong_count(address_handshakes) > ADDRESS_CONNECTIONS_MAX
-            {
+            let is_port_full = connections.len() >= PORT_CONNECTIONS_MAX;
+            let is_address_full = Arc::strong_count(address_handshakes) > ADDRESS_CONNECTIONS_MAX;
+            if is_port_full || is_address_full {
                 tracing::debug!(%address, "too many connections to the server port");
                 continue;
             }
@@ -151,9 +161,9 @@ impl ServerPort {
             socket.peek(&mut [0]).await?;
             let _address_permit = limits.per_address.acquire().await;
             let _total_permit = limits.total.acquire().await;
-            let open = self.peers.access.accept(socket).await?;
+            let accepted = self.peers.access.accept(socket).await?;
             self.accepted.incr();
-            let Some(mut open) = open else {
+            let Some(mut open) = accepted else {
                 return Ok(None);
             };
             self.greet(&mut open).await.map(|work| Some((open, work)))
@@ -179,12 +189,12 @@ impl ServerPort {
             }
             // If the queue is full, the connection is closed and the agent tries another server.
             Work::Agent(first) => {
-                let passed = self.agents.try_send(ClientConnection {
+                let queued = self.agents.try_send(ClientConnection {
                     stream,
                     session,
                     first,
                 });
-                passed.map_err(|_| {
+                queued.map_err(|_| {
                     io::Error::other(
                         "too many client agents are waiting, or this server is stopping",
                     )
@@ -200,7 +210,7 @@ impl ServerPort {
         address: SocketAddr,
     ) -> io::Result<()> {
         let mut stream = BufReader::new(stream);
-        let mut is_reported = false;
+        let mut has_warned = false;
         while let Some(length) = read_length(&mut stream).await? {
             match self.peers.inbox.read(channel, &mut stream, length).await? {
                 // A Raft id belongs to one data directory, so this message may be meant for a
@@ -212,11 +222,11 @@ impl ServerPort {
                     );
                 }
                 Ok(received) => self.peers.inbox.deliver(received),
-                Err(error) if is_reported => {
+                Err(error) if has_warned => {
                     tracing::debug!(%error, "ignored a message from a server")
                 }
                 Err(error) => {
-                    is_reported = true;
+                    has_warned = true;
                     tracing::warn!(
                         %address,
                         %error,
@@ -234,8 +244,8 @@ impl ServerPort {
     async fn greet(&self, open: &mut OpenConnection) -> io::Result<Work> {
         let stream = &mut open.stream;
         let channel = match open.purpose {
-            1 => Channel::Consensus,
-            2 => Channel::Requests,
+            CONSENSUS => Channel::Consensus,
+            REQUESTS => Channel::Requests,
             SNAPSHOTS => return Ok(Work::Snapshots),
             CLIENT_AGENTS => {
                 let first = read_first(stream).await?;

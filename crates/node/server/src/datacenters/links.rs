@@ -1,5 +1,6 @@
 //! Implements `tribune why datacenter`: tests each link between two datacenters, from every server
-//! to every server.
+//! to every server. A link is one thing that must work between them: gossip, the server port, TLS,
+//! the gossip key, the choice of the primary, the caller's token, or replication.
 //!
 //! Invariant: each test opens a new connection, and only to a member of this cluster or of the WAN
 //! pool. Reusing a connection could hide a new firewall rule or an expired certificate.
@@ -55,6 +56,7 @@ impl Direction<'_> {
         }
     }
 
+    /// Marks gossip and every stage of opening a connection as untested.
     fn untested(self, reason: &str) -> Vec<LinkTest> {
         let links = [Link::Gossip].into_iter().chain(STAGES);
         links
@@ -67,29 +69,30 @@ impl Direction<'_> {
 /// gossip, the server port, TLS and the gossip key towards the other side. Returns all results.
 pub async fn test_all(server: &LocalServer<'_>, other: &str, caller: &Caller) -> Vec<LinkTest> {
     let home = server.datacenter;
-    let out = Direction {
+    let outbound = Direction {
         from: home,
         to: other,
     };
-    let back = Direction {
+    let inbound = Direction {
         from: other,
         to: home,
     };
-    let (there, access) = match find(server, out).await {
+    let (remote_datacenter, access) = match find_datacenter(server, outbound).await {
         Ok(found) => found,
         Err(test) => return vec![test],
     };
     let view = &server.view;
-    let peers = view
+    let local_peers = view
         .current_servers()
         .filter(|row| row.raft_id != server.raft_id);
-    let peers = peers.map(|row| (out, row.name.to_string(), row.address.clone()));
-    let remote = there
+    let local_peers = local_peers.map(|row| (outbound, row.name.to_string(), row.address.clone()));
+    let remote_servers = remote_datacenter
         .servers
         .iter()
-        .map(|remote| (back, remote.node.clone(), remote.address.to_string()));
-    let requests: Vec<_> = peers
-        .chain(remote)
+        .map(|remote| (inbound, remote.node.clone(), remote.address.to_string()));
+    // Every other server, here and there, is asked to test its own connections.
+    let requests: Vec<_> = local_peers
+        .chain(remote_servers)
         .map(|(direction, node, address)| async move {
             let answer = timeout(ASK_TIME_MAX, ask_server(access, direction, home, &address)).await;
             match answer.map_err(io::Error::from).flatten() {
@@ -99,17 +102,17 @@ pub async fn test_all(server: &LocalServer<'_>, other: &str, caller: &Caller) ->
         })
         .collect();
 
-    let (local, others, data) = tokio::join!(
+    let (own_tests, tests_of_others, data_tests) = tokio::join!(
         test_own(server, other),
         join_all(requests),
-        test_data(server, out, caller)
+        test_data(server, outbound, caller)
     );
     [
-        test_names(server, out),
-        local,
-        test_names(server, back),
-        others.concat(),
-        data,
+        test_names(server, outbound),
+        own_tests,
+        test_names(server, inbound),
+        tests_of_others.concat(),
+        data_tests,
     ]
     .concat()
 }
@@ -138,7 +141,7 @@ pub async fn test_own(server: &LocalServer<'_>, other: &str) -> Vec<LinkTest> {
     let Ok(_permit) = server.state.link_tests.try_acquire() else {
         return direction.untested("too many tests run at once");
     };
-    match find(server, direction).await {
+    match find_datacenter(server, direction).await {
         Ok((remote, access)) => {
             let tests = remote
                 .servers
@@ -152,7 +155,7 @@ pub async fn test_own(server: &LocalServer<'_>, other: &str) -> Vec<LinkTest> {
 
 /// Finds the datacenter `direction.to` in the WAN gossip pool. If it is not there, returns a failed
 /// test result that explains why.
-async fn find<'a>(
+async fn find_datacenter<'a>(
     server: &LocalServer<'a>,
     direction: Direction<'_>,
 ) -> Result<(Datacenter, &'a PortAccess), LinkTest> {
@@ -160,7 +163,7 @@ async fn find<'a>(
         direction.result(
             Link::Gossip,
             LinkState::Broken,
-            format!("{} {problem}", node(server)),
+            format!("{} {problem}", own_node_name(server)),
         )
     };
     let Some((pool, access)) = server.wan else {
@@ -191,14 +194,16 @@ async fn find<'a>(
     )))
 }
 
+/// Tests gossip to one remote server, and dials it once to test all stages of a connection. The
+/// stages before a failed one count as passed, and those after it as untested.
 async fn test_peer(
     server: &LocalServer<'_>,
     access: &PortAccess,
     direction: Direction<'_>,
     peer: &WanServer,
 ) -> Vec<LinkTest> {
-    let endpoints = LinkTest::describe_endpoints(&node(server), &peer.node, peer.address);
-    let dial = in_time(access.dial_in(direction.to, peer.address));
+    let endpoints = LinkTest::describe_endpoints(&own_node_name(server), &peer.node, peer.address);
+    let dial = within_dial_time(access.dial_in(direction.to, peer.address));
     let (gossip, dialled) = tokio::join!(test_gossip(server, direction, peer), dial);
 
     let mut tests = vec![gossip];
@@ -243,8 +248,8 @@ async fn test_gossip(
             format!("{} has left", peer.node),
         );
     };
-    let endpoints = format!("{} to {} at {address}", node(server), peer.node);
-    let reason = match in_time(TcpStream::connect(address)).await {
+    let endpoints = format!("{} to {} at {address}", own_node_name(server), peer.node);
+    let reason = match within_dial_time(TcpStream::connect(address)).await {
         Ok(_) if peer.is_alive => return direction.result(Link::Gossip, LinkState::Ok, endpoints),
         Ok(_) => {
             "it does not answer probes: check that it runs, and has the same gossip key".into()
@@ -258,7 +263,7 @@ async fn test_gossip(
     )
 }
 
-async fn in_time<T>(dial: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+async fn within_dial_time<T>(dial: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let dialled = timeout(DIAL_TIME_MAX, dial).await;
     dialled.unwrap_or_else(|_| Err(io::Error::other("it does not answer")))
 }
@@ -275,7 +280,7 @@ fn broken_stage(error: &io::Error) -> Link {
 }
 
 /// The node name of this server, for messages.
-fn node(server: &LocalServer<'_>) -> String {
+fn own_node_name(server: &LocalServer<'_>) -> String {
     let view = &server.view;
     view.server(server.raft_id)
         .map_or("this server".to_owned(), |row| row.name.to_string())
@@ -312,15 +317,18 @@ async fn ask_server(
 
 /// Checks that the local and the remote datacenter agree on the primary, and that the remote one
 /// accepts the caller's token. Also reports the state of replication in both directions.
-async fn test_data(server: &LocalServer<'_>, out: Direction<'_>, caller: &Caller) -> Vec<LinkTest> {
-    let ask = async {
+async fn test_data(
+    server: &LocalServer<'_>,
+    outbound: Direction<'_>,
+    caller: &Caller,
+) -> Vec<LinkTest> {
+    // Yields the remote report, and the error if the caller's token is not accepted there.
+    let ask_remote = async {
         let federation = server.federation.as_ref().ok_or(ClusterError::Stopping)?;
-        let remote = federation.cluster(out.to).await?;
+        let remote = federation.cluster(outbound.to).await?;
         let permissions = remote.permissions(caller.clone(), Consistency::Stale);
-        match tokio::join!(
-            remote.call(ServerCall::Report(String::new()), caller.clone()),
-            permissions
-        ) {
+        let report = remote.call(ServerCall::Report(String::new()), caller.clone());
+        match tokio::join!(report, permissions) {
             (Ok(CallOutcome::Report(report)), permissions) => Ok((report, permissions.err())),
             (outcome, _) => Err(outcome.err().unwrap_or(ClusterError::UnknownRequest)),
         }
@@ -335,12 +343,12 @@ async fn test_data(server: &LocalServer<'_>, out: Direction<'_>, caller: &Caller
         Ok(CallOutcome::Report(report)) => report,
         _ => DatacenterReport::default(),
     };
-    let mut tests = copy_results(out, &local_report);
-    let back = Direction {
-        from: out.to,
-        to: out.from,
+    let mut tests = replication_results(outbound, &local_report);
+    let inbound = Direction {
+        from: outbound.to,
+        to: outbound.from,
     };
-    let (report, refusal) = match timeout(ASK_TIME_MAX, ask).await {
+    let (remote_report, token_error) = match timeout(ASK_TIME_MAX, ask_remote).await {
         Ok(Ok(answer)) => answer,
         result => {
             let is_old = matches!(result, Ok(Err(ClusterError::UnknownRequest)));
@@ -349,74 +357,74 @@ async fn test_data(server: &LocalServer<'_>, out: Direction<'_>, caller: &Caller
             } else {
                 "does not answer requests"
             };
-            let reason = format!("{} {reason}", out.to);
-            tests.push(out.result(Link::Primary, LinkState::Untested, &reason));
-            tests.push(out.result(Link::Token, LinkState::Untested, &reason));
-            tests.push(back.result(Link::Replication, LinkState::Untested, &reason));
+            let reason = format!("{} {reason}", outbound.to);
+            tests.push(outbound.result(Link::Primary, LinkState::Untested, &reason));
+            tests.push(outbound.result(Link::Token, LinkState::Untested, &reason));
+            tests.push(inbound.result(Link::Replication, LinkState::Untested, &reason));
             return tests;
         }
     };
 
     let members = server
         .wan
-        .map(|(pool, _)| pool.members_in(out.to))
+        .map(|(pool, _)| pool.members_in(outbound.to))
         .unwrap_or_default();
     let has_acl_here = server.primary.is_some();
     let has_acl_there = members.iter().any(has_acl);
     // Each side reports which datacenter it regards as the primary. If neither has access control,
     // the two names are compared only if both are set.
-    let are_named = !local_report.primary.is_empty() && !report.primary.is_empty();
-    let are_compared = are_named && !has_acl_here && !has_acl_there;
-    let primary_here = if has_acl_here || are_compared {
+    let are_both_set = !local_report.primary.is_empty() && !remote_report.primary.is_empty();
+    let compares_without_acl = are_both_set && !has_acl_here && !has_acl_there;
+    let primary_here = if has_acl_here || compares_without_acl {
         local_report.primary.as_str()
     } else {
         ""
     };
-    let primary_there = if has_acl_there || are_compared {
-        report.primary.as_str()
+    let primary_there = if has_acl_there || compares_without_acl {
+        remote_report.primary.as_str()
     } else {
         ""
     };
-    tests.push(compare_primaries(out, primary_here, primary_there));
+    tests.push(compare_primaries(outbound, primary_here, primary_there));
 
     let token_test = if !has_acl_there {
-        out.result(Link::Token, LinkState::Unused, "")
-    } else if let Some(error) = refusal {
-        let detail = format!("{} does not accept your token: {error}", out.to);
-        out.result(Link::Token, LinkState::Broken, detail)
+        outbound.result(Link::Token, LinkState::Unused, "")
+    } else if let Some(error) = token_error {
+        let detail = format!("{} does not accept your token: {error}", outbound.to);
+        outbound.result(Link::Token, LinkState::Broken, detail)
     } else {
-        out.result(Link::Token, LinkState::Ok, "")
+        outbound.result(Link::Token, LinkState::Ok, "")
     };
     tests.push(token_test);
-    tests.extend(copy_results(back, &report));
+    tests.extend(replication_results(inbound, &remote_report));
     tests
 }
 
 /// Checks that two datacenters have the same primary. An empty name means that a datacenter has
 /// none.
-fn compare_primaries(out: Direction<'_>, local: &str, remote: &str) -> LinkTest {
+fn compare_primaries(outbound: Direction<'_>, local: &str, remote: &str) -> LinkTest {
     if local == remote {
         let state = if local.is_empty() {
             LinkState::Unused
         } else {
             LinkState::Ok
         };
-        return out.result(Link::Primary, state, "");
+        return outbound.result(Link::Primary, state, "");
     }
 
-    let Direction { from, to } = out;
+    let Direction { from, to } = outbound;
     let local = if local.is_empty() { "none" } else { local };
     let remote = if remote.is_empty() { "none" } else { remote };
     let advice = "set the same primary_datacenter and acl.enabled on all servers, or \
                   choose one with `tribune operator promote`";
     let detail =
         format!("the primary of {from} is {local}, and that of {to} is {remote}: {advice}");
-    out.result(Link::Primary, LinkState::Broken, detail)
+    outbound.result(Link::Primary, LinkState::Broken, detail)
 }
 
 /// Converts the status `report` of the datacenter `direction.from` into test results: one for each
 /// set of rows that it replicates from `direction.to`.
-fn copy_results(direction: Direction<'_>, report: &DatacenterReport) -> Vec<LinkTest> {
+fn replication_results(direction: Direction<'_>, report: &DatacenterReport) -> Vec<LinkTest> {
     let result = |state, detail| direction.result(Link::Replication, state, detail);
     let mut tests = Vec::new();
     for copy in &report.replication {
@@ -463,7 +471,7 @@ mod tests {
                 let _ = timeout(time, pending::<()>()).await;
                 Ok(())
             };
-            assert_eq!(in_time(dial).await.is_ok(), works, "{time:?}");
+            assert_eq!(within_dial_time(dial).await.is_ok(), works, "{time:?}");
         }
     }
 }

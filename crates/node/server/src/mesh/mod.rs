@@ -1,5 +1,9 @@
 //! The server's part of the service mesh: it checks writes of configuration entries, signs
 //! certificates, and copies the roots from the primary datacenter. See ADR 30.
+//!
+//! The primary datacenter owns the shared configuration entries, so any other one (a secondary)
+//! forwards writes of them to it. The role of primary can move to another datacenter; a call that
+//! arrives during the move is retried.
 
 pub(super) mod ca;
 pub(super) mod ledger;
@@ -47,11 +51,13 @@ const NOT_PRIMARY: &str = " is not the primary datacenter";
 
 /// The operations that the mesh needs from its server.
 pub(super) trait MeshHost: Cluster {
+    /// This server's copy of the replicated state, which may lag behind the leader's.
     fn state(&self) -> View;
     fn mesh(&self) -> &MeshState;
     /// Waits briefly until all servers support the mesh. Returns false if one still runs an earlier
     /// version.
     fn await_upgrade(&self) -> BoxFuture<'_, bool>;
+    /// This server's settings, state and role at this moment.
     fn context(&self) -> CurrentContext;
     /// The names of this datacenter and of all others that this server knows of.
     fn datacenter_names(&self) -> BTreeSet<String>;
@@ -63,6 +69,7 @@ pub(super) trait MeshHost: Cluster {
     fn is_source(&self) -> bool;
     /// Waits while it is unclear which datacenter is the primary.
     fn await_owner(&self, until: Instant) -> BoxFuture<'_, ()>;
+    /// Returns a handle for requests to the datacenter `name`.
     fn link<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Arc<dyn Cluster>, ClusterError>>;
 }
 
@@ -135,9 +142,8 @@ pub(super) fn call(
             if is_passed_on || matches!(call, MeshCall::Write(_)) {
                 server.await_owner(until).await;
             }
-            if is_passed_on && !server.context().context().is_primary() {
-                return MeshError::NotPrimary(server.mesh().settings.datacenter.clone())
-                    .into_outcome();
+            if is_passed_on && !is_primary(server) {
+                return not_primary_error(server).into_outcome();
             }
             match carry_out(server, call.clone(), caller.clone()).await {
                 // Another datacenter is just taking over the role of primary, so try again shortly.
@@ -152,6 +158,18 @@ pub(super) fn call(
     })
 }
 
+/// True if this server's datacenter is the primary.
+fn is_primary(server: &dyn MeshHost) -> bool {
+    server.context().context().is_primary()
+}
+
+/// The error which says that this server's datacenter is not the primary.
+fn not_primary_error(server: &dyn MeshHost) -> MeshError {
+    MeshError::NotPrimary(server.mesh().settings.datacenter.clone())
+}
+
+/// Makes one attempt at a call: checks that the mesh is available and that the caller has
+/// permission, and then does the work.
 async fn carry_out(
     server: &dyn MeshHost,
     call: MeshCall,
@@ -174,14 +192,15 @@ async fn carry_out(
     if !server.mesh().settings.is_enabled && !is_about_entries {
         return Err(tribune_api::messages::CONNECT_DISABLED.into());
     }
-    if !server.await_upgrade().await {
-        // The check above also fails in a cluster that has not elected a leader yet. This read then
+    let are_all_upgraded = server.await_upgrade().await;
+    if !are_all_upgraded {
+        // `await_upgrade` also fails in a cluster that has not elected a leader yet. This read then
         // returns "no leader", instead of the misleading error about versions.
         newest_view(server).await?;
         return Err("the service mesh needs this version on all servers".into());
     }
     if let MeshCall::Write(write) = &call
-        && !server.context().context().is_primary()
+        && !is_primary(server)
     {
         return pass_on::write(server, write, caller).await;
     }
@@ -243,12 +262,8 @@ async fn store_as_primary(
     write: Arc<EntryWrite>,
 ) -> Result<MeshOutcome, MeshError> {
     match store(server, permissions, write).await? {
-        MeshOutcome::Written(keys)
-            if keys.is_empty() && !server.context().context().is_primary() =>
-        {
-            Err(MeshError::NotPrimary(
-                server.mesh().settings.datacenter.clone(),
-            ))
+        MeshOutcome::Written(keys) if keys.is_empty() && !is_primary(server) => {
+            Err(not_primary_error(server))
         }
         outcome => Ok(outcome),
     }
@@ -266,18 +281,18 @@ fn store<'a>(
         // always gets at least one attempt, however long that takes on a busy machine.
         let until = Instant::now() + LOCK_WAIT_MAX;
         let guard = timeout_at(until, server.mesh().writing.lock()).await;
-        let _guard = guard.or(Err(ClusterError::Overloaded))?;
+        let _guard = guard.map_err(|_| ClusterError::Overloaded)?;
         loop {
-            let Some(command) = check(server, permissions, write.clone()).await? else {
+            let Some(changes) = check(server, permissions, write.clone()).await? else {
                 return Ok(MeshOutcome::NotNow);
             };
-            let keys = changed_keys(&command);
+            let keys = changed_keys(&changes);
             let command = if !keys.is_empty() {
-                Some(Command::Entries(command.into()))
+                Some(Command::Entries(changes.into()))
             } else if server.is_source() {
                 // The write changes nothing in this datacenter. If it is a deletion, record it
                 // anyway, because a secondary datacenter may still have the entry.
-                absent_deletion(&write, &command)
+                absent_deletion(&write, &changes)
             } else {
                 None
             };
@@ -304,7 +319,7 @@ async fn dry_run(
     write: Arc<EntryWrite>,
 ) -> Result<MeshOutcome, MeshError> {
     let guard = timeout(LOCK_WAIT_MAX, server.mesh().writing.lock()).await;
-    let _guard = guard.or(Err(ClusterError::Overloaded))?;
+    let _guard = guard.map_err(|_| ClusterError::Overloaded)?;
     match check(server, permissions, write).await? {
         Some(command) => Ok(MeshOutcome::Written(changed_keys(&command))),
         None => Ok(MeshOutcome::NotNow),
@@ -322,7 +337,7 @@ async fn check(
     let permissions = permissions.clone();
     let datacenter = server.mesh().settings.datacenter.clone();
     let planned = spawn_blocking(move || write::plan(&entries, &permissions, &datacenter, &write));
-    let command = match planned.await.or(Err(ClusterError::Stopping))? {
+    let command = match planned.await.map_err(|_| ClusterError::Stopping)? {
         Ok(command) => command,
         Err(WriteError::Denied(denial)) => return Err(denial.into()),
         Err(error) => return Err(error.to_string().into()),
@@ -345,6 +360,7 @@ fn changed_keys(command: &EntryCommand) -> Vec<EntryKey> {
         .collect()
 }
 
+/// Forwards a call to the datacenter `primary`, which refuses it if it is not the primary.
 async fn ask_primary(
     server: &dyn MeshHost,
     primary: &str,
@@ -392,7 +408,8 @@ fn ask_datacenter<'a>(
 
 /// Returns a view of the state that includes every acknowledged write.
 async fn newest_view(server: &dyn MeshHost) -> Result<View, ClusterError> {
-    let at = server
+    // Only the log position of this answer matters, not its rows.
+    let newest_position = server
         .ask(query::trust().query, Read::of(&Caller::Server))
         .await?
         .answer()
@@ -400,7 +417,7 @@ async fn newest_view(server: &dyn MeshHost) -> Result<View, ClusterError> {
     let view = server.state();
     // If this server is a follower that lags far behind, the leader has answered the read for it.
     // The local state is then too old to return.
-    if view.at() < at {
+    if view.at() < newest_position {
         return Err(ClusterError::Overloaded);
     }
     Ok(view)
@@ -414,9 +431,7 @@ async fn propose(server: &dyn MeshHost, command: Command) -> Result<bool, MeshEr
         ..Write::of_server()
     };
     match server.propose(command, write).await? {
-        Outcome::Refused(Refusal::NotOwner(_)) => Err(MeshError::NotPrimary(
-            server.mesh().settings.datacenter.clone(),
-        )),
+        Outcome::Refused(Refusal::NotOwner(_)) => Err(not_primary_error(server)),
         Outcome::Refused(refusal) => Err(refusal.to_string().into()),
         outcome => Ok(outcome == Outcome::Flag(true)),
     }

@@ -81,7 +81,7 @@ pub fn prepare_request(
     parts: &mut Parts,
     client: Option<&ClientInfo<'_>>,
 ) -> Result<bool, BadRequest> {
-    take_target(parts)?;
+    normalize_target(parts)?;
     let has_connection_headers = parts
         .headers
         .keys()
@@ -105,24 +105,24 @@ pub fn prepare_request(
 /// the path and the query.
 ///
 /// Source: RFC 9112, section 3.2; RFC 9113, section 8.3.1.
-fn take_target(parts: &mut Parts) -> Result<(), BadRequest> {
+fn normalize_target(parts: &mut Parts) -> Result<(), BadRequest> {
     if parts.method == Method::CONNECT {
         return Err(BadRequest::Connect);
     }
     let mut hosts = parts.headers.get_all(HOST).iter();
-    let sent = hosts.next();
+    let host_header = hosts.next();
     let authority = parts.uri.authority();
     if hosts.next().is_some() {
         return Err(BadRequest::SeveralHosts);
     }
-    let names = [
-        sent.map(HeaderValue::as_bytes),
+    let sent_hosts = [
+        host_header.map(HeaderValue::as_bytes),
         authority.map(|name| name.as_str().as_bytes()),
     ];
-    if !names.into_iter().flatten().all(host::is_valid) {
+    if !sent_hosts.into_iter().flatten().all(host::is_valid) {
         return Err(BadRequest::InvalidHost);
     }
-    match (authority, sent) {
+    match (authority, host_header) {
         // The request uses HTTP/2 or an absolute URI. The URI's authority replaces `Host`.
         (Some(authority), _) => {
             if parts.uri.scheme().is_none() {
@@ -147,8 +147,8 @@ fn take_target(parts: &mut Parts) -> Result<(), BadRequest> {
     }
 
     let path = parts.uri.path();
-    let is_origin_form = path.starts_with('/') && parts.uri.authority().is_none();
-    if is_origin_form {
+    let is_plain_path = path.starts_with('/') && parts.uri.authority().is_none();
+    if is_plain_path {
         return Ok(());
     }
     if path == "*" && parts.method == Method::OPTIONS {
@@ -184,9 +184,9 @@ pub fn clean_trailers(mut trailers: HeaderMap) -> HeaderMap {
 }
 
 fn is_head_only(name: &HeaderName) -> bool {
-    let mut known = NOT_IN_TRAILERS.iter().chain(&HOP_BY_HOP);
+    let mut forbidden_names = NOT_IN_TRAILERS.iter().chain(&HOP_BY_HOP);
     describes_client(name.as_str())
-        || known.any(|known| is_spelling_of(name.as_str(), known.as_str()))
+        || forbidden_names.any(|forbidden| is_spelling_of(name.as_str(), forbidden.as_str()))
 }
 
 /// Removes the headers that HTTP/2 forbids, which a route may have added.
@@ -194,10 +194,13 @@ fn is_head_only(name: &HeaderName) -> bool {
 /// Source: RFC 9113, section 8.2.2.
 pub fn prepare_for_http2(headers: &mut HeaderMap) {
     // h2 rejects a `Content-Length` with many leading zeros, so the number is formatted again.
-    let padded = headers
+    let zero_padded = headers
         .get(CONTENT_LENGTH)
         .filter(|length| length.as_bytes().starts_with(b"0"));
-    if let Some(length) = padded.and_then(|length| length.to_str().ok()?.parse::<u64>().ok()) {
+    if let Some(value) = zero_padded
+        && let Ok(text) = value.to_str()
+        && let Ok(length) = text.parse::<u64>()
+    {
         headers.insert(CONTENT_LENGTH, length.into());
     }
     let is_forbidden = |(name, value): &(&HeaderName, &HeaderValue)| {
@@ -224,12 +227,12 @@ fn replace_connection_headers(headers: &mut HeaderMap, version: Version) -> bool
         None
     };
     let is_trailers = |coding: &[u8]| coding.eq_ignore_ascii_case(b"trailers");
-    let has_trailers = headers
+    let accepts_trailers = headers
         .get_all(TE)
         .iter()
         .any(|te| list_items(te.as_bytes()).any(is_trailers));
     let wants_upgrade = remove_connection_headers(headers);
-    if has_trailers {
+    if accepts_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
     headers.remove(HTTP2_SETTINGS);
@@ -268,7 +271,8 @@ pub fn list_items(value: &[u8]) -> impl Iterator<Item = &[u8]> {
 ///
 /// Source: RFC 9113, section 8.2.3.
 fn join_cookies(headers: &mut HeaderMap) -> Result<(), BadRequest> {
-    if headers.get_all(COOKIE).iter().nth(1).is_none() {
+    let has_several = headers.get_all(COOKIE).iter().nth(1).is_some();
+    if !has_several {
         return Ok(());
     }
     let cookies: Vec<&[u8]> = headers
@@ -287,30 +291,40 @@ pub fn prepare_response(headers: &mut HeaderMap) {
     if headers.contains_key(TRANSFER_ENCODING) {
         headers.remove(CONTENT_LENGTH);
     }
-    // A response may repeat the same `Content-Length`, which hyper accepts too. Only one is kept.
-    let mut lengths = headers.get_all(CONTENT_LENGTH).iter();
-    if let Some(first) = lengths.next()
-        && (lengths.next().is_some() || first.as_bytes().contains(&b','))
-    {
-        let length = list_items(first.as_bytes()).next().unwrap_or_default();
-        let length = HeaderValue::from_bytes(length);
-        headers.remove(CONTENT_LENGTH);
-        if let Ok(length) = length {
-            headers.insert(CONTENT_LENGTH, length);
-        }
-    }
+    keep_one_content_length(headers);
     remove_connection_headers(headers);
+}
+
+/// Keeps only the first `Content-Length`. A response may repeat the same length, in several headers
+/// or as a list, which hyper accepts too.
+fn keep_one_content_length(headers: &mut HeaderMap) {
+    let mut values = headers.get_all(CONTENT_LENGTH).iter();
+    let Some(first_value) = values.next() else {
+        return;
+    };
+    let is_repeated = values.next().is_some() || first_value.as_bytes().contains(&b',');
+    if !is_repeated {
+        return;
+    }
+    let first_item = list_items(first_value.as_bytes())
+        .next()
+        .unwrap_or_default();
+    let length = HeaderValue::from_bytes(first_item);
+    headers.remove(CONTENT_LENGTH);
+    if let Ok(length) = length {
+        headers.insert(CONTENT_LENGTH, length);
+    }
 }
 
 /// Removes the hop-by-hop headers, including those that `Connection` lists. Returns true if
 /// `Connection` lists `upgrade`.
 pub fn remove_connection_headers(headers: &mut HeaderMap) -> bool {
-    let mut upgrades = false;
+    let mut lists_upgrade = false;
     if headers.contains_key(CONNECTION) {
-        let named: Vec<HeaderValue> = headers.get_all(CONNECTION).iter().cloned().collect();
-        let names = named.iter().filter_map(|value| value.to_str().ok());
-        for name in names.flat_map(|value| value.split(',')).map(str::trim) {
-            upgrades |= name.eq_ignore_ascii_case("upgrade");
+        let values: Vec<HeaderValue> = headers.get_all(CONNECTION).iter().cloned().collect();
+        let lists = values.iter().filter_map(|value| value.to_str().ok());
+        for name in lists.flat_map(|list| list.split(',')).map(str::trim) {
+            lists_upgrade |= name.eq_ignore_ascii_case("upgrade");
             // A client must not be able to remove `Host`, which the balancer has set or validated.
             if let Ok(name) = name.parse::<HeaderName>()
                 && name != HOST
@@ -326,7 +340,7 @@ pub fn remove_connection_headers(headers: &mut HeaderMap) -> bool {
     {
         headers.remove(name);
     }
-    upgrades
+    lists_upgrade
 }
 
 #[cfg(test)]

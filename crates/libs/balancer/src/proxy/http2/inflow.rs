@@ -2,6 +2,9 @@
 //!
 //! Incoming frames are merged immediately, so that many small frames take no more memory than their
 //! data. The sender's flow-control window only reopens when the data has been forwarded.
+//!
+//! A background task moves frames from h2 into the buffer `Arrived`, and wakes the reader, which
+//! takes them out with `Inflow::poll_frame`.
 //! Invariant: at most one window of data waits here.
 
 use std::cell::RefCell;
@@ -19,6 +22,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::is_too_large;
 use crate::proxy::instance::errors::BoxError;
 
+/// The reading end of the body of an HTTP/2 stream.
 pub struct Inflow {
     arrived: Rc<RefCell<Arrived>>,
     /// The unread part of the announced `Content-Length`, or `None` without that header.
@@ -27,12 +31,14 @@ pub struct Inflow {
     _collector: Option<AbortOnDropHandle<()>>,
 }
 
+/// The part of the body that has arrived, but has not been read yet.
 struct Arrived {
     stream: RecvStream,
     data: BytesMut,
-    /// The trailers, or why the body is incomplete.
-    last: Option<Result<Frame<Bytes>, BoxError>>,
+    /// What the reader gets after all data: the trailers, or why the body is incomplete.
+    ending: Option<Result<Frame<Bytes>, BoxError>>,
     has_ended: bool,
+    /// Wakes the reader, if it is waiting for data.
     reader: Option<Waker>,
     header_bytes_max: u32,
 }
@@ -43,16 +49,17 @@ impl Inflow {
         let mut arrived = Arrived {
             stream,
             data,
-            last: None,
+            ending: None,
             has_ended: false,
             reader: None,
             header_bytes_max,
         };
-        let has_all = arrived
+        // Take what has already arrived. If that is the whole body, no task is needed.
+        let is_complete = arrived
             .collect(&mut Context::from_waker(Waker::noop()))
             .is_ready();
         let arrived = Rc::new(RefCell::new(arrived));
-        let collector = if has_all {
+        let collector = if is_complete {
             None
         } else {
             let arrived = arrived.clone();
@@ -75,7 +82,7 @@ impl Inflow {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let arrived = &mut *self.arrived.borrow_mut();
         let data = match arrived.data.len() {
-            0 if arrived.has_ended => return Poll::Ready(arrived.last.take()),
+            0 if arrived.has_ended => return Poll::Ready(arrived.ending.take()),
             0 => {
                 arrived.reader = Some(context.waker().clone());
                 return Poll::Pending;
@@ -93,7 +100,7 @@ impl Inflow {
 
     pub fn is_end_stream(&self) -> bool {
         let arrived = self.arrived.borrow();
-        arrived.has_ended && arrived.data.is_empty() && arrived.last.is_none()
+        arrived.has_ended && arrived.data.is_empty() && arrived.ending.is_none()
     }
 
     /// Returns how many bytes of the body remain to be read, if that is known.
@@ -109,17 +116,19 @@ impl Inflow {
 impl Arrived {
     /// Moves all available frames out of h2, and wakes the reader. Is ready when the stream ends.
     fn collect(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let end = self.poll_end(context);
+        let end = self.poll_to_end(context);
         let has_news = end.is_ready() || !self.data.is_empty();
         if has_news && let Some(reader) = self.reader.take() {
             reader.wake();
         }
-        self.last = ready!(end).transpose();
+        self.ending = ready!(end).transpose();
         self.has_ended = true;
         Poll::Ready(())
     }
 
-    fn poll_end(
+    /// Appends all available data to `self.data`. At the end of the stream, returns its trailers,
+    /// if it has any.
+    fn poll_to_end(
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Result<Option<Frame<Bytes>>, BoxError>> {
