@@ -52,10 +52,12 @@ pub fn round_trip_s(from: &Coordinate, to: &Coordinate) -> Option<f64> {
     if from.vec.len() != to.vec.len() {
         return None;
     }
+    // The estimate is the Euclidean distance plus each node's height (the latency of its own link)
+    // and adjustment (a correction from its recent measurements).
     let squares = from.vec.iter().zip(&to.vec).map(|(a, b)| (a - b) * (a - b));
-    let raw = squares.sum::<f64>().sqrt() + from.height + to.height;
-    let adjusted = raw + from.adjustment + to.adjustment;
-    let seconds = if adjusted > 0.0 { adjusted } else { raw };
+    let unadjusted = squares.sum::<f64>().sqrt() + from.height + to.height;
+    let adjusted = unadjusted + from.adjustment + to.adjustment;
+    let seconds = if adjusted > 0.0 { adjusted } else { unadjusted };
     seconds.is_finite().then_some(seconds)
 }
 

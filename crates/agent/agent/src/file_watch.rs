@@ -27,9 +27,9 @@ const SCANS_MAX: u32 = 10;
 pub struct FileWatch {
     files: ConfigFiles,
     /// The state of the files when the configuration was read.
-    read: FileStamps,
+    at_load: FileStamps,
     /// The state of the files at the last scan.
-    last: FileStamps,
+    at_last_scan: FileStamps,
     /// How many consecutive scans have found the files different from when they were read.
     changed_scans: u32,
 }
@@ -39,11 +39,11 @@ impl FileWatch {
     /// Every change from now on is noticed.
     pub async fn start(args: &AgentArgs, config: &RuntimeConfig) -> FileWatch {
         let files = ConfigFiles::new(args, config);
-        let read = scan(&files).await;
+        let at_load = scan(&files).await;
         FileWatch {
             files,
-            last: read.clone(),
-            read,
+            at_last_scan: at_load.clone(),
+            at_load,
             changed_scans: 0,
         }
     }
@@ -58,15 +58,15 @@ impl FileWatch {
     pub async fn changed(&mut self) -> PathBuf {
         loop {
             sleep(SCAN_INTERVAL).await;
-            let now = scan(&self.files).await;
-            let is_complete = self.last == now;
-            self.last = now;
-            let Some(file) = self.read.difference(&self.last) else {
+            let current = scan(&self.files).await;
+            let has_settled = self.at_last_scan == current;
+            self.at_last_scan = current;
+            let Some(file) = self.at_load.difference(&self.at_last_scan) else {
                 self.changed_scans = 0;
                 continue;
             };
             self.changed_scans += 1;
-            if is_complete || self.changed_scans >= SCANS_MAX {
+            if has_settled || self.changed_scans >= SCANS_MAX {
                 return file.to_owned();
             }
         }
@@ -92,7 +92,10 @@ struct ConfigFiles {
 /// The file system's metadata for each watched file. A difference means that a file was edited,
 /// replaced, added or removed. Symbolic links are followed, so a change of the target counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct FileStamps(SortedMap<PathBuf, Option<FileStamp>>);
+struct FileStamps {
+    /// The value is `None` for a file that is missing.
+    by_path: SortedMap<PathBuf, Option<FileStamp>>,
+}
 
 impl ConfigFiles {
     fn new(args: &AgentArgs, config: &RuntimeConfig) -> ConfigFiles {
@@ -101,38 +104,7 @@ impl ConfigFiles {
             let files = [&tls.ca_file, &tls.ca_path, &tls.cert_file, &tls.key_file];
             certificates.extend(files.into_iter().flatten().cloned());
         }
-
-        let mut balancer_files = Vec::new();
-        for balancer in &config.load_balancers {
-            balancer_files.push(&balancer.cert_file);
-            balancer_files.push(&balancer.key_file);
-            balancer_files.push(&balancer.instance_ca_file);
-        }
-        // A front door (a load balancer that takes its routes from settings and service tags)
-        // notices by itself when the certificates that it serves change. Only its remaining files,
-        // such as CA certificates, are watched here.
-        for front_door in &config.front_doors {
-            let settings = &front_door.settings;
-            balancer_files.push(&front_door.balancer.instance_ca_file);
-            if let Some(file) = &settings.tls.client_ca_file {
-                balancer_files.push(file);
-            }
-            if let Some(tracing) = &settings.tracing
-                && let Some(file) = &tracing.ca_file
-            {
-                balancer_files.push(file);
-            }
-            if let Some(acme) = &settings.tls.acme {
-                if let Some(file) = &acme.ca_file {
-                    balancer_files.push(file);
-                }
-                if let Some(account) = &acme.external_account {
-                    balancer_files.push(&account.key_file);
-                }
-            }
-        }
-        balancer_files.retain(|file| !file.is_empty());
-        certificates.extend(balancer_files.into_iter().map(PathBuf::from));
+        certificates.extend(balancer_files(config).into_iter().map(PathBuf::from));
 
         ConfigFiles {
             args: Arc::new(args.clone()),
@@ -155,6 +127,41 @@ impl ConfigFiles {
     }
 }
 
+/// Returns the paths of the certificates and keys that load balancers read only at a reload.
+fn balancer_files(config: &RuntimeConfig) -> Vec<&String> {
+    let mut files = Vec::new();
+    for balancer in &config.load_balancers {
+        files.push(&balancer.cert_file);
+        files.push(&balancer.key_file);
+        files.push(&balancer.instance_ca_file);
+    }
+    // A front door (a load balancer that takes its routes from settings and service tags)
+    // notices by itself when the certificates that it serves change. Only its remaining files,
+    // such as CA certificates, are watched here.
+    for front_door in &config.front_doors {
+        let settings = &front_door.settings;
+        files.push(&front_door.balancer.instance_ca_file);
+        if let Some(file) = &settings.tls.client_ca_file {
+            files.push(file);
+        }
+        if let Some(tracing) = &settings.tracing
+            && let Some(file) = &tracing.ca_file
+        {
+            files.push(file);
+        }
+        if let Some(acme) = &settings.tls.acme {
+            if let Some(file) = &acme.ca_file {
+                files.push(file);
+            }
+            if let Some(account) = &acme.external_account {
+                files.push(&account.key_file);
+            }
+        }
+    }
+    files.retain(|file| !file.is_empty());
+    files
+}
+
 impl FileStamps {
     /// Adds `path` if it is a file. If it is a directory, adds the files that `is_watched` accepts.
     fn add_all(&mut self, path: &Path, is_watched: impl Fn(&Path) -> bool) {
@@ -172,14 +179,14 @@ impl FileStamps {
 
     fn add(&mut self, path: PathBuf) {
         let stamp = FileStamp::of(&path);
-        self.0.insert(path, stamp);
+        self.by_path.insert(path, stamp);
     }
 
     /// Returns the first file whose metadata differs between `self` and `other`.
     fn difference<'a>(&'a self, other: &'a FileStamps) -> Option<&'a Path> {
-        let mut paths = self.0.keys().chain(other.0.keys());
+        let mut paths = self.by_path.keys().chain(other.by_path.keys());
         // A file that is not listed counts as a file that is gone.
-        let stamp = |stamps: &FileStamps, path| stamps.0.get(path).copied().flatten();
+        let stamp = |stamps: &FileStamps, path| stamps.by_path.get(path).copied().flatten();
         let path = paths.find(|path| stamp(self, *path) != stamp(other, *path));
         path.map(PathBuf::as_path)
     }

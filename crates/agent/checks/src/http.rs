@@ -99,33 +99,24 @@ pub(super) async fn probe(
     prober: &SocketProber,
     limits: BodyLimits,
 ) -> Result<ProbeOutcome, RequestError> {
-    let mut to = url::parse(&probe.url)?;
+    let mut target = url::parse(&probe.url)?;
     let mut method = Method::from_bytes(probe.method.as_bytes())
         .map_err(|_| RequestError::InvalidMethod(probe.method.clone()))?;
     let mut body = Bytes::from(probe.body.clone());
-    let first = to.clone();
-    let mut headers = SentHeaders::All;
+    let first_url = target.clone();
+    let mut sent_headers = SentHeaders::All;
     for _ in 0..=REDIRECTS_MAX {
-        let request = request(probe, &to, &method, body.clone(), headers)?;
-        let answer = exchange(probe, &to, prober, request, limits).await?;
+        let request = build_request(probe, &target, &method, body.clone(), sent_headers)?;
+        let answer = exchange(probe, &target, prober, request, limits).await?;
         match &answer.location {
-            Some(location) => to = url::join(&to, location)?,
+            Some(location) => target = url::join(&target, location)?,
             None => return Ok(judge(probe, &answer)),
         }
 
-        if prober.stays_at_host && !to.host().eq_ignore_ascii_case(first.host()) {
-            return Err(RequestError::RedirectToOtherHost(to.host().to_owned()));
+        if prober.stays_at_host && !target.host().eq_ignore_ascii_case(first_url.host()) {
+            return Err(RequestError::RedirectToOtherHost(target.host().to_owned()));
         }
-        // Once credentials are withheld, they stay withheld even if a redirect leads back to the
-        // first host, because another host has chosen that URL.
-        if headers != SentHeaders::WithoutSecrets {
-            let is_inside = url::is_within(to.host(), first.host());
-            headers = if is_inside {
-                SentHeaders::WithoutHost
-            } else {
-                SentHeaders::WithoutSecrets
-            };
-        }
+        sent_headers = sent_headers.after_redirect(&target, &first_url);
         let keeps_method = matches!(answer.code.as_u16(), 307 | 308);
         if !keeps_method && method != Method::HEAD {
             method = Method::GET;
@@ -162,6 +153,17 @@ const SECRETS: [HeaderName; 5] = [
 const COOKIE_2: &str = "cookie2";
 
 impl SentHeaders {
+    /// Returns which headers to send after a redirect to `target`.
+    fn after_redirect(self, target: &Url, first_url: &Url) -> SentHeaders {
+        // Once credentials are withheld, they stay withheld even if a redirect leads back to the
+        // first host, because another host has chosen that URL.
+        if self != SentHeaders::WithoutSecrets && url::is_within(target.host(), first_url.host()) {
+            SentHeaders::WithoutHost
+        } else {
+            SentHeaders::WithoutSecrets
+        }
+    }
+
     fn includes(self, name: &HeaderName) -> bool {
         let is_secret = || SECRETS.contains(name) || name == COOKIE_2;
         match self {
@@ -181,26 +183,33 @@ struct Answer {
     body: Vec<u8>,
 }
 
+/// Sends one request on a new connection, and reads its response.
 async fn exchange(
     probe: &HttpProbe,
-    to: &Url,
+    target: &Url,
     prober: &SocketProber,
     mut request: Request<Full<Bytes>>,
     limits: BodyLimits,
 ) -> Result<Answer, RequestError> {
+    let is_h2 = false;
     if prober.is_for_webhooks {
-        *request.uri_mut() = format!("{}://{}{}", to.scheme(), to.authority, to.path).parse()?;
-        let tls = || prober.trust.config(probe.tls.skip_verify, false);
+        *request.uri_mut() =
+            format!("{}://{}{}", target.scheme(), target.authority, target.path).parse()?;
+        let tls = || prober.trust.config(probe.tls.skip_verify, is_h2);
         let exchange = outside::open(request, tls)
             .await
             .map_err(RequestError::Webhook)?;
-        return Ok(read(probe, exchange.response, limits).await);
+        return Ok(read_answer(probe, exchange.response, limits).await);
     }
     let stream = prober
-        .connect(&to.address(), to.is_tls.then_some(&probe.tls), false)
+        .connect(
+            &target.address(),
+            target.is_tls.then_some(&probe.tls),
+            is_h2,
+        )
         .await?;
-    let read = async |response| read(probe, response, limits).await;
-    send(stream, request, read).await.map_err(broken)
+    let read = async |response| read_answer(probe, response, limits).await;
+    send(stream, request, read).await.map_err(request_error)
 }
 
 /// Sends a request over `stream`, and passes the response to `read`. The `read` callback must
@@ -221,7 +230,7 @@ pub(super) async fn send<T>(
     .await
 }
 
-fn broken(error: hyper::Error) -> RequestError {
+fn request_error(error: hyper::Error) -> RequestError {
     if error.is_parse() {
         RequestError::MalformedResponse
     } else if error.is_incomplete_message() {
@@ -231,23 +240,23 @@ fn broken(error: hyper::Error) -> RequestError {
     }
 }
 
-fn request(
+fn build_request(
     probe: &HttpProbe,
-    to: &Url,
+    target: &Url,
     method: &Method,
     body: Bytes,
     sent_headers: SentHeaders,
 ) -> Result<Request<Full<Bytes>>, RequestError> {
     let mut request = Request::new(Full::new(body.clone()));
     *request.method_mut() = method.clone();
-    *request.uri_mut() = to.path.parse().map_err(|_| RequestError::InvalidPath)?;
+    *request.uri_mut() = target.path.parse().map_err(|_| RequestError::InvalidPath)?;
     let headers = request.headers_mut();
     headers.insert(header::USER_AGENT, HeaderValue::from_static(USER_AGENT));
     headers.insert(header::ACCEPT, HeaderValue::from_static(ACCEPT));
     let host =
-        HeaderValue::from_str(to.authority.as_str()).map_err(|_| RequestError::InvalidHost)?;
+        HeaderValue::from_str(target.authority.as_str()).map_err(|_| RequestError::InvalidHost)?;
     headers.insert(header::HOST, host);
-    if let Some(user) = &to.user {
+    if let Some(user) = &target.user {
         let credentials: Vec<u8> = percent_decode_str(user).collect();
         let basic = format!("Basic {}", STANDARD.encode(credentials));
         headers.insert(header::AUTHORIZATION, HeaderValue::from_str(&basic)?);
@@ -269,7 +278,11 @@ fn request(
 }
 
 /// Reads the head and the beginning of the body. An incomplete body does not change the status.
-async fn read(probe: &HttpProbe, response: Response<Incoming>, limits: BodyLimits) -> Answer {
+async fn read_answer(
+    probe: &HttpProbe,
+    response: Response<Incoming>,
+    limits: BodyLimits,
+) -> Answer {
     let code = response.status();
     let is_redirect = matches!(code.as_u16(), 301 | 302 | 303 | 307 | 308);
     let location = if is_redirect && probe.follow_redirects {
@@ -290,26 +303,27 @@ async fn read(probe: &HttpProbe, response: Response<Incoming>, limits: BodyLimit
     };
 
     let mut body = response.into_body();
-    let mut bytes = 0;
-    let read = async {
-        while bytes < BODY_BYTES_MAX {
+    let mut bytes_read = 0;
+    let read_body = async {
+        while bytes_read < BODY_BYTES_MAX {
             let Some(Ok(frame)) = body.frame().await else {
                 break;
             };
             let Ok(data) = frame.into_data() else {
                 continue;
             };
-            bytes += data.len();
+            bytes_read += data.len();
             let room = limits.bytes_max.saturating_sub(answer.body.len());
             answer
                 .body
                 .extend_from_slice(data.get(..room).unwrap_or(&data));
         }
     };
-    let _ = tokio::time::timeout_at(limits.end, read).await;
+    let _ = tokio::time::timeout_at(limits.end, read_body).await;
     answer
 }
 
+/// Converts a response to the status and the output of the check.
 fn judge(probe: &HttpProbe, answer: &Answer) -> ProbeOutcome {
     let code = answer.code;
     let reason = &answer.reason;

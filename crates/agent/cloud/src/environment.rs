@@ -1,5 +1,5 @@
-//! The environment variables that one search sees. This is a copy of the process's environment, so
-//! that tests can supply their own variables.
+//! The environment variables for one search for servers at a cloud provider. This is a copy of the
+//! process's environment, so that tests can supply their own variables.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -55,6 +55,7 @@ impl Environment {
         in_home.unwrap_or_else(|| PathBuf::from(path))
     }
 
+    /// Returns a path in the home directory, or `None` if that directory is unknown.
     pub fn in_home(&self, relative_path: &str) -> Option<PathBuf> {
         Some(Path::new(self.value("HOME")?).join(relative_path))
     }

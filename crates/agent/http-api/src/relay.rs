@@ -35,7 +35,7 @@ pub const DRAIN_NOTES: &str = "Load balancers prefer other instances.";
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 /// After relaying a request to another agent through the leader, this agent polls the leader for
 /// the answer at this interval.
-const ASK_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A gossip event tells an agent that the leader holds a request for it. The sender repeats the
 /// event at this interval until the request is answered.
 const EVENT_INTERVAL: Duration = Duration::from_secs(3);
@@ -66,21 +66,21 @@ pub async fn ask(
         })?;
 
     let polling = async {
-        let mut event_due = Instant::now();
+        let mut next_event_at = Instant::now();
         loop {
             let outcome = signal(api, Relay::Ask(request.clone()), caller.clone()).await?;
             if let SignalOutcome::Relayed(Some(answer)) = outcome {
                 return Ok(answer);
             }
-            if Instant::now() >= event_due {
-                event_due = Instant::now() + EVENT_INTERVAL;
+            if Instant::now() >= next_event_at {
+                next_event_at = Instant::now() + EVENT_INTERVAL;
                 let sent = api
                     .membership
                     .lan
                     .send_event(EVENT.to_owned(), node.as_str().into());
                 sent.await.map_err(|_| ClusterError::Stopping)?;
             }
-            sleep(ASK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
     timeout(ANSWER_TIME_MAX, polling).await.map_err(|_| {
@@ -115,6 +115,7 @@ pub async fn serve(current: impl Fn() -> Arc<Api>) {
     }
 }
 
+/// Fetches the requests that the leader holds for this node, and gives it the answer to each.
 async fn answer_all(api: &Api) -> Result<(), ClusterError> {
     let token = || api.security.access.agent_token();
     let fetch = Relay::Fetch(api.config.node.name.as_str().into());
@@ -122,7 +123,8 @@ async fn answer_all(api: &Api) -> Result<(), ClusterError> {
         return Ok(());
     };
     for request in requests {
-        let answer = if request.work.is_write() && !api.config.http.allow_write_from.is_empty() {
+        let restricts_writers = !api.config.http.allow_write_from.is_empty();
+        let answer = if request.work.is_write() && restricts_writers {
             refusal("allow_write_http_from")
         } else if access::refuse_blocked(api, &own_route(&request)).is_err() {
             refusal("block_endpoints")
@@ -154,6 +156,7 @@ pub async fn carry_out(api: &Api, request: &RelayedRequest) -> RelayedAnswer {
     }
 }
 
+/// The answer to a request that the named setting of `http_config` forbids.
 fn refusal(setting: &str) -> RelayedAnswer {
     let body = format!("the agent of this node refuses the request: see its http_config.{setting}");
     RelayedAnswer {
@@ -180,18 +183,20 @@ pub fn own_route(request: &RelayedRequest) -> String {
 /// Performs the operation in `request.work` on this agent, and returns the body of the response.
 async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
     let local = api.local.as_ref().ok_or(ClusterError::Stopping)?;
-    let id = own_instance(local, request)?;
+    let id = instance_id(local, request)?;
+    let is_for_node = id.is_empty();
     let drain_check = format!("{SERVICE_DRAIN_CHECK}{id}");
     let change = match &request.work {
         NodeWork::Runs => return json(&local.runs(id).await?),
-        NodeWork::LoadBalancers if !id.is_empty() => return json(&proxy_status(api, id)),
+        NodeWork::LoadBalancers if !is_for_node => return json(&proxy_status(api, id)),
         NodeWork::LoadBalancers => return json(&api.monitoring.load_balancers.status()),
         NodeWork::Maintain { enable, reason } => {
             // An instance's maintenance check is written with the token that registered the
             // instance, so the request needs no token of its own.
-            let (service, token) = match id {
-                "" => (None, api.security.access.agent_token()),
-                id => (Some(id.into()), Caller::Anonymous),
+            let (service, token) = if is_for_node {
+                (None, api.security.access.agent_token())
+            } else {
+                (Some(id.into()), Caller::Anonymous)
             };
             Request::Maintain {
                 service,
@@ -200,7 +205,8 @@ async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
                 token,
             }
         }
-        _ if id.is_empty() => return Err(HttpError::bad(messages::MISSING_SERVICE_ID)),
+        // Draining and deregistering apply only to an instance.
+        _ if is_for_node => return Err(HttpError::bad(messages::MISSING_SERVICE_ID)),
         NodeWork::Drain { enable: true } => Request::RegisterCheck(Box::new(CheckRegistration {
             id: drain_check,
             service_id: id.to_owned(),
@@ -210,24 +216,32 @@ async fn run(api: &Api, request: &RelayedRequest) -> Result<String, HttpError> {
             ttl: DRAIN_TTL,
             ..CheckRegistration::default()
         })),
-        NodeWork::Drain { .. } if !local.checks().contains_key(&drain_check) => {
+        NodeWork::Drain { enable: false } if !local.checks().contains_key(&drain_check) => {
             return Ok(String::new());
         }
-        NodeWork::Drain { .. } => Request::DeregisterCheck(drain_check.into()),
+        NodeWork::Drain { enable: false } => Request::DeregisterCheck(drain_check.into()),
         NodeWork::Deregister => Request::DeregisterService(id.into()),
     };
     local.request(change).await?;
+    log_change(request, id);
+    Ok(String::new())
+}
 
+/// Logs that a request has changed the instance `id`, or the node if `id` is empty.
+fn log_change(request: &RelayedRequest, id: &str) {
     let service = if id.is_empty() { None } else { Some(id) };
-    let request = match request.work {
+    let action = match request.work {
         NodeWork::Maintain { enable: true, .. } => "start maintenance",
         NodeWork::Maintain { .. } => "end maintenance",
         NodeWork::Drain { enable: true } => "drain",
         NodeWork::Drain { .. } => "end draining",
         _ => "deregister",
     };
-    tracing::info!(request, service, "carried out a request for this node");
-    Ok(String::new())
+    tracing::info!(
+        request = action,
+        service,
+        "carried out a request for this node"
+    );
 }
 
 /// Returns the status of each xDS stream of a proxy. If the agent knows of a problem with the
@@ -249,7 +263,7 @@ fn proxy_status(api: &Api, id: &str) -> Vec<XdsClient> {
 /// Returns the id of the instance that a request is for, or an empty string if it is for the node.
 /// The instance must belong to the service in the request, because the caller's permission was
 /// checked for that service's name.
-fn own_instance<'a>(local: &Local, request: &'a RelayedRequest) -> Result<&'a str, HttpError> {
+fn instance_id<'a>(local: &Local, request: &'a RelayedRequest) -> Result<&'a str, HttpError> {
     let Some((service, id)) = &request.instance else {
         return Ok("");
     };

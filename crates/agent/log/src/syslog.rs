@@ -1,15 +1,16 @@
-//! Syslog on this machine: a message for each line, in the format of RFC 3164 without a time, which
-//! the daemon adds.
+//! Sends the log to the syslog daemon of this machine. Each line is one message in the format of
+//! RFC 3164, but without a timestamp, which the daemon adds.
 //!
 //! Source: the manual page syslog(3); the documentation of syslog-ng, `unix-stream()`.
 
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::net::{UnixDatagram, UnixStream};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use tracing::Level;
 
 const SOCKETS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
+/// The name of the program in each message.
 const TAG: &str = "consul";
 
 /// The names of facilities in the order of their numbers.
@@ -21,6 +22,7 @@ const FACILITIES: [&str; 24] = [
 
 #[derive(Debug)]
 pub(super) struct Syslog {
+    /// The number of the facility, which is its position in `FACILITIES`.
     facility: usize,
     /// The socket paths at which the daemon may be listening.
     sockets: Vec<PathBuf>,
@@ -90,18 +92,21 @@ enum Connection {
 }
 
 impl Connection {
+    /// Connects to the first of `sockets` at which a daemon listens.
     fn open(sockets: &[PathBuf]) -> Option<Connection> {
-        sockets.iter().find_map(|path| {
-            let datagrams = UnixDatagram::unbound().ok()?;
-            // Logging must not wait for the daemon, so a line that does not fit is lost.
-            if datagrams.connect(path).is_ok() {
-                datagrams.set_nonblocking(true).ok()?;
-                return Some(Connection::Datagrams(datagrams));
-            }
-            let stream = UnixStream::connect(path).ok()?;
-            stream.set_nonblocking(true).ok()?;
-            Some(Connection::Stream(stream))
-        })
+        sockets.iter().find_map(|path| Connection::open_one(path))
+    }
+
+    fn open_one(path: &Path) -> Option<Connection> {
+        let datagrams = UnixDatagram::unbound().ok()?;
+        // Logging must not wait for the daemon, so both kinds of socket are non-blocking.
+        if datagrams.connect(path).is_ok() {
+            datagrams.set_nonblocking(true).ok()?;
+            return Some(Connection::Datagrams(datagrams));
+        }
+        let stream = UnixStream::connect(path).ok()?;
+        stream.set_nonblocking(true).ok()?;
+        Some(Connection::Stream(stream))
     }
 
     /// Sends one message. An error means that the connection must be replaced.
@@ -120,6 +125,7 @@ impl Connection {
     }
 }
 
+/// Formats a message as `<PRIORITY>TAG[PID]: TEXT`. The numbers are those of RFC 3164.
 fn packet(facility: usize, level: Level, text: &str) -> String {
     let severity = match level {
         Level::ERROR => 3,
@@ -127,11 +133,8 @@ fn packet(facility: usize, level: Level, text: &str) -> String {
         Level::INFO => 6,
         _ => 7,
     };
-    format!(
-        "<{}>{TAG}[{}]: {text}",
-        facility * 8 + severity,
-        std::process::id()
-    )
+    let priority = facility * 8 + severity;
+    format!("<{priority}>{TAG}[{}]: {text}", std::process::id())
 }
 
 #[cfg(test)]

@@ -1,8 +1,12 @@
-//! A server's behaviour in a gossip pool without a label, which Consul's agents can join.
+//! Decides whether a Tribune server acts as a server for Consul's agents. Those can join its gossip
+//! pool only if the pool has no gossip label.
 //!
 //! Consul's agents use every member that has the tag `role=consul`. A Tribune server therefore
 //! starts with the role of a client agent, and *offers itself* by setting that tag only when
-//! `tribune_replica::consul_members` decides so. See ADR 38.
+//! `tribune_replica::consul_members` decides so. See ADR 38. The decision depends on the pool's
+//! members, and on the cluster's *mode*: whether a migration has told it to serve, to stand by
+//! (reject writes), or to withdraw (hide from Consul's agents).
+//!
 //! Invariant: a server offers itself only after it has received the complete member list of another
 //! member. Gossip reports members one by one, so Consul's clients may appear before their servers.
 
@@ -40,6 +44,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// `follow_pool` sleeps this many times as long as it took to examine the members, which limits its
 /// CPU use in a large pool that changes constantly.
 const REST_FACTOR: u32 = 9;
+/// The timeout of the blocking query that waits for a change of the cluster's mode.
 const MODE_WAIT_MAX: Duration = Duration::from_secs(600);
 /// How long a client agent waits before it reports that the pool has only Consul's servers, because
 /// it may find Tribune's servers a moment later.
@@ -98,7 +103,7 @@ pub async fn run_on_server(pool: Arc<LanPool>, server: Server, config: RuntimeCo
         is_current: false,
         serves_consul_agents: config.join.serves_consul_agents,
     });
-    let confirm = async {
+    let catch_up = async {
         tribune_server::await_current(&server).await;
         candidate.send_modify(|candidate| {
             candidate.mode = server.view().mode();
@@ -106,10 +111,10 @@ pub async fn run_on_server(pool: Arc<LanPool>, server: Server, config: RuntimeCo
         });
         stop_asking_for_standby(&pool, &server).await
     };
-    let others = async {
+    let background_tasks = async {
         let returns = confirm_returns(gossip, &server, &config.node.datacenter);
         tokio::join!(
-            confirm,
+            catch_up,
             follow_mode(&server, &candidate),
             refused_agents::publish(&pool),
             returns
@@ -118,7 +123,7 @@ pub async fn run_on_server(pool: Arc<LanPool>, server: Server, config: RuntimeCo
     let datacenter = &config.node.datacenter;
     tokio::select! {
         _ = follow_pool(&pool, gossip, &server, candidate.subscribe(), datacenter) => {}
-        _ = others => {}
+        _ = background_tasks => {}
     }
 }
 
@@ -140,7 +145,7 @@ async fn follow_mode(server: &Server, candidate: &watch::Sender<Candidate>) {
             Ok(info) => index = info.shared().answer().index,
             Err(_) => sleep(RETRY_PAUSE).await,
         }
-        candidate.send_modify(|known| known.mode = server.view().mode());
+        candidate.send_modify(|candidate| candidate.mode = server.view().mode());
     }
 }
 
@@ -157,91 +162,99 @@ async fn follow_pool(
     let mut members = gossip.watch();
     let mut knows_pool = gossip.knows_pool();
     let mut is_offered = false;
-    let mut has_exchanged = false;
-    let mut attempts = 0;
-    let mut last_duty = ServingPolicy::default();
-    let mut stepping_back = has_tag(pool, SERVES_CONSUL).then(|| ClaimTracker::new(pool));
+    // True only in the round right after a member has sent this server its complete member list.
+    let mut has_fresh_list = false;
+    let mut exchange_attempts = 0;
+    let mut logged_policy = ServingPolicy::default();
+    // If several Tribune clusters share the pool, they compete for Consul's agents with claims.
+    let mut claim_tracker = has_own_tag(pool, SERVES_CONSUL).then(|| ClaimTracker::new(pool));
     loop {
         let began = Instant::now();
         // Read this flag before the members: the member list is complete before the flag is set.
-        let is_complete = *knows_pool.borrow_and_update();
+        let is_list_complete = *knows_pool.borrow_and_update();
         let mut candidate = *candidates.borrow_and_update();
-        let (census, others) = {
+        let (census, other_servers) = {
             let members = members.borrow_and_update();
             (
                 PoolCensus::of(&members, datacenter),
                 OtherServers::of(&members, datacenter, &pool.name),
             )
         };
-        let asks_for_standby = candidate.mode.is_none() && has_tag(pool, ASKS_FOR_STANDBY);
+        let asks_for_standby = candidate.mode.is_none() && has_own_tag(pool, ASKS_FOR_STANDBY);
         candidate.serves_consul_agents &= !asks_for_standby;
-        let rest = began.elapsed() * REST_FACTOR;
+        let rest_time = began.elapsed() * REST_FACTOR;
 
         let policy = ServingPolicy {
             mode: candidate.mode,
             consul_quorum: census.consul_quorum,
         };
-        if policy != last_duty {
-            log_duty(policy, &census);
-            last_duty = policy;
+        if policy != logged_policy {
+            log_policy(policy, &census);
+            logged_policy = policy;
         }
         server.set_consul_quorum(policy.consul_quorum);
 
         // Consul's agents may still call this address because another server used to run here.
         // Refuse their calls until the leader has decided whether this new cluster must wait for
         // data from Consul. Otherwise they could read an empty catalog and KV store.
-        let is_undecided = others.is_undecided(candidate.mode);
-        let answers = policy.answers_consul_agents() && !asks_for_standby && !is_undecided;
-        publish(&pool.answers_consul_agents, answers);
+        let is_undecided = other_servers.is_undecided(candidate.mode);
+        let answers_calls = policy.answers_consul_agents() && !asks_for_standby && !is_undecided;
+        publish(&pool.answers_consul_agents, answers_calls);
         let is_settled = policy.has_replaced_consul() && sees_all_peers(pool, server, datacenter);
         publish(&pool.is_settled, is_settled);
 
         // Wait until this server's gossip tags contain its cluster id. Without the id, it cannot
         // tell the servers of its own cluster from those of other clusters.
-        let awaits_tag = candidate.is_current && !is_offered && !has_cluster_tag(pool);
-        let is_free = others.winner.is_none() && !is_undecided && !awaits_tag;
-        let offers = is_free && candidate.offers_itself(&census);
+        let awaits_cluster_id = candidate.is_current && !is_offered && !has_cluster_tag(pool);
+        let yields_to_other_cluster = other_servers.winner.is_some();
+        let may_offer = !yields_to_other_cluster && !is_undecided && !awaits_cluster_id;
+        let should_offer = may_offer && candidate.offers_itself(&census);
         // Before this server advertises itself to Consul's agents, it must be sure that it has not
         // overlooked a Consul server. If `mode` is set, the cluster has already met Consul's
         // servers, so a complete member list is enough. Otherwise it may be joining them right now,
         // and must first fetch a fresh list from another member.
-        let trusts_member_list = candidate.mode.is_some() && is_complete;
-        let is_sure = has_exchanged || trusts_member_list;
-        if offers != is_offered {
-            if is_sure || !offers {
-                change_role(pool, gossip, offers).await?;
-                is_offered = offers;
-            } else if let Some(address) = member_to_ask(&census, attempts) {
-                attempts += 1;
-                let exchange = timeout(EXCHANGE_TIME_MAX, join_one(gossip, address)).await;
-                has_exchanged = matches!(exchange, Ok(Ok(Some(_))));
-                if !has_exchanged {
+        let trusts_member_list = candidate.mode.is_some() && is_list_complete;
+        let is_sure = has_fresh_list || trusts_member_list;
+        if should_offer != is_offered {
+            if is_sure || !should_offer {
+                change_role(pool, gossip, should_offer).await?;
+                is_offered = should_offer;
+            } else if let Some(address) = member_to_ask(&census, exchange_attempts) {
+                exchange_attempts += 1;
+                has_fresh_list = exchange_member_lists(gossip, address).await;
+                if !has_fresh_list {
                     sleep(RETRY_PAUSE).await;
                 }
                 continue;
             }
         }
-        has_exchanged = false;
+        has_fresh_list = false;
 
-        if let Some(stepping_back) = &mut stepping_back {
+        if let Some(claim_tracker) = &mut claim_tracker {
             let has_consul_clients = !census.consul_clients.is_empty();
             let serving = ServingState {
                 policy,
                 is_offered,
                 has_consul_clients,
             };
-            stepping_back
-                .update(&others, candidate.is_current.then_some(serving))
+            claim_tracker
+                .update(&other_servers, candidate.is_current.then_some(serving))
                 .await?;
         }
-        note_other_servers(pool, server, &others, candidate.mode).await?;
-        sleep(rest).await;
+        note_other_servers(pool, server, &other_servers, candidate.mode).await?;
+        sleep(rest_time).await;
         tokio::select! {
             changed = members.changed() => changed.map_err(|_| Stopped)?,
             Ok(()) = knows_pool.changed() => {}
             Ok(()) = candidates.changed() => {}
         }
     }
+}
+
+/// Exchanges member lists with the member at `address`. Returns true if that has worked in time.
+async fn exchange_member_lists(gossip: &Gossip, address: SocketAddr) -> bool {
+    let exchange = timeout(EXCHANGE_TIME_MAX, join_one(gossip, address)).await;
+    matches!(exchange, Ok(Ok(Some(_))))
 }
 
 /// Stores `value` in the channel, and wakes the receivers only if it has changed.
@@ -265,25 +278,22 @@ async fn note_other_servers(
     others: &OtherServers,
     mode: Option<Mode>,
 ) -> Result<(), Stopped> {
-    let is_new = !matches!(*server.watch_cluster().borrow(), ClusterTag::Of(_));
+    let is_new_cluster = !matches!(*server.watch_cluster().borrow(), ClusterTag::Of(_));
     let sees_others = others.lists_consul_server || !others.preferred.is_empty();
     let has_met = match mode {
+        // Once the cluster has a mode, the leader has decided, and the record is removed.
         Some(_) => false,
-        None if is_new && sees_others => true,
+        None if is_new_cluster && sees_others => true,
         None => return Ok(()),
     };
-    if has_tag(pool, MET_SERVERS) == has_met {
+    if has_own_tag(pool, MET_SERVERS) == has_met {
         return Ok(());
     }
     // Save this on disk only if the other servers run Consul. If they run Tribune, this server may
     // restart and join their cluster. The saved file could then wrongly make that cluster reject
     // writes.
-    pool_marks::note(
-        pool.data_dir.as_deref(),
-        MET_CONSUL,
-        has_met && others.lists_consul_server,
-    )
-    .await;
+    let has_met_consul = has_met && others.lists_consul_server;
+    pool_marks::note(pool.data_dir.as_deref(), MET_CONSUL, has_met_consul).await;
     pool.set_tags([(MET_SERVERS, has_met.then_some("1"))]).await
 }
 
@@ -300,15 +310,16 @@ async fn stop_asking_for_standby(pool: &LanPool, server: &Server) -> Result<(), 
         .await
         .map_err(|_| Stopped)?;
     sleep(DECISION_TIME).await;
-    if !has_tag(pool, MET_SERVERS) && !has_tag(pool, ASKS_FOR_STANDBY) {
+    if !has_own_tag(pool, MET_SERVERS) && !has_own_tag(pool, ASKS_FOR_STANDBY) {
         return Ok(());
     }
-    pool_marks::note(pool.data_dir.as_deref(), MET_CONSUL, false).await;
+    let has_met_consul = false;
+    pool_marks::note(pool.data_dir.as_deref(), MET_CONSUL, has_met_consul).await;
     pool.set_tags([(MET_SERVERS, None), (ASKS_FOR_STANDBY, None)])
         .await
 }
 
-fn has_tag(pool: &LanPool, name: &str) -> bool {
+fn has_own_tag(pool: &LanPool, name: &str) -> bool {
     pool.members
         .borrow()
         .get(&*pool.name)
@@ -357,10 +368,13 @@ pub(crate) async fn join_until_settled<F: Future>(pool: &LanPool, joins: impl Fn
 /// Consul's client agents and the agents of older Tribune versions, which both recognise a server
 /// only by the tag `role=consul`.
 fn member_to_ask(census: &PoolCensus, attempt: usize) -> Option<SocketAddr> {
-    let all = [&census.consul_clients[..], &census.earlier_agents[..]].concat();
-    all.get(attempt.checked_rem(all.len())?).copied()
+    let addresses = [&census.consul_clients[..], &census.earlier_agents[..]].concat();
+    let position = attempt.checked_rem(addresses.len())?;
+    addresses.get(position).copied()
 }
 
+/// Sets the gossip tag `role` to that of a server if `offers` is true, and else to that of a
+/// client.
 async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<(), Stopped> {
     let role = if offers {
         agents::ROLE_SERVER
@@ -397,7 +411,7 @@ async fn change_role(pool: &LanPool, gossip: &Gossip, offers: bool) -> Result<()
     }
 }
 
-fn log_duty(policy: ServingPolicy, census: &PoolCensus) {
+fn log_policy(policy: ServingPolicy, census: &PoolCensus) {
     let consul_servers = living_server_names(census);
     match (policy.mode, policy.consul_quorum) {
         (Some(Mode::Standby | Mode::Withdrawn), ConsulQuorum::None) => tracing::warn!(
@@ -442,20 +456,20 @@ fn living_server_names(census: &PoolCensus) -> String {
 /// names, they would otherwise see each other as still leaving, and therefore as unhealthy.
 async fn confirm_returns(gossip: &Gossip, server: &Server, datacenter: &str) {
     let mut members = gossip.watch();
-    let mut known = BTreeSet::new();
+    let mut previously_living = BTreeSet::new();
     while members.changed().await.is_ok() {
         sleep(SPREAD_TIME).await;
         let census = PoolCensus::of(&members.borrow_and_update(), datacenter);
         let living: BTreeSet<_> = census.living_servers().map(str::to_owned).collect();
-        if !living.is_subset(&known) && server.view().mode().is_some() {
+        if !living.is_subset(&previously_living) && server.view().mode().is_some() {
             for _ in 0..CONFIRMATIONS {
-                for name in living.difference(&known) {
+                for name in living.difference(&previously_living) {
                     gossip.handle.report_returned(name).await;
                 }
                 sleep(SPREAD_TIME).await;
             }
         }
-        known = living;
+        previously_living = living;
     }
 }
 
@@ -464,24 +478,26 @@ async fn confirm_returns(gossip: &Gossip, server: &Server, datacenter: &str) {
 /// of this datacenter's Consul servers.
 pub(crate) async fn await_no_consul_server(pool: &LanPool, datacenter: &str) {
     sleep(FIRST_JOIN_TIME).await;
-    let is_free =
+    let has_no_consul_server =
         |members: &Members| PoolCensus::of(members, datacenter).consul_quorum == ConsulQuorum::None;
     let mut members = pool.watch();
-    if !is_free(&members.borrow()) {
+    if !has_no_consul_server(&members.borrow()) {
         tracing::warn!(
             "this server does not join retry_join_wan while Consul's servers are in its gossip \
              pool. Tribune's servers cannot work with Consul's other datacenters: remove those \
              from retry_join_wan"
         );
         // The wait fails only if the pool has shut down.
-        drop(members.wait_for(is_free).await);
+        drop(members.wait_for(has_no_consul_server).await);
     }
 }
 
 /// Explains why this agent finds no server, if the only other servers in its pool are Consul's.
 pub(crate) fn why_only_consul(members: &Members, own_name: &str) -> Option<String> {
     let own_tags = &members.get(own_name)?.tags;
-    let datacenter = own_tags.get(TRIBUNE_ROLE).and(own_tags.get("dc"))?;
+    // Only an agent in a pool that Consul's agents can join has this tag.
+    own_tags.get(TRIBUNE_ROLE)?;
+    let datacenter = own_tags.get("dc")?;
     if agents::has_server(members, datacenter, own_name) {
         return None;
     }

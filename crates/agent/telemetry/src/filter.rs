@@ -1,4 +1,4 @@
-//! Selects the series to show: by the rule with the longest matching prefix, else by the default.
+//! Selects the metrics to show: by the rule with the longest matching prefix, else by the default.
 //!
 //! Source: Consul 2.1 documentation, "Telemetry parameters": `prefix_filter`, `filter_default`.
 
@@ -7,9 +7,15 @@ use tribune_config::runtime::TelemetryConfig;
 /// Decides which metrics are shown, according to `prefix_filter` and `filter_default`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Filter {
-    default: bool,
-    /// Each rule is a name prefix, and whether metrics with that prefix are shown.
-    rules: Vec<(String, bool)>,
+    allows_by_default: bool,
+    rules: Vec<Rule>,
+}
+
+/// Shows or hides the metrics whose names start with `prefix`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Rule {
+    prefix: String,
+    allows: bool,
 }
 
 impl Filter {
@@ -18,13 +24,19 @@ impl Filter {
         for rule in &config.prefix_filter {
             // A rule without a sign is ignored. Loading the configuration has warned about it.
             if let Some(prefix) = rule.strip_prefix('+') {
-                rules.push((prefix.to_owned(), true));
+                rules.push(Rule {
+                    prefix: prefix.to_owned(),
+                    allows: true,
+                });
             } else if let Some(prefix) = rule.strip_prefix('-') {
-                rules.push((prefix.to_owned(), false));
+                rules.push(Rule {
+                    prefix: prefix.to_owned(),
+                    allows: false,
+                });
             }
         }
         Filter {
-            default: config.filter_default,
+            allows_by_default: config.filter_default,
             rules,
         }
     }
@@ -35,8 +47,8 @@ impl Filter {
         let matching = self
             .rules
             .iter()
-            .filter(|(prefix, _)| name.starts_with(prefix.as_str()));
-        let longest = matching.max_by_key(|(prefix, allows)| (prefix.len(), !allows));
-        longest.map_or(self.default, |(_, allows)| *allows)
+            .filter(|rule| name.starts_with(rule.prefix.as_str()));
+        let longest = matching.max_by_key(|rule| (rule.prefix.len(), !rule.allows));
+        longest.map_or(self.allows_by_default, |rule| rule.allows)
     }
 }

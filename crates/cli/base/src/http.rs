@@ -81,11 +81,14 @@ const VARIABLES: &[(&str, &str)] = &[
 ];
 
 /// The boolean environment variables. As in Consul, a value that is not a boolean is ignored.
-const SWITCHES: [&str; 2] = ["CONSUL_HTTP_SSL", "CONSUL_HTTP_SSL_VERIFY"];
+const BOOL_VARIABLES: [&str; 2] = ["CONSUL_HTTP_SSL", "CONSUL_HTTP_SSL_VERIFY"];
+
+/// A token file of this size or more is assumed not to be blank.
+const SHORT_FILE_BYTES: u64 = 16;
 
 /// Builds the client that the flags and the environment describe.
 pub fn client(console: &mut Console, flags: &Parsed) -> Result<Client, Failure> {
-    warn_about_invalid_switches(console);
+    warn_about_invalid_bools(console);
     for (variable, flag) in VARIABLES {
         let is_overridden_by_flag =
             flags.given(flag).is_some() || is_overridden_token_variable(flags, variable);
@@ -133,7 +136,7 @@ fn setting(console: &Console, flags: &Parsed, variable: &str) -> Option<String> 
     if variable == "CONSUL_HTTP_TOKEN_FILE" && is_blank_file(&value) {
         return None;
     }
-    if SWITCHES.contains(&variable) && is_invalid_bool(&value) {
+    if BOOL_VARIABLES.contains(&variable) && is_invalid_bool(&value) {
         return None;
     }
     Some(value)
@@ -146,8 +149,8 @@ fn is_overridden_token_variable(flags: &Parsed, variable: &str) -> bool {
     has_token_flag && variable.starts_with("CONSUL_HTTP_TOKEN")
 }
 
-fn warn_about_invalid_switches(console: &mut Console) {
-    for name in SWITCHES {
+fn warn_about_invalid_bools(console: &mut Console) {
+    for name in BOOL_VARIABLES {
         if let Some(text) = console.variable(name)
             && is_invalid_bool(&text)
         {
@@ -165,7 +168,7 @@ fn is_invalid_bool(text: &str) -> bool {
 /// Returns true if `path` is a short regular file that contains only white space.
 fn is_blank_file(path: &str) -> bool {
     // Only regular files are inspected, because reading a pipe here would consume the token.
-    let is_short_file =
-        std::fs::metadata(path).is_ok_and(|metadata| metadata.is_file() && metadata.len() < 16);
+    let is_short_file = std::fs::metadata(path)
+        .is_ok_and(|metadata| metadata.is_file() && metadata.len() < SHORT_FILE_BYTES);
     is_short_file && std::fs::read(path).is_ok_and(|bytes| bytes.trim_ascii().is_empty())
 }

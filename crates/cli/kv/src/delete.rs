@@ -1,4 +1,4 @@
-//! `kv delete`: one key or a tree.
+//! `kv delete`: deletes one key, or all keys with a prefix.
 
 use tribune_cli_base::input::one_word;
 use tribune_cli_base::{Command, Console, Failure, Flag, Parsed, Run};
@@ -37,29 +37,15 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if key.is_empty() && !recurse {
         return Err(missing_key());
     }
-    if flags.text("modify-index").is_some() && !flags.bool("cas") {
-        return Err(Failure::text(
-            "Error! Missing -cas (required with -modify-index)",
-        ));
-    }
-    let index = flags
-        .bool("cas")
-        .then(|| flags.uint("modify-index").unwrap_or(0));
-    if recurse && index.is_some() {
-        return Err(Failure::text("Cannot specify both -cas and -recurse!"));
-    }
-    if index == Some(0) {
-        // Consul's message also has "than than". Source: transcripts/cli/kv.txt.
-        let text = "Cannot delete a key that does not exist. \
-                    Provide a -modify-index greater than than 0.";
-        return Err(Failure::text(text));
-    }
+    let cas_index = cas_index(flags)?;
     let client = console.client(flags)?;
     let kv = client.kv();
-    let failed = format!("Error! Failed deleting key {key}");
+    let failure = format!("Error! Failed deleting key {key}");
     let raw_key = key_bytes(console, word);
-    if let Some(index) = index {
-        if !console.wait(with_reason(kv.delete_cas(raw_key, index), flags), &failed)? {
+    if let Some(index) = cas_index {
+        let is_deleted =
+            console.wait(with_reason(kv.delete_cas(raw_key, index), flags), &failure)?;
+        if !is_deleted {
             return Err(Failure::text(format!(
                 "Error! Did not delete key {key}: CAS failed"
             )));
@@ -70,9 +56,32 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         } else {
             kv.delete(raw_key)
         };
-        console.wait(with_reason(delete, flags), &failed)?;
+        console.wait(with_reason(delete, flags), &failure)?;
     }
     let what = if recurse { "keys with prefix" } else { "key" };
     console.line(&format!("Success! Deleted {what}: {key}"));
     Ok(())
+}
+
+/// Returns the index that the key must have to be deleted, or `None` without `-cas`.
+fn cas_index(flags: &Parsed) -> Result<Option<u64>, Failure> {
+    if !flags.bool("cas") {
+        if flags.text("modify-index").is_some() {
+            return Err(Failure::text(
+                "Error! Missing -cas (required with -modify-index)",
+            ));
+        }
+        return Ok(None);
+    }
+    if flags.bool("recurse") {
+        return Err(Failure::text("Cannot specify both -cas and -recurse!"));
+    }
+    let index = flags.uint("modify-index").unwrap_or(0);
+    if index == 0 {
+        // Consul's message also has "than than". Source: transcripts/cli/kv.txt.
+        let text = "Cannot delete a key that does not exist. \
+                    Provide a -modify-index greater than than 0.";
+        return Err(Failure::text(text));
+    }
+    Ok(Some(index))
 }

@@ -13,7 +13,7 @@ use tribune_mesh_model::entry::{
 use tribune_mesh_model::intention::ApiIntention;
 
 use super::Agent;
-use super::intention::EXACT;
+use super::intention::EXACT as INTENTION_ROUTE;
 
 pub const EXPOSE: Command = Command {
     name: "connect expose",
@@ -65,19 +65,19 @@ fn expose(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let agent = Agent::new(console, flags)?;
     update_entry(&agent, gateway, |entry: &mut IngressGateway| {
         entry.name = gateway.to_owned();
-        let new = IngressListener {
+        let new_listener = IngressListener {
             port,
             ..IngressListener::default()
         };
-        let listener = find_or_push(entry.listeners.to_mut(), new, |listener| {
+        let listener = find_or_push(entry.listeners.to_mut(), new_listener, |listener| {
             listener.port == port
         });
         listener.protocol = Keyword::parse(flags.text_or("protocol", "tcp"));
-        let new = IngressService {
+        let new_service = IngressService {
             name: service.to_owned(),
             ..IngressService::default()
         };
-        let exposed = find_or_push(listener.services.to_mut(), new, |listed| {
+        let exposed = find_or_push(listener.services.to_mut(), new_service, |listed| {
             listed.name == service
         });
         exposed.hosts = flags.list("host").to_vec().into();
@@ -85,11 +85,21 @@ fn expose(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     console.line(&format!(
         "Added {service:?} to the ingress gateway {gateway:?}"
     ));
+    allow_calls(console, &agent, gateway, service)
+}
+
+/// Creates an intention that lets `gateway` call `service`, unless the pair already has one.
+fn allow_calls(
+    console: &mut Console,
+    agent: &Agent,
+    gateway: &str,
+    service: &str,
+) -> Result<(), Failure> {
     let pair = [("source", gateway), ("destination", service)];
-    let what = "Error creating the intention";
+    let context = "Error creating the intention";
     let existing = agent
-        .find::<Lenient<ApiIntention>>(EXACT, "", &pair)
-        .map_err(failed(what))?;
+        .find::<Lenient<ApiIntention>>(INTENTION_ROUTE, "", &pair)
+        .map_err(failed(context))?;
     if existing.is_some() {
         console.line(&format!(
             "Kept the existing intention {gateway} => {service}"
@@ -101,8 +111,8 @@ fn expose(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         ..ApiIntention::default()
     };
     agent
-        .write("PUT", (EXACT, ""), &pair, &intention)
-        .map_err(failed(what))?;
+        .write("PUT", (INTENTION_ROUTE, ""), &pair, &intention)
+        .map_err(failed(context))?;
     console.line(&format!("Created: {gateway} => {service} (allow)"));
     Ok(())
 }
@@ -117,20 +127,7 @@ fn export(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         "default",
         |entry: &mut ExportedServices| {
             entry.name = "default".to_owned();
-            let new = ExportedService {
-                name: name.to_owned(),
-                ..ExportedService::default()
-            };
-            let service = find_or_push(&mut entry.services, new, |service| service.name == name);
-            for peer in peers.split(',') {
-                let new = Consumer {
-                    peer: peer.to_owned(),
-                    ..Consumer::default()
-                };
-                find_or_push(&mut service.consumers, new, |consumer| {
-                    consumer.peer == peer
-                });
-            }
+            add_export(entry, name, peers);
         },
     )?;
     console.line(&format!(
@@ -140,6 +137,26 @@ fn export(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         console.error("Warning: this has no effect: Tribune has no cluster peering");
     }
     Ok(())
+}
+
+/// Adds the comma-separated `peers` to the consumers of the service `name`.
+fn add_export(entry: &mut ExportedServices, name: &str, peers: &str) {
+    let new_service = ExportedService {
+        name: name.to_owned(),
+        ..ExportedService::default()
+    };
+    let service = find_or_push(&mut entry.services, new_service, |service| {
+        service.name == name
+    });
+    for peer in peers.split(',') {
+        let new_consumer = Consumer {
+            peer: peer.to_owned(),
+            ..Consumer::default()
+        };
+        find_or_push(&mut service.consumers, new_consumer, |consumer| {
+            consumer.peer == peer
+        });
+    }
 }
 
 fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
@@ -153,14 +170,16 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             .iter()
             .map(|export| vec![export.service.clone(), export.consumers.peers.join(", ")]),
     );
-    console.print(&if wants_json(flags)? {
+    let text = if wants_json(flags)? {
         indented(&exports, "    ")? + "\n"
     } else {
         table(&rows)
-    });
+    };
+    console.print(&text);
     Ok(())
 }
 
+/// A configuration entry of any kind, with the index that a check-and-set write needs.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct StoredEntry {
@@ -177,21 +196,23 @@ where
     T: EntryKind + Serialize + DeserializeOwned,
 {
     let path = format!("{}/{name}", T::KIND);
-    let what = &format!("Error changing config entry {path}");
+    let context = &format!("Error changing config entry {path}");
     let stored: StoredEntry = agent
         .find("/v1/config/", &path, &[])
-        .map_err(failed(what))?
+        .map_err(failed(context))?
         .unwrap_or_default();
-    let mut entry = T::deserialize(stored.fields.0).map_err(failed(what))?;
+    let mut entry = T::deserialize(stored.fields.0).map_err(failed(context))?;
     edit(&mut entry);
     let params = [("cas", &*stored.modify_index.to_string())];
     let is_written = agent
         .write("PUT", ("/v1/config", ""), &params, &entry)
-        .map_err(failed(what))?;
+        .map_err(failed(context))?;
     if is_written {
         Ok(())
     } else {
-        Err(failed(what)("it was changed at the same time: try again"))
+        Err(failed(context)(
+            "it was changed at the same time: try again",
+        ))
     }
 }
 

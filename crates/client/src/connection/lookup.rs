@@ -14,10 +14,16 @@ const SLOW_LOOKUP_TIME: Duration = Duration::from_secs(2);
 /// How long addresses stay cached. This covers the several HTTP requests that one ACL login makes,
 /// but is shorter than the usual TTL of a DNS record.
 const CACHE_TTL: Duration = Duration::from_secs(30);
+/// The cache is emptied when it has this many names.
 const SLOW_NAMES_MAX: usize = 256;
 
-/// Maps a host and port to the time at which its addresses expire, and to the addresses.
-type AddressCache = HashMap<String, (Instant, Vec<SocketAddr>)>;
+/// The results of slow lookups, by `host:port`.
+type AddressCache = HashMap<String, CachedLookup>;
+
+struct CachedLookup {
+    expires_at: Instant,
+    addresses: Vec<SocketAddr>,
+}
 
 static CACHE: LazyLock<Mutex<AddressCache>> = LazyLock::new(Mutex::default);
 
@@ -29,10 +35,10 @@ pub(super) async fn resolve_cached(
 ) -> io::Result<Vec<SocketAddr>> {
     let lock_cache = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
     let began = Instant::now();
-    if let Some((expiry, addresses)) = lock_cache().get(&authority)
-        && began < *expiry
+    if let Some(cached) = lock_cache().get(&authority)
+        && began < cached.expires_at
     {
-        return Ok(addresses.clone());
+        return Ok(cached.addresses.clone());
     }
 
     let addresses = lookup.await?;
@@ -41,7 +47,11 @@ pub(super) async fn resolve_cached(
         if cache.len() >= SLOW_NAMES_MAX {
             cache.clear();
         }
-        cache.insert(authority, (Instant::now() + CACHE_TTL, addresses.clone()));
+        let cached = CachedLookup {
+            expires_at: Instant::now() + CACHE_TTL,
+            addresses: addresses.clone(),
+        };
+        cache.insert(authority, cached);
     }
     Ok(addresses)
 }

@@ -1,5 +1,8 @@
 //! Decides the next step of a program that waits for a lock: when to read the key again, and how
 //! long to keep retrying after errors. This module does no I/O, and takes the time as an argument.
+//!
+//! When the holder's session is invalidated, the servers refuse to grant the free lock for a while.
+//! That time is the *lock-delay*.
 
 use std::time::Duration;
 
@@ -34,16 +37,17 @@ pub(super) enum Holder {
 }
 
 impl LockWaiter {
-    /// Returns the next read, or `None` if no time is `left`. A non-blocking read, such as the
+    /// Returns the next read, or `None` if `time_left` is zero. A non-blocking read, such as the
     /// first one, is made even then.
-    pub(super) fn next_query(&self, left: Duration) -> Option<KeyQuery> {
-        if self.index == 0 {
+    pub(super) fn next_query(&self, time_left: Duration) -> Option<KeyQuery> {
+        let needs_current_state = self.index == 0;
+        if needs_current_state {
             return Some(KeyQuery {
                 index: 0,
                 wait: Duration::ZERO,
             });
         }
-        if left.is_zero() {
+        if time_left.is_zero() {
             return None;
         }
         // The end of a lock-delay does not wake a blocking query, so the key must be polled.
@@ -54,7 +58,7 @@ impl LockWaiter {
         };
         Some(KeyQuery {
             index: self.index,
-            wait: wait.min(left),
+            wait: wait.min(time_left),
         })
     }
 
@@ -95,11 +99,11 @@ impl Failures {
 
     /// Records an error, and returns true if the request should be retried.
     pub(super) fn allow_retry(&mut self, now: Duration, deadline: Duration, error: &Error) -> bool {
-        let since = *self.since.get_or_insert(now);
+        let failing_since = *self.since.get_or_insert(now);
         // While an agent restarts, its node may be missing from the catalog. A session cannot be
         // created until the node is back.
-        let may_pass = error.is_transient() || is_node_missing(error);
-        may_pass && now < deadline && now < since + FAILING_TIME_MAX
+        let is_temporary = error.is_transient() || is_node_missing(error);
+        is_temporary && now < deadline && now < failing_since + FAILING_TIME_MAX
     }
 }
 

@@ -1,6 +1,10 @@
 //! Checks the name constraints that webpki does not support: those for URIs, email addresses and
 //! directory names.
 //!
+//! A CA's certificate may limit the names for which it can issue. Each limit is a *subtree*: a
+//! *base* name, such as `example.com`, and all names below it. The *leaf* is the peer's
+//! certificate.
+//!
 //! Source: RFC 5280, section 4.2.1.10.
 
 use hyper::Uri;
@@ -8,8 +12,12 @@ use hyper::Uri;
 use super::der::{Element, element, elements, sequence};
 use super::fields::Fields;
 
+/// The object identifier of the extension `subjectAltName`, 2.5.29.17.
 const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 17];
+/// The DER tag of the list of permitted subtrees.
 const PERMITTED: u8 = 0xa0;
+
+// The DER tags of the types of names.
 const DIRECTORY: u8 = 0xa4;
 const EMAIL: u8 = 0x81;
 const URI: u8 = 0x86;
@@ -23,32 +31,27 @@ pub(super) fn apply(constraints: &[u8], leaf: &Fields<'_>) -> Option<Vec<u8>> {
     // A CA has up to two lists of subtrees: the permitted ones and the excluded ones.
     for list in elements(constraints)? {
         let mut bases = Vec::new();
-        let mut others = Vec::new();
+        let mut left_to_webpki = Vec::new();
         for subtree in elements(list.content)? {
             let base = *sequence(subtree.whole)?.first()?;
             if matches!(base.tag, DIRECTORY | EMAIL | URI) {
                 bases.push(base);
             } else {
-                others.push(subtree.whole);
+                left_to_webpki.push(subtree.whole);
             }
         }
 
         let must_match = list.tag == PERMITTED;
         for name in &names {
             // A list constrains only the types of names for which it has an entry.
-            let mut is_constrained = false;
-            let mut is_match = false;
-            for base in bases.iter().filter(|base| base.tag == name.tag) {
-                is_constrained = true;
-                is_match |= is_within(name, base.content)?;
-            }
-            if is_constrained && is_match != must_match {
+            let is_constrained = bases.iter().any(|base| base.tag == name.tag);
+            if is_constrained && is_within_any(name, &bases)? != must_match {
                 return None;
             }
         }
 
-        if !others.is_empty() {
-            remaining.extend(element(list.tag, &others)?);
+        if !left_to_webpki.is_empty() {
+            remaining.extend(element(list.tag, &left_to_webpki)?);
         }
     }
     Some(remaining)
@@ -74,6 +77,16 @@ fn names_of<'a>(leaf: &'a Fields<'_>) -> Option<Vec<Element<'a>>> {
     Some(names)
 }
 
+/// Returns whether `name` lies in one of the subtrees of its type, or `None` if the name or any of
+/// those subtrees cannot be parsed.
+fn is_within_any(name: &Element<'_>, bases: &[Element<'_>]) -> Option<bool> {
+    let mut is_match = false;
+    for base in bases.iter().filter(|base| base.tag == name.tag) {
+        is_match |= is_within(name, base.content)?;
+    }
+    Some(is_match)
+}
+
 /// Returns whether `name` lies in the subtree `base`, or `None` if either cannot be parsed.
 fn is_within(name: &Element<'_>, base: &[u8]) -> Option<bool> {
     if name.tag == DIRECTORY {
@@ -83,7 +96,10 @@ fn is_within(name: &Element<'_>, base: &[u8]) -> Option<bool> {
     let base = str::from_utf8(base).ok()?.to_lowercase();
     let host = match name.tag {
         EMAIL if base.contains('@') => return Some(text.to_lowercase() == base),
-        EMAIL => text.rsplit_once('@')?.1.to_lowercase(),
+        EMAIL => {
+            let (_mailbox, domain) = text.rsplit_once('@')?;
+            domain.to_lowercase()
+        }
         _ => Uri::try_from(text)
             .ok()?
             .host()?
@@ -101,7 +117,7 @@ fn is_within(name: &Element<'_>, base: &[u8]) -> Option<bool> {
 /// Parses a directory name into its attribute types and values. The values are normalised, so that
 /// case, spacing and the ASN.1 string type do not affect a comparison.
 fn directory(name: &[u8]) -> Option<Vec<(&[u8], String)>> {
-    let mut all = Vec::new();
+    let mut attributes = Vec::new();
     for part in sequence(name)? {
         for attribute in elements(part.content)? {
             let [id, value] = *sequence(attribute.whole)? else {
@@ -112,11 +128,9 @@ fn directory(name: &[u8]) -> Option<Vec<(&[u8], String)>> {
                 return None;
             }
             let text = text.to_lowercase();
-            all.push((
-                id.content,
-                text.split_whitespace().collect::<Vec<_>>().join(" "),
-            ));
+            let normalised = text.split_whitespace().collect::<Vec<_>>().join(" ");
+            attributes.push((id.content, normalised));
         }
     }
-    Some(all)
+    Some(attributes)
 }

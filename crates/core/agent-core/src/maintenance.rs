@@ -24,31 +24,31 @@ pub(crate) fn maintain(
     reason: String,
     token: Caller,
 ) -> Result<(), RequestError> {
-    if service.as_ref().is_some_and(ServiceId::is_empty) {
-        return Err(RequestError::Invalid(
-            messages::MISSING_SERVICE_ID.to_owned(),
-        ));
-    }
-    if let Some(unknown) = service
-        .as_ref()
-        .filter(|id| !state.services.contains_key(*id))
-    {
-        return Err(RequestError::NotFound(messages::unknown_service_id(
-            unknown.as_str(),
-        )));
+    if let Some(id) = &service {
+        if id.is_empty() {
+            return Err(RequestError::Invalid(
+                messages::MISSING_SERVICE_ID.to_owned(),
+            ));
+        }
+        if !state.services.contains_key(id) {
+            return Err(RequestError::NotFound(messages::unknown_service_id(
+                id.as_str(),
+            )));
+        }
     }
     let definition = maintenance_check(service.as_ref(), reason);
-    let check: CheckId = definition.check_id.as_str().into();
+    let check_id: CheckId = definition.check_id.as_str().into();
     if !enable {
-        register::drop_check(state, &check);
+        register::drop_check(state, &check_id);
         return Ok(());
     }
     // Enabling maintenance again keeps the first reason. Source: transcripts/agent/maintenance.txt.
-    if state.checks.by_id().contains_key(&check) {
+    if state.checks.by_id().contains_key(&check_id) {
         return Ok(());
     }
     size_limits::refuse_check(&definition.check_id, &definition.name, &definition.notes)?;
     let plan = plan(&definition);
+    // A check of the node has the empty service id.
     let service = service.unwrap_or_default();
     let persisted = PersistedCheck {
         definition,
@@ -58,7 +58,7 @@ pub(crate) fn maintain(
         token,
     };
     let ready = ReadyCheck {
-        id: check,
+        id: check_id,
         persisted,
         plan,
     };
@@ -92,6 +92,7 @@ pub fn maintenance_check(service: Option<&ServiceId>, reason: String) -> CheckDe
     }
 }
 
+/// Describes a maintenance check to the scheduler. Such a check has nothing to run.
 pub(crate) fn plan(definition: &CheckDefinition) -> CheckPlan {
     CheckPlan {
         name: definition.name.clone(),

@@ -18,9 +18,9 @@ pub struct Settings {
     pub server: bool,
     /// Which checks may run programs.
     pub scripts: Scripts,
-    /// The limits on how many probes run at a time.
+    /// The limits on how many probes (runs of health checks) run at a time.
     pub probes_max: ProbesMax,
-    /// Flap damping for checks that keep changing; none to disable it.
+    /// How to steady the status of checks that keep changing. `None` disables that.
     pub flap: Option<FlapSettings>,
     /// The maximum size of a check's output. A check may set a lower limit.
     pub check_output_bytes_max: usize,
@@ -39,7 +39,8 @@ pub struct Settings {
     pub declared: Declarations,
     /// True to save registrations to disk.
     pub persist: bool,
-    /// The wall clock when `now` was zero, in milliseconds since the Unix epoch.
+    /// The wall clock when the agent's monotonic time was zero, in milliseconds since the Unix
+    /// epoch.
     pub wall_ms_at_zero: u64,
     /// The seed of all randomness.
     pub seed: [u8; 32],

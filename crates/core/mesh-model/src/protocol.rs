@@ -1,4 +1,6 @@
 //! The protocols of services, and the kinds of proxies.
+//!
+//! In `keywords!`, each variant is followed by the string that stands for it in the API.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,5 @@
-//! The inputs of a replica.
+//! The inputs of a replica, which is the core of a server: messages from other servers, requests
+//! of clients, and the results of disk operations.
 
 use bytes::Bytes;
 use tribune_state::codec::DataFormat;

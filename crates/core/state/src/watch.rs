@@ -1,5 +1,6 @@
-//! Topics connect writes with waiting queries: the events of a write wake the queries of its
-//! topics.
+//! Decides which blocking queries a write wakes. Each query waits on *topics*, which are parts of
+//! the state. A write produces events, and `touched` maps each event to the topics that it changes.
+//! Topics hold the names of nodes and services in lower case, which `folded` returns.
 //!
 //! A query's topics cover everything that can change its answer, so that no change is missed. They
 //! cover little else, so that a write wakes few queries.

@@ -1,4 +1,6 @@
-//! Reads the rows of other nodes for alias checks, and waits until they change.
+//! An alias check can mirror the health of another node. This module reads the services and checks
+//! of that node from the catalog, with blocking queries that return when they change.
+//!
 //! Invariant: all checks of a node that wait for changes after the same indexes share one read.
 
 use std::sync::Arc;
@@ -15,6 +17,8 @@ use tribune_state::{Caller, Index, Source, query};
 
 /// The timeout of the blocking query with which an alias check watches another node.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+/// As the index to wait for, this makes a read return at once.
+const NO_WAIT: Index = Index(0);
 
 /// Identifies a blocking query that watches a node for alias checks: the node's name, the catalog
 /// indexes after which to wait for a change, and the ACL token to use.
@@ -29,9 +33,15 @@ struct NodeRead {
 #[derive(Debug, Default)]
 pub struct NodeWatches {
     tasks: TaskSet<(NodeRead, Result<FollowedNode, ClusterError>)>,
-    /// The alias checks that wait for each blocking query. The number tells the registrations of a
-    /// check apart, so that a result for an earlier registration can be dropped.
-    waiting: SortedMap<NodeRead, Vec<(CheckId, u64)>>,
+    /// The alias checks that wait for each blocking query.
+    waiting: SortedMap<NodeRead, Vec<WaitingCheck>>,
+}
+
+#[derive(Debug)]
+struct WaitingCheck {
+    check: CheckId,
+    /// Tells the registrations of a check apart, so that a result for an earlier one is dropped.
+    generation: u64,
 }
 
 impl NodeWatches {
@@ -43,8 +53,12 @@ impl NodeWatches {
             caller,
         };
         let waiting = self.waiting.entry(target.clone()).or_default();
-        waiting.push((follow.check, follow.generation));
-        if waiting.len() == 1 {
+        waiting.push(WaitingCheck {
+            check: follow.check,
+            generation: follow.generation,
+        });
+        let is_first_waiter = waiting.len() == 1;
+        if is_first_waiter {
             let cluster = cluster.clone();
             self.tasks.spawn(boxed(async move {
                 let found = read_node(cluster.as_ref(), &target).await;
@@ -74,7 +88,7 @@ impl NodeWatches {
         let found = found.map_err(|error| error.to_string());
         let waiting = self.waiting.remove(&target).unwrap_or_default();
         let mut inputs = Vec::with_capacity(waiting.len());
-        for (check, generation) in waiting {
+        for WaitingCheck { check, generation } in waiting {
             let result = FollowResult {
                 check,
                 generation,
@@ -92,23 +106,24 @@ async fn read_node(cluster: &dyn Cluster, target: &NodeRead) -> Result<FollowedN
         after,
         caller,
     } = target;
-    let node = query::node(name.clone());
-    let checks = query::node_checks(name.clone());
+    let node_query = query::node(name.clone());
+    let checks_query = query::node_checks(name.clone());
 
     // After the first read, block until either the node or its checks change. Then read both.
-    if *after != SeenIndexes::default() {
-        let of_node = cluster.read(node.clone(), stale_read(caller, after.node));
-        let of_checks = cluster.read(checks.clone(), stale_read(caller, after.checks));
+    let is_first_read = *after == SeenIndexes::default();
+    if !is_first_read {
+        let node_change = cluster.read(node_query.clone(), stale_read(caller, after.node));
+        let checks_change = cluster.read(checks_query.clone(), stale_read(caller, after.checks));
         tokio::select! {
-            answer = of_node => drop(answer?),
-            answer = of_checks => drop(answer?),
+            answer = node_change => drop(answer?),
+            answer = checks_change => drop(answer?),
         }
     }
     let node = cluster
-        .read(node, stale_read(caller, Index::default()))
+        .read(node_query, stale_read(caller, NO_WAIT))
         .await?;
     let checks = cluster
-        .read(checks, stale_read(caller, Index::default()))
+        .read(checks_query, stale_read(caller, NO_WAIT))
         .await?;
     Ok(FollowedNode {
         at: SeenIndexes {
@@ -117,7 +132,7 @@ async fn read_node(cluster: &dyn Cluster, target: &NodeRead) -> Result<FollowedN
         },
         services: node
             .iter()
-            .flat_map(|(_, rows)| rows)
+            .flat_map(|(_node, services)| services)
             .map(|row| row.id.clone())
             .collect_set(),
         checks: checks.to_vec(),
@@ -126,7 +141,7 @@ async fn read_node(cluster: &dyn Cluster, target: &NodeRead) -> Result<FollowedN
 
 /// The options for a stale read. Unless `after` is zero, the read blocks until its index is higher.
 fn stale_read(caller: &Caller, after: Index) -> Read {
-    let wait = if after == Index::default() {
+    let wait = if after == NO_WAIT {
         None
     } else {
         Some(Wait {

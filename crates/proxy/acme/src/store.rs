@@ -1,4 +1,5 @@
-//! What a balancer's connections need: the certificates, and the answers to challenges.
+//! Holds what a load balancer's connections need from ACME: the certificates, and the answers to
+//! the challenges by which the certificate authority (CA) checks who controls a name.
 //!
 //! Invariants: reading a valid certificate takes no lock, and no read waits for the CA. A read
 //! waits for the cluster only in the first seconds, and only if the certificate is missing.
@@ -31,12 +32,14 @@ const LOADING_TIME_MAX: Duration = Duration::from_secs(10);
 /// Holds the ACME certificates and challenge responses of one balancer. The store survives
 /// configuration reloads.
 pub struct Store {
+    /// The balancer's certificates from files.
     files: Weak<CertificateStore>,
     pub(crate) certificates: ArcSwap<Certificates>,
     /// The time until which handshakes wait for a missing certificate. The channel also notifies
     /// its receivers whenever the certificates change.
     loading_until: watch::Sender<Option<Instant>>,
     pub(crate) answers: ArcSwap<Answers>,
+    /// Records the handshakes that ask for a name without a valid certificate.
     pub(crate) visits: Visits,
 }
 
@@ -93,13 +96,16 @@ impl Store {
             change(&mut new);
             new
         });
+        // Wake the receivers of `changes`, although the time stays the same.
         self.loading_until.send_modify(|_| {});
     }
 
+    /// Returns a receiver that wakes when the certificates change, or loading begins or ends.
     pub(crate) fn changes(&self) -> watch::Receiver<Option<Instant>> {
         self.loading_until.subscribe()
     }
 
+    /// Makes handshakes wait for a missing certificate, until `end_loading` or a time limit.
     pub(crate) fn begin_loading(&self) {
         self.loading_until
             .send_replace(Some(Instant::now() + LOADING_TIME_MAX));
@@ -113,10 +119,11 @@ impl Store {
 
 impl Issuer for Store {
     fn certificate(&self, server_name: &str) -> Option<Arc<CertifiedKey>> {
-        let all = self.certificates.load();
-        let name = plain_name(server_name);
-        let held = all.get(&*name);
-        if held.is_none_or(|held| held.info().not_after_s < now_s()) {
+        let certificates = self.certificates.load();
+        let name = normalised_name(server_name);
+        let held = certificates.get(&*name);
+        let is_missing_or_expired = held.is_none_or(|held| held.info().not_after_s < now_s());
+        if is_missing_or_expired {
             self.visits.note(&name);
         }
         held.map(|held| held.certificate.key.clone())
@@ -125,13 +132,14 @@ impl Issuer for Store {
     fn wait_for<'a>(&'a self, server_name: &'a str) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut changes = self.changes();
-            let Some(until) = *changes.borrow() else {
+            let Some(deadline) = *changes.borrow() else {
                 return;
             };
-            let is_over = |until: &Option<Instant>| {
-                until.is_none() || self.certificate(server_name).is_some()
+            let is_over = |loading_until: &Option<Instant>| {
+                let has_loading_ended = loading_until.is_none();
+                has_loading_ended || self.certificate(server_name).is_some()
             };
-            drop(timeout_at(until, changes.wait_for(is_over)).await);
+            drop(timeout_at(deadline, changes.wait_for(is_over)).await);
         })
     }
 
@@ -139,7 +147,7 @@ impl Issuer for Store {
         self.answers
             .load()
             .by_name
-            .get(&*plain_name(server_name))
+            .get(&*normalised_name(server_name))
             .cloned()
     }
 }
@@ -198,7 +206,8 @@ impl Certificate {
     }
 }
 
-fn plain_name(name: &str) -> Cow<'_, str> {
+/// Returns a host name in lower case, and without trailing dots.
+fn normalised_name(name: &str) -> Cow<'_, str> {
     let name = name.trim_end_matches('.');
     if name.bytes().any(|byte| byte.is_ascii_uppercase()) {
         name.to_ascii_lowercase().into()

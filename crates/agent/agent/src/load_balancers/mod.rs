@@ -1,5 +1,9 @@
 //! The load balancers of an agent or of `tribune lb`. Each follows the catalog through the agent's
 //! API, and serves requests on its own threads.
+//!
+//! A start or a reload has two steps. `prepare` opens the ports and reads the files, and leaves the
+//! running balancers untouched. `replace` then starts, changes and stops balancers.
+//!
 //! Invariants: a reload keeps a port open if the new configuration also has it, even for another
 //! balancer. A balancer that is stopped first completes the requests in progress.
 
@@ -37,8 +41,10 @@ use crate::data_dir::persistent_path;
 /// The running load balancers.
 pub struct LoadBalancers {
     api: Arc<dyn AgentApi>,
+    /// Gives the HTTP API access to the status of the running balancers.
     observers: Observers,
     running: Vec<Running>,
+    /// The listeners that are no longer in use, but are still completing their requests.
     draining: Draining,
 }
 
@@ -53,13 +59,14 @@ pub enum Owner<'a> {
 }
 
 /// The balancers of a new configuration, with their ports open but not yet serving.
-pub struct Prepared(Vec<Next>);
+pub struct Prepared(Vec<PreparedBalancer>);
 
 struct Running {
     setup: Setup,
     balancer: Box<dyn Balancer>,
 }
 
+/// The configuration of one balancer, and the sockets that it listens on.
 struct Setup {
     config: BalancerConfig,
     location: Location,
@@ -69,11 +76,11 @@ struct Setup {
 
 /// One load balancer of a new configuration. It has been prepared, and will run once that
 /// configuration is applied.
-struct Next {
+struct PreparedBalancer {
     setup: Setup,
     /// On a reload, the index in `LoadBalancers::running` of the balancer that is reused for this
     /// part of the new configuration. It is `None` if a new balancer must be started.
-    earlier: Option<usize>,
+    reused_position: Option<usize>,
     /// The new settings, or `None` if the running balancer stays unchanged.
     settings: Option<Box<dyn PreparedSettings>>,
 }
@@ -129,15 +136,12 @@ impl LoadBalancers {
         config: BalancerConfig,
         owner: Owner<'_>,
         time_max: Duration,
-        others: &[Next],
-    ) -> Result<Next, Failure> {
+        others: &[PreparedBalancer],
+    ) -> Result<PreparedBalancer, Failure> {
         let location = owner.location();
         let addresses = config.addresses();
-        let earlier = self.running.iter().enumerate().find(|(position, running)| {
-            running.is_continued_by(&config)
-                && others.iter().all(|other| other.earlier != Some(*position))
-        });
-        let running = earlier.map(|(_, running)| running);
+        let reused_position = self.reusable_position(&config, others);
+        let running = reused_position.and_then(|position| self.running.get(position));
         let settings = if running.is_some_and(|running| running.is_current(&config, &location)) {
             None
         } else {
@@ -148,11 +152,11 @@ impl LoadBalancers {
 
         let mut sockets = Vec::new();
         for address in addresses {
-            let claimed = others
+            let claimed_sockets = others
                 .iter()
                 .flat_map(|other| &other.setup.sockets)
                 .chain(&sockets);
-            let claimed: Vec<_> = claimed
+            let claimed: Vec<_> = claimed_sockets
                 .filter_map(|socket| socket.local_addr().ok())
                 .collect();
             let socket = match self.reusable_socket(address, &claimed) {
@@ -161,16 +165,33 @@ impl LoadBalancers {
             };
             sockets.push(socket);
         }
-        let earlier = earlier.map(|(position, _)| position);
-        Ok(Next {
+        Ok(PreparedBalancer {
             setup: Setup {
                 config,
                 location,
                 sockets,
             },
-            earlier,
+            reused_position,
             settings,
         })
+    }
+
+    /// Finds the position of a running balancer that `config` can take over, and that none of the
+    /// `others` in the new configuration has taken.
+    fn reusable_position(
+        &self,
+        config: &BalancerConfig,
+        others: &[PreparedBalancer],
+    ) -> Option<usize> {
+        for (position, running) in self.running.iter().enumerate() {
+            let is_taken = others
+                .iter()
+                .any(|other| other.reused_position == Some(position));
+            if !is_taken && running.is_continued_by(config) {
+                return Some(position);
+            }
+        }
+        None
     }
 
     /// Finds the socket of a running balancer that was configured with `address`. Sockets whose
@@ -190,6 +211,7 @@ impl LoadBalancers {
         None
     }
 
+    /// Listens on `address`. If the port is in use, this waits up to `time_max` for it.
     async fn open(
         &self,
         address: SocketAddr,
@@ -199,11 +221,11 @@ impl LoadBalancers {
     ) -> Result<TcpListener, Failure> {
         let description = route_source(config).description();
         let Owner::Agent(agent) = owner else {
-            let shown = match description.written_address {
+            let address_text = match description.written_address {
                 Some(written) => written.to_owned(),
                 None => address.to_string(),
             };
-            let failed = |error| format!("cannot listen on {shown}: {error}").into();
+            let failed = |error| format!("cannot listen on {address_text}: {error}").into();
             return listen(&address, time_max).await.map_err(failed);
         };
         let socket = ports::listen_in_agent(address, agent, time_max)
@@ -223,16 +245,18 @@ impl LoadBalancers {
     /// If a balancer does not run as configured, for example because no thread can be started. The
     /// error lists each such balancer, and the others run normally.
     pub fn replace(&mut self, prepared: Prepared) -> Result<(), Failure> {
-        let mut earlier_ones: Vec<_> = self.running.drain(..).map(Some).collect();
+        // Each balancer that is reused is taken out of this list. Those that remain are stopped.
+        let mut old_balancers: Vec<_> = self.running.drain(..).map(Some).collect();
         let mut failures = Vec::new();
-        for Next {
+        for PreparedBalancer {
             setup,
-            earlier,
+            reused_position,
             settings,
         } in prepared.0
         {
-            let earlier = earlier.and_then(|position| earlier_ones.get_mut(position)?.take());
-            let mut balancer = earlier.map(|running| running.balancer);
+            let reused =
+                reused_position.and_then(|position| old_balancers.get_mut(position)?.take());
+            let mut balancer = reused.map(|running| running.balancer);
             if let Some(settings) = settings
                 && let Err(error) = self.apply(settings, &mut balancer, &setup.sockets)
             {
@@ -245,7 +269,7 @@ impl LoadBalancers {
 
         self.observers.replace(self.running_observers());
         self.draining.forget_finished();
-        for running in earlier_ones.into_iter().flatten() {
+        for running in old_balancers.into_iter().flatten() {
             let stopping = running.balancer.stop();
             // A reload does not wait for the cluster, so the balancer's locks are left to expire.
             drop(stopping.release_locks);
@@ -284,17 +308,17 @@ impl LoadBalancers {
 
     /// Returns each address that a balancer listens on, with the name of its service or listener.
     pub fn addresses(&self) -> Vec<(String, SocketAddr)> {
-        let mut all = Vec::new();
+        let mut addresses = Vec::new();
         for Running { setup, .. } in &self.running {
             let names = setup.description().listener_names;
             for (name, (mut address, socket)) in names.into_iter().zip(setup.ports()) {
                 // Take only the port from the socket: for a configured `0.0.0.0`, the socket may
                 // be bound to `::`.
                 address.set_port(socket.local_addr().unwrap_or(address).port());
-                all.push((name.to_owned(), address));
+                addresses.push((name.to_owned(), address));
             }
         }
-        all
+        addresses
     }
 
     /// Stops all balancers, and waits until their requests are complete.
@@ -465,9 +489,9 @@ mod tests {
                 location: Location::default(),
                 sockets: Vec::new(),
             };
-            Next {
+            PreparedBalancer {
                 setup,
-                earlier: None,
+                reused_position: None,
                 settings: Some(Box::new(ready)),
             }
         };

@@ -18,6 +18,7 @@ pub(crate) mod write;
 /// The format version in the `meta.json` of Consul's archives.
 pub(crate) const VERSION: u64 = 1;
 
+// The type bytes of records.
 const REGISTER: u8 = 0;
 const KEY: u8 = 2;
 const SESSION: u8 = 3;
@@ -33,58 +34,59 @@ const INDEX: u8 = 16;
 const CONFIG_ENTRY: u8 = 22;
 const SYSTEM_METADATA: u8 = 31;
 
+// The reasons why a restore leaves records out.
 const NO_LEGACY: &str = "they are older than Consul 1.4";
 const NO_PEERING: &str = "Tribune has no cluster peering";
-const INTERNAL: Option<(&str, &str)> = Some((crate::INTERNAL_RECORDS, "only Consul needs them"));
 
-/// A record type's code and name. If a restore leaves such records out, the third field holds their
-/// label in the report and the reason.
-type RecordType = (u8, &'static str, Option<(&'static str, &'static str)>);
+/// If a restore leaves out the records of a type, their label in its report and the reason.
+type LeftOut = Option<(&'static str, &'static str)>;
+
+const RESTORED: LeftOut = None;
+const INTERNAL: LeftOut = Some((crate::INTERNAL_RECORDS, "only Consul needs them"));
+const LEGACY_ACL: LeftOut = Some(("legacy ACL tokens", NO_LEGACY));
+const PEERING: LeftOut = Some(("peering records", NO_PEERING));
+const EXPERIMENTAL: LeftOut = Some((
+    "resources",
+    "Tribune does not have Consul's experimental API",
+));
+
+/// A record's type byte, Consul's name for the type, and whether a restore leaves it out.
+type RecordType = (u8, &'static str, LeftOut);
 
 const RECORD_TYPES: &[RecordType] = &[
-    (REGISTER, "Register", None),
-    (KEY, "KVS", None),
-    (SESSION, "Session", None),
-    (4, "ACL", Some(("legacy ACL tokens", NO_LEGACY))),
+    (REGISTER, "Register", RESTORED),
+    (KEY, "KVS", RESTORED),
+    (SESSION, "Session", RESTORED),
+    (4, "ACL", LEGACY_ACL),
     (TOMBSTONE, "Tombstone", INTERNAL),
-    (COORDINATES, "CoordinateBatchUpdate", None),
-    (PREPARED_QUERY, "PreparedQuery", None),
-    (AUTOPILOT, "Autopilot", None),
+    (COORDINATES, "CoordinateBatchUpdate", RESTORED),
+    (PREPARED_QUERY, "PreparedQuery", RESTORED),
+    (AUTOPILOT, "Autopilot", RESTORED),
     (11, "ACLBootstrap", INTERNAL),
-    (INTENTION, "Intention", None),
-    (CA_ROOT, "ConnectCA", None),
-    (CA_KEY, "ConnectCAProviderState", None),
-    (CA_CONFIG, "ConnectCAConfig", None),
+    (INTENTION, "Intention", RESTORED),
+    (CA_ROOT, "ConnectCA", RESTORED),
+    (CA_KEY, "ConnectCAProviderState", RESTORED),
+    (CA_CONFIG, "ConnectCAConfig", RESTORED),
     (INDEX, "Index", INTERNAL),
-    (17, "ACLToken", None),
-    (19, "ACLPolicy", None),
-    (CONFIG_ENTRY, "ConfigEntry", None),
-    (23, "ACLRole", None),
-    (25, "ACLBindingRule", None),
-    (27, "ACLAuthMethod", None),
+    (17, "ACLToken", RESTORED),
+    (19, "ACLPolicy", RESTORED),
+    (CONFIG_ENTRY, "ConfigEntry", RESTORED),
+    (23, "ACLRole", RESTORED),
+    (25, "ACLBindingRule", RESTORED),
+    (27, "ACLAuthMethod", RESTORED),
     (29, "ChunkingState", INTERNAL),
     (30, "FederationState", INTERNAL),
     (SYSTEM_METADATA, "SystemMetadata", INTERNAL),
     // Virtual IP records are redundant, because each service row contains its virtual address.
     (32, "ServiceVirtualIP", INTERNAL),
     (33, "FreeVirtualIP", INTERNAL),
-    (35, "Peering", Some(("peering records", NO_PEERING))),
-    (
-        38,
-        "PeeringTrustBundle",
-        Some(("peering records", NO_PEERING)),
-    ),
-    (40, "PeeringSecrets", Some(("peering records", NO_PEERING))),
-    (
-        42,
-        "Resource",
-        Some((
-            "resources",
-            "Tribune does not have Consul's experimental API",
-        )),
-    ),
+    (35, "Peering", PEERING),
+    (38, "PeeringTrustBundle", PEERING),
+    (40, "PeeringSecrets", PEERING),
+    (42, "Resource", EXPERIMENTAL),
 ];
 
+/// Returns Consul's name for the records that hold ACL objects of this kind.
 pub(crate) fn record_name(kind: tribune_state::acl::AclKind) -> &'static str {
     RECORD_TYPES
         .iter()

@@ -26,6 +26,8 @@ use crate::{Addresses, CloudError, SearchLog, SettingsError};
 const FIELDS: &str =
     "items/*/instances(status,tags/items,labels,networkInterfaces/networkIP),nextPageToken";
 
+/// Searches with the first credentials that apply: a file that the operator has chosen, a login of
+/// `gcloud`, or the service account of this machine.
 pub(crate) async fn discover(
     join: &CloudJoin,
     environment: &Environment,
@@ -68,6 +70,7 @@ pub(crate) async fn discover(
         .map_err(|error| error.with_credentials(INSTANCE_ORIGIN))
 }
 
+/// The settings of a search, which stay the same whichever credentials are tried.
 struct Search<'a> {
     join: &'a CloudJoin,
     environment: &'a Environment,
@@ -82,15 +85,12 @@ impl Search<'_> {
             "compute/v1/projects/{}/aggregated/instances",
             encoded(&project)
         );
-        list(
-            self.join,
-            format!("{}/{path}", self.endpoint),
-            &account.token,
-        )
-        .await
+        let url = format!("{}/{path}", self.endpoint);
+        list(self.join, url, &account.token).await
     }
 }
 
+/// Reads all pages of the list at `url`, and returns the addresses of the instances that match.
 async fn list(join: &CloudJoin, url: String, token: &str) -> Result<Addresses, CloudError> {
     let zone_pattern = join.zone_pattern().map_err(SettingsError::Entry)?;
     let filter = filter(join);

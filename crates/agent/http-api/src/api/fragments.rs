@@ -1,5 +1,8 @@
 //! Caches the JSON of rows: if one row of a list changes, the bytes of the others are reused.
 //!
+//! A *piece* is one item of a list, and a *fragment* is its cached JSON. Every fragment starts with
+//! a comma, so a list is its fragments joined together, with the first comma replaced by `[`.
+//!
 //! Invariant: a fragment is used only for the rows that it was encoded from. Rows are immutable,
 //! and a fragment keeps its rows alive, so equal pointers mean equal rows.
 
@@ -42,12 +45,15 @@ pub enum Piece {
 #[derive(Debug, Default)]
 pub struct Fragments(Mutex<Cache<Key, Fragment, FRAGMENTS_BYTES_MAX>>);
 
-/// The key under which the JSON of one list item is cached. It consists of:
-///
-/// - the memory address of the service, check or node row that the item shows,
-/// - whether the item is a `Piece::Service`,
-/// - whether the JSON is pretty-printed.
-type Key = (usize, bool, bool);
+/// The key under which the JSON of one list item is cached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    /// The memory address of the service, check or node row that the item shows.
+    row_address: usize,
+    /// True for a `Piece::Service`, which shows the same row as `Piece::Health` in another shape.
+    is_flat: bool,
+    is_pretty: bool,
+}
 
 /// The cached JSON of one item of a list.
 #[derive(Debug)]
@@ -79,16 +85,13 @@ impl Fragments {
         should_cache: bool,
         has_room: &mut dyn FnMut(usize) -> bool,
     ) -> Option<Bytes> {
-        let mut cache = self.lock();
-        let find = |piece: &Piece| cache.find(&piece.key(layout), |found| found.bytes_of(piece));
-        let found: Vec<_> = pieces.iter().map(find).collect();
-        drop(cache);
+        let cached = self.find_all(&pieces, layout);
 
         let mut parts = Vec::new();
         let mut new_fragments = Vec::new();
         let mut total_bytes = 0;
-        for (piece, found) in pieces.into_iter().zip(found) {
-            let part = match found {
+        for (piece, cached_json) in pieces.into_iter().zip(cached) {
+            let part = match cached_json {
                 Some(bytes) => bytes,
                 None => {
                     let bytes = piece.render(layout);
@@ -110,27 +113,25 @@ impl Fragments {
             }
         }
 
+        self.store(new_fragments, layout);
+        Some(join_items(parts, layout))
+    }
+
+    /// Returns the cached JSON of each item, or `None` for an item that must be encoded.
+    fn find_all(&self, pieces: &[Piece], layout: Layout) -> Vec<Option<Bytes>> {
         let mut cache = self.lock();
-        for fragment in new_fragments {
+        let find = |piece: &Piece| cache.find(&piece.key(layout), |found| found.bytes_of(piece));
+        pieces.iter().map(find).collect()
+    }
+
+    fn store(&self, fragments: Vec<Fragment>, layout: Layout) {
+        let mut cache = self.lock();
+        for fragment in fragments {
             // An entry counts twice its JSON's size towards the cache's limit. That allows for the
             // catalog rows that the entry keeps in memory after the catalog has replaced them.
             let bytes = 2 * fragment.bytes.len() + FRAGMENT_OVERHEAD_BYTES;
             cache.insert(fragment.piece.key(layout), fragment, bytes);
         }
-        drop(cache);
-
-        parts.push(match (parts.is_empty(), layout) {
-            (false, _) => Bytes::from_static(list_end(layout)),
-            (true, Layout::Compact) => Bytes::from_static(b"[]"),
-            (true, Layout::Pretty) => Bytes::from_static(b"[]\n"),
-        });
-        let mut list = parts.concat();
-        // Each encoded item starts with a comma. Replace the first item's comma with the list's
-        // opening bracket.
-        if let Some(first) = list.first_mut() {
-            *first = b'[';
-        }
-        Some(list.into())
     }
 
     pub fn bytes(&self) -> usize {
@@ -166,16 +167,17 @@ impl Piece {
     }
 
     fn key(&self, layout: Layout) -> Key {
-        let is_flat = matches!(self, Piece::Service(_));
-        (
-            self.rows().next().unwrap_or_default(),
-            is_flat,
-            layout == Layout::Pretty,
-        )
+        Key {
+            row_address: self.rows().next().unwrap_or_default(),
+            is_flat: matches!(self, Piece::Service(_)),
+            is_pretty: layout == Layout::Pretty,
+        }
     }
 
     /// Encodes `self` as an item of a JSON list, including the comma before it.
     fn render(&self, layout: Layout) -> Bytes {
+        // Encode a list of one item, so that the item is indented as in any list. Then remove the
+        // closing bracket, and turn the opening one into the comma.
         let mut list = match self {
             Piece::Health(instance) => to_json(&[health(instance)], layout),
             Piece::Service(instance) => {
@@ -190,6 +192,22 @@ impl Piece {
         }
         Bytes::copy_from_slice(&list)
     }
+}
+
+/// Joins encoded items, each of which starts with a comma, into a JSON list.
+fn join_items(mut parts: Vec<Bytes>, layout: Layout) -> Bytes {
+    let end = match layout {
+        Layout::Compact if parts.is_empty() => Bytes::from_static(b"[]"),
+        Layout::Pretty if parts.is_empty() => Bytes::from_static(b"[]\n"),
+        _ => Bytes::from_static(list_end(layout)),
+    };
+    parts.push(end);
+    let mut list = parts.concat();
+    // Replace the first item's comma with the list's opening bracket.
+    if let Some(first) = list.first_mut() {
+        *first = b'[';
+    }
+    list.into()
 }
 
 fn address<T>(row: &Arc<T>) -> usize {

@@ -1,5 +1,8 @@
 //! The audit line of a request: who sent it, from where, what it wanted, and the verdict.
 //!
+//! An `AuditedRequest` is created before the handler runs, and writes the line when it is dropped.
+//! The caller is identified by the *accessor*, which is the public id of its token.
+//!
 //! Invariants: a line records the route and the path as the handler understands them, however the
 //! client spelled them. A line never contains a body or a secret. A request gets its line even if
 //! the client disconnects.
@@ -62,9 +65,13 @@ const PROXY_ROUTES: [&str; 3] = [
     "/v1/discovery-chain/",
 ];
 
+/// The verdict on a request that a rate limit has refused.
+const LIMITED: &str = "limited";
+
 /// An audited request that is in progress. Dropping it writes its audit line, if it needs one.
 pub struct AuditedRequest {
     api: Arc<Api>,
+    /// The path under which the route is registered, or the name of an RPC method.
     pattern: &'static str,
     method: Method,
     from: SocketAddr,
@@ -73,6 +80,7 @@ pub struct AuditedRequest {
     caller: Caller,
     accessor: Option<String>,
     notes: AuditNotes,
+    /// False for an ordinary read if reads are not audited, unless it is denied or rate limited.
     needs_line: bool,
     /// The request's result as the audit log words it, such as `allowed` or `denied`, and the HTTP
     /// status. `None` until there is a response.
@@ -100,14 +108,14 @@ impl AuditedRequest {
         }
 
         call.notes = AuditNotes(Some(Arc::default()));
-        let rest = match route.pattern {
+        let raw_suffix = match route.pattern {
             pattern if pattern.starts_with("/v1/kv") => clean(&call.rest),
             // The path of an ACL route is not logged, because a client may send a secret in place
             // of an id. The handler records which object was meant.
             pattern if pattern.starts_with("/v1/acl/") => Cow::default(),
             _ => Cow::from(&call.rest[..]),
         };
-        let rest = cut(&String::from_utf8_lossy(&rest));
+        let path_suffix = cut(&String::from_utf8_lossy(&raw_suffix));
         let mut parameters = Map::new();
         for name in PARAMETERS {
             if call.params.has(name) {
@@ -120,7 +128,7 @@ impl AuditedRequest {
             pattern: route.pattern,
             method: call.method.clone(),
             from: call.transfer.address(),
-            path: format!("{}{rest}", route.pattern),
+            path: format!("{}{path_suffix}", route.pattern),
             parameters,
             caller: call.caller.or(&api.security.access.default_token()),
             accessor: None,
@@ -180,20 +188,11 @@ impl AuditedRequest {
     pub async fn end(mut self, status: StatusCode, body: &[u8]) {
         let mut handler_verdict = None;
         self.notes.change(|notes| handler_verdict = notes.verdict);
-        // A write that did not take effect, such as a failed check-and-set, responds with `false`.
-        let is_failed_write = self.method != Method::GET && body.trim_ascii_end() == b"false";
-        let verdict = handler_verdict.unwrap_or(match status.as_u16() {
-            401 | 403 => DENIED,
-            429 => "limited",
-            404 if self.method == Method::GET => "allowed",
-            400.. => "failed",
-            _ if is_failed_write => "failed",
-            _ => "allowed",
-        });
+        let verdict = handler_verdict.unwrap_or(verdict_of(&self.method, status, body));
         self.verdict = Some((verdict, status));
 
         // A request that was denied or rate limited is always audited, even if it is a read.
-        if !self.needs_line && [DENIED, "limited"].contains(&verdict) {
+        if !self.needs_line && [DENIED, LIMITED].contains(&verdict) {
             self.needs_line = true;
             self.find_accessor().await;
         }
@@ -219,6 +218,21 @@ impl AuditedRequest {
     }
 }
 
+/// Derives the result of a request from its response, in the words of the audit log.
+fn verdict_of(method: &Method, status: StatusCode, body: &[u8]) -> &'static str {
+    let is_get = *method == Method::GET;
+    // A write that did not take effect, such as a failed check-and-set, responds with `false`.
+    let is_failed_write = !is_get && body.trim_ascii_end() == b"false";
+    match status.as_u16() {
+        401 | 403 => DENIED,
+        429 => LIMITED,
+        404 if is_get => "allowed",
+        400.. => "failed",
+        _ if is_failed_write => "failed",
+        _ => "allowed",
+    }
+}
+
 /// Writes the audit line for the start of an xDS stream. `started` is `Ok(true)` if the client is a
 /// proxy. A proxy receives a private key, so its stream is always audited.
 ///
@@ -231,7 +245,8 @@ pub async fn audit_xds(
     started: Result<bool, &HttpError>,
 ) -> Result<(), HttpError> {
     let log = &api.security.audit;
-    let needs_line = log.has_reads || started == Ok(true);
+    let is_proxy = started == Ok(true);
+    let needs_line = log.has_reads || is_proxy;
     if !log.is_on() {
         return Ok(());
     }
@@ -286,6 +301,7 @@ impl Drop for AuditedRequest {
     }
 }
 
+/// The fields of one line of the audit log.
 pub(crate) struct AuditLine<'a> {
     pub wall_ms: u64,
     pub accessor: Option<&'a str>,

@@ -1,4 +1,5 @@
 //! `/v1/operator/features` and `/v1/operator/feature/NAME`: the feature gates of the cluster.
+//! A feature gate is a switch that turns an experimental feature on or off.
 //!
 //! Source: Consul 2.1 documentation, "Feature gate operator HTTP API".
 
@@ -29,10 +30,12 @@ const UNINITIALIZED: HeaderName = HeaderName::from_static("x-consul-feature-gate
 /// Lists all feature gates.
 pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
-    let (meta, gates) = gates(&api, &options).await?;
-    let all = |gates: &FeatureGates| GATES.map(|(name, _)| shown(name, gates)).to_vec();
-    let shown = gates.as_ref().map(all).unwrap_or_default();
-    let mut reply = meta.put(Reply::json(&shown, api.layout(&call.params)));
+    let (meta, gates) = read_gates(&api, &options).await?;
+    let descriptions = match &gates {
+        Some(gates) => GATES.map(|(name, _)| describe(name, gates)).to_vec(),
+        None => Vec::new(),
+    };
+    let mut reply = meta.put(Reply::json(&descriptions, api.layout(&call.params)));
     if gates.is_none() {
         reply
             .headers
@@ -44,9 +47,9 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 /// Returns the feature gate whose name is in the path.
 pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
-    let name = name(&call)?;
-    let (meta, gates) = gates(&api, &options).await?;
-    let gate = shown(&name, &gates.ok_or_else(uninitialized)?);
+    let name = gate_name(&call)?;
+    let (meta, gates) = read_gates(&api, &options).await?;
+    let gate = describe(&name, &gates.ok_or_else(uninitialized)?);
     Ok(meta.put(Reply::json(&gate, api.layout(&call.params))))
 }
 
@@ -55,25 +58,20 @@ pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 pub async fn set(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let write = options::write(&call, &api.config)?;
     let layout = api.layout(&call.params);
-    let name = name(&call)?;
-    let cas = match call.params.get("cas") {
-        "" => 0,
-        text => parse_u64(text).ok_or_else(|| {
-            HttpError::bad(format!(
-                "error parsing cas value: {}",
-                messages::not_a_u64(text)
-            ))
-        })?,
-    };
+    let name = gate_name(&call)?;
+    let cas = expected_index(&call)?;
     let body = call.body.read(BODY_BYTES_MAX, too_large).await?;
     let change: FeatureGateChange = decode(&body, Unknown::Refuse)
         .map_err(|error| HttpError::bad(format!("error parsing the feature gate: {error}")))?;
     let options = Options::default();
-    gates(&api, &options).await?.1.ok_or_else(uninitialized)?;
+    let (_, gates_before) = read_gates(&api, &options).await?;
+    if gates_before.is_none() {
+        return Err(uninitialized());
+    }
     let set = FeatureGatesSet {
         gates: [(name.clone(), change.enabled)].into_iter().collect_map(),
         source: GateSource::Operator,
-        cas: if cas > 0 { Some(Index(cas)) } else { None },
+        cas,
     };
     let command = Command::System(SystemCommand::FeatureGates(Box::new(set)));
     let applied = match api.cluster.propose(command, write).await? {
@@ -81,18 +79,32 @@ pub async fn set(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         Outcome::Refused(refusal) => return Err(HttpError::internal(refusal.to_string())),
         other => return Err(HttpError::internal(format!("unexpected outcome {other:?}"))),
     };
-    let gates = gates(&api, &options).await?.1.ok_or_else(uninitialized)?;
+    let (_, gates_after) = read_gates(&api, &options).await?;
+    let feature = describe(&name, &gates_after.ok_or_else(uninitialized)?);
     Ok(Reply::json(
-        &FeatureGateChanged {
-            applied,
-            feature: shown(&name, &gates),
-        },
+        &FeatureGateChanged { applied, feature },
         layout,
     ))
 }
 
+/// Parses the `cas` parameter. Returns `None` if it is absent or zero.
+fn expected_index(call: &Call) -> Result<Option<Index>, HttpError> {
+    let text = call.params.get("cas");
+    if text.is_empty() {
+        return Ok(None);
+    }
+    match parse_u64(text) {
+        Some(0) => Ok(None),
+        Some(index) => Ok(Some(Index(index))),
+        None => Err(HttpError::bad(format!(
+            "error parsing cas value: {}",
+            messages::not_a_u64(text)
+        ))),
+    }
+}
+
 /// Returns the name of the feature gate at the end of the path. Fails if there is no such gate.
-fn name(call: &Call) -> Result<String, HttpError> {
+fn gate_name(call: &Call) -> Result<String, HttpError> {
     let name = call.rest_or("the path must end with the name of a feature gate")?;
     if is_known(&name) {
         return Ok(name);
@@ -107,14 +119,18 @@ fn uninitialized() -> HttpError {
     HttpError::new(StatusCode::SERVICE_UNAVAILABLE, message)
 }
 
-async fn gates(api: &Api, options: &Options) -> Result<(Meta, Option<FeatureGates>), HttpError> {
+/// Reads the feature gates, which are `None` until the cluster has initialized them.
+async fn read_gates(
+    api: &Api,
+    options: &Options,
+) -> Result<(Meta, Option<FeatureGates>), HttpError> {
     let gates = api.read(query::feature_gates(), options).await?;
     Ok((api.meta(gates.shared(), options), gates.clone()))
 }
 
 /// Describes a feature gate and its state. Every gate is `eligible`, because a cluster has gates
 /// only once all of its servers support them.
-fn shown(name: &str, gates: &FeatureGates) -> FeatureGate {
+fn describe(name: &str, gates: &FeatureGates) -> FeatureGate {
     let setting = gates.gates.get(name);
     let is_enabled = setting.is_some_and(|setting| setting.is_enabled);
     let (source, reason) = match setting.map(|setting| setting.source) {

@@ -1,5 +1,6 @@
-//! `/v1/operator/mode`: whether the cluster serves or is in standby.
-//! `/v1/operator/consul-agents` shows the effect of a change. Consul has neither route.
+//! `/v1/operator/mode`: whether the cluster serves or is in standby (rejects writes).
+//! `/v1/operator/consul-agents`: which of Consul's agents use this server. Consul has neither
+//! route.
 
 use std::sync::Arc;
 
@@ -14,15 +15,18 @@ use tribune_http_server::body::too_large;
 /// The limit of a request body, which has the names of a few servers.
 const BODY_BYTES_MAX: usize = 64 << 10;
 
+/// Reports the cluster's mode.
 pub async fn read(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
+    let no_change = None;
     let outcome = api
         .cluster
-        .call(ServerCall::Mode(None), call.caller)
+        .call(ServerCall::Mode(no_change), call.caller)
         .await?;
     Ok(Reply::json(&report(outcome)?, api.layout(&call.params)))
 }
 
+/// Changes the cluster's mode as the body asks, and reports the result.
 pub async fn change(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let body = call.body.read(BODY_BYTES_MAX, too_large).await?;

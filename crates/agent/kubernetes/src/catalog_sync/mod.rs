@@ -1,7 +1,10 @@
 //! Keeps the ready endpoints of chosen Kubernetes services in the catalog.
 //!
-//! `mirror` follows Kubernetes, `targets` finds the addresses of a service, `wanted` decides which
-//! instances should exist, `changes` compares them with the catalog, and `catalog` writes that.
+//! The module `mirror` keeps local copies of Kubernetes objects. Each change to them wakes the one
+//! loop that writes. In that loop, `targets` finds the addresses of a service, `wanted` decides
+//! which instances should exist, `changes` compares them with the catalog, and `catalog` writes the
+//! differences.
+//!
 //! Invariants: the sync changes the instances of a namespace only while it follows that namespace,
 //! and it removes only instances that are marked with its own cluster.
 
@@ -40,6 +43,7 @@ const BATCH_TIME: Duration = Duration::from_millis(20);
 pub struct Options {
     /// The namespaces to sync. An empty list selects all namespaces.
     pub namespaces: Vec<String>,
+    /// The label selector that a Kubernetes service must match.
     pub selector: String,
     /// True if a service is synced even without the annotation `service-sync`.
     pub syncs_by_default: bool,
@@ -48,7 +52,9 @@ pub struct Options {
     /// The name of the Kubernetes cluster. It is stored in the metadata of each registered
     /// instance, so that the sync removes only its own. The default is a hash of the cluster's CA.
     pub cluster: Option<String>,
+    /// Put before a service's name in the catalog.
     pub name_prefix: String,
+    /// True to add the namespace to a service's name in the catalog.
     pub adds_namespace: bool,
     pub addresses: Addresses,
 }
@@ -94,7 +100,7 @@ pub fn run(
         let followers = namespaces
             .iter()
             .map(|namespace| Box::pin(namespace.follow(&kubernetes)));
-        let following = select_all(followers);
+        let first_namespace_error = select_all(followers);
         let nodes = Nodes {
             mirror: Mirror::new(Selection::default(), &changed),
             needed: Notify::new(),
@@ -103,7 +109,7 @@ pub fn run(
         let writing = keep_current(catalog, &namespaces, &nodes, &options, &cluster, &changed);
 
         tokio::select! {
-            (error, ..) = following => Err(error),
+            (error, ..) = first_namespace_error => Err(error),
             error = nodes.follow(&kubernetes) => Err(error),
             never = writing => Ok(never),
         }
@@ -120,7 +126,8 @@ struct Namespace<'a> {
 impl<'a> Namespace<'a> {
     fn all(options: &'a Options, changed: &'a Notify) -> Vec<Namespace<'a>> {
         if options.namespaces.is_empty() {
-            return vec![Namespace::new("", options, changed)];
+            let every_namespace = "";
+            return vec![Namespace::new(every_namespace, options, changed)];
         }
         options
             .namespaces
@@ -157,6 +164,7 @@ impl<'a> Namespace<'a> {
 /// only when a service first needs them. If that is refused, the other services are still synced.
 struct Nodes<'a> {
     mirror: Mirror<'a, Node>,
+    /// Notified when a service needs the addresses of the nodes.
     needed: Notify,
 }
 
@@ -195,6 +203,7 @@ async fn keep_current(
 
         if last_compared.elapsed() >= COMPARE_INTERVAL {
             last_compared = Instant::now();
+            // Drop what is known of the catalog, so that `update` reads it again.
             catalog.forget();
         }
         let catalog_problems = catalog.update(&wanted).await;

@@ -1,5 +1,8 @@
 //! `operator copies` shows and settles the rows in which a datacenter differs from the one that it
 //! replicates. `operator promote` makes another datacenter the primary.
+//!
+//! The replicating datacenter has the *copy*, and the other one is its *source*. To *settle* a row
+//! is to choose which of the two is right.
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -67,6 +70,10 @@ datacenter that lags behind another, or has only some of the tokens.
 /// may just mean that the replicating datacenter is still storing a change.
 const STOPPED_LAG_MS: u64 = 1000;
 const COPIES_ROUTE: &str = "/v1/operator/copies";
+/// The exit code if the command could not do its work.
+const EXIT_FAILED: u8 = 1;
+/// The exit code if the command has found rows that differ, or obstacles to a promotion.
+const EXIT_FINDINGS: u8 = 2;
 
 fn decode<T: DeserializeOwned>(value: Value, failure: &str) -> Result<T, Failure> {
     serde_json::from_value(value).map_err(|error| Failure::text(format!("{failure}: {error}")))
@@ -79,6 +86,11 @@ fn copies(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         Some("source") => Side::Source,
         _ => return Err(Failure::with_usage("Specify -keep=copy or -keep=source")),
     };
+    settle(console, flags, keep)
+}
+
+/// Resolves the differing rows of one datacenter in favour of the side `keep`.
+fn settle(console: &mut Console, flags: &Parsed, keep: Side) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let client = console.client(flags)?;
     let failure = "Error settling";
@@ -118,44 +130,50 @@ fn copies(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let failure = "Error listing the differences";
-    let mut all = Vec::<Differences>::new();
-    let mut errors = Vec::new();
-    let names = match flags.given("datacenter") {
+    let mut by_datacenter = Vec::<Differences>::new();
+    let mut problems = Vec::new();
+    let datacenters = match flags.given("datacenter") {
         Some(name) => vec![name.to_owned()],
         None => {
             let client = console.client(flags)?;
             let statuses = console.wait(raw::get(&client, DATACENTERS_ROUTE, "", &[]), failure)?;
             let statuses: Vec<DatacenterStatus> = decode(statuses, failure)?;
-            errors.extend(statuses.iter().flat_map(stopped_copies));
+            problems.extend(statuses.iter().flat_map(stopped_copies));
             statuses.into_iter().map(|status| status.name).collect()
         }
     };
-    for name in names {
+    for name in datacenters {
         let client = console.client(&flags.with("datacenter", &name))?;
         let failure = format!("Cannot ask {name}");
         match console.wait(raw::get(&client, COPIES_ROUTE, "", &[]), &failure) {
-            Ok(differences) => all.push(decode(differences, &failure)?),
-            Err(Failure { text, .. }) => errors.extend(text),
+            Ok(differences) => by_datacenter.push(decode(differences, &failure)?),
+            Err(Failure { text, .. }) => problems.extend(text),
         }
     }
-    show(console, as_json, all.as_slice(), |all| {
-        all.iter().map(describe).collect()
-    });
-    errors.extend(all.iter().flat_map(advice));
-    if errors.is_empty() {
+    show(
+        console,
+        as_json,
+        by_datacenter.as_slice(),
+        |by_datacenter| by_datacenter.iter().map(describe).collect(),
+    );
+    problems.extend(by_datacenter.iter().flat_map(advice));
+    if problems.is_empty() {
         if !as_json {
             console.line("No copy keeps a row that differs from its source");
         }
         return Ok(());
     }
-    let code = if all.iter().any(|differences| differences.count > 0) {
-        2
+    let has_differences = by_datacenter
+        .iter()
+        .any(|differences| differences.count > 0);
+    let code = if has_differences {
+        EXIT_FINDINGS
     } else {
-        1
+        EXIT_FAILED
     };
     Err(Failure {
         code,
-        ..Failure::multiline(errors.join("\n"))
+        ..Failure::multiline(problems.join("\n"))
     })
 }
 
@@ -207,7 +225,7 @@ fn count_of_rows(count: usize) -> String {
 
 /// Formats the rows in which two datacenters differ. Each row is shown with its content in the
 /// replicating datacenter, and in the datacenter that it is replicated from.
-fn describe(all: &Differences) -> String {
+fn describe(differences: &Differences) -> String {
     let mut lines = Vec::new();
     for Difference {
         kind,
@@ -216,22 +234,30 @@ fn describe(all: &Differences) -> String {
         state,
         copy_content,
         source_content,
-    } in &all.rows
+    } in &differences.rows
     {
         lines.push(format!("{kind}/{name}: {state}"));
-        let width = all.datacenter.len().max(source.len()) + 1;
-        for (datacenter, content) in [(&all.datacenter, copy_content), (source, source_content)] {
+        let width = differences.datacenter.len().max(source.len()) + 1;
+        for (datacenter, content) in [
+            (&differences.datacenter, copy_content),
+            (source, source_content),
+        ] {
             let content = content.as_deref().unwrap_or("(absent)");
             lines.push(format!("  {:width$} {content}", format!("{datacenter}:")));
         }
     }
-    let hidden = all.count.saturating_sub(all.rows.len());
+    let hidden = differences.count.saturating_sub(differences.rows.len());
     if hidden > 0 {
         lines.push(format!(
             "{} not shown: the list is cut, or your token cannot read them",
             count_of_rows(hidden)
         ));
     }
+    printable(&lines)
+}
+
+/// Joins lines for the terminal, with their control characters escaped.
+fn printable(lines: &[String]) -> String {
     lines
         .iter()
         .map(|line| format!("{}\n", visible::line(line)))
@@ -257,13 +283,11 @@ fn promote(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let report: Promotion = decode(console.wait(request, failure)?, failure)?;
     show(console, as_json, &report, promotion_text);
     if is_dry_run && !is_forced && !report.obstacles.is_empty() {
-        let unless = if report.previous.is_empty() {
-            ""
-        } else {
-            " without -force"
-        };
+        // A report names no previous primary if the datacenter cannot be promoted at all.
+        let can_be_forced = !report.previous.is_empty();
+        let unless = if can_be_forced { " without -force" } else { "" };
         return Err(Failure {
-            code: 2,
+            code: EXIT_FINDINGS,
             ..Failure::text(format!("It would be refused{unless}"))
         });
     }
@@ -307,9 +331,5 @@ fn promotion_text(report: &Promotion) -> String {
             lines.push(format!("{state}: {}", names.join(", ")));
         }
     }
-    let lines: String = lines
-        .iter()
-        .map(|line| format!("{}\n", visible::line(line)))
-        .collect();
-    describe(missing) + &lines
+    describe(missing) + &printable(&lines)
 }

@@ -12,6 +12,8 @@ use tribune_sorted::SortedSet;
 /// How many rows of each kind are shown. `snapshot diff` lists all of them.
 const ROWS_SHOWN_MAX: usize = 20;
 
+/// Prints how the snapshot in `file` differs from the cluster, except for the rows that a restore
+/// would leave as they are.
 pub(super) fn show(
     console: &mut Console,
     flags: &Parsed,
@@ -39,11 +41,12 @@ pub(super) fn show(
         row.is_restored
     };
     let differences = super::diff::compare(console, flags, &file)?.filter(is_shown);
-    console.print(&text(differences));
+    console.print(&describe(differences));
     Ok(())
 }
 
-fn text(differences: impl Iterator<Item = Difference>) -> String {
+/// Lists the first few differences of each kind. Those of one kind must be adjacent.
+fn describe(differences: impl Iterator<Item = Difference>) -> String {
     let mut differences = differences.peekable();
     let mut lines = String::new();
     let mut has_catalog = false;
@@ -55,9 +58,9 @@ fn text(differences: impl Iterator<Item = Difference>) -> String {
         for difference in of_kind.by_ref().take(ROWS_SHOWN_MAX) {
             lines.push_str(&format!("  {}\n", visible::line(&difference.to_string())));
         }
-        let more = of_kind.count();
-        if more > 0 {
-            lines.push_str(&format!("  and {more} more of this kind\n"));
+        let omitted = of_kind.count();
+        if omitted > 0 {
+            lines.push_str(&format!("  and {omitted} more of this kind\n"));
         }
     }
     if lines.is_empty() {

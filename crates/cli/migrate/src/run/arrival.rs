@@ -1,8 +1,10 @@
 //! After the switch to Tribune's servers, waits until requests through Consul's client agents work.
 //!
 //! This command sends a request through each agent that it can reach. For the others, it asks the
-//! servers who has called them, and who has updated its network coordinate.
-//! Invariant: a move succeeds only if a request has worked through every agent that was alive
+//! servers who has called them, and who has updated its network coordinate. An agent has
+//! *arrived* once any of these shows that it has reached the new servers.
+//!
+//! Invariant: a migration succeeds only if a request has worked through every agent that was alive
 //! before it, and that has neither left nor been replaced by Tribune's.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -30,6 +32,7 @@ const ARRIVAL_TIME_BASE: Duration = Duration::from_secs(40);
 /// the interval between these updates by up to this much.
 const ARRIVAL_TIME_PER_AGENT: Duration = Duration::from_millis(32);
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
+/// The route that lists the addresses of the Consul agents whose calls a server has answered.
 const SERVED_PATH: &str = "/v1/operator/consul-agents";
 
 /// An agent that must reach the new servers.
@@ -54,7 +57,7 @@ struct Evidence {
     /// servers.
     first_coordinates: Option<HashMap<String, Option<Coordinate>>>,
     /// The agents whose coordinate differs from the one in `first_coordinates`.
-    updated: BTreeSet<String>,
+    with_new_coordinate: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -76,6 +79,7 @@ enum RequestError {
 
 /// Waits until every Consul client agent has made a successful request to the new servers.
 /// `alive_before` names the client agents that were alive before the first server was stopped.
+/// `entry` is the client for the agent at `-http-addr`.
 pub(super) async fn verify(
     console: &mut Console,
     flags: &Parsed,
@@ -139,17 +143,17 @@ async fn read_expected(
     let replaced: BTreeSet<String> = tribune.report().await?.tribune_agents.into_iter().collect();
     let mut alive = consul::members(&tribune.client).await?;
     alive.retain(|member| member.is_alive() && names.contains(&member.name));
-    let mut lost = names.clone();
+    let mut failed = names.clone();
     for member in &alive {
-        lost.remove(&member.name);
+        failed.remove(&member.name);
     }
-    if !lost.is_empty() {
+    if !failed.is_empty() {
         let nodes: Vec<Node> = consul::read(&tribune.client, "/v1/catalog/nodes?stale").await?;
         let in_catalog: BTreeSet<String> = nodes.into_iter().map(|node| node.node).collect();
-        lost.retain(|name| in_catalog.contains(name));
+        failed.retain(|name| in_catalog.contains(name));
     }
     let mut expected = ExpectedAgent::of_alive(&alive);
-    for name in lost {
+    for name in failed {
         expected.push(ExpectedAgent {
             name,
             unique_ip: None,
@@ -213,7 +217,7 @@ impl Evidence {
         };
         for (node, coordinate) in coordinates {
             if first.get(&node) != Some(&coordinate) {
-                self.updated.insert(node);
+                self.with_new_coordinate.insert(node);
             }
         }
     }
@@ -227,7 +231,7 @@ impl Evidence {
             Some(RequestResult::Failed(_)) => false,
             Some(RequestResult::Inconclusive) | None => {
                 let has_called = agent.unique_ip.is_some_and(|ip| self.served.contains(&ip));
-                has_called || self.updated.contains(&agent.name)
+                has_called || self.with_new_coordinate.contains(&agent.name)
             }
         }
     }
@@ -264,10 +268,10 @@ impl Evidence {
 async fn request_through(api: &Client, servers: &Servers) -> RequestResult {
     match consul::get::<String>(api, "/v1/status/leader").await {
         Ok(leader) => {
-            if servers
+            let is_new_server = servers
                 .values()
-                .any(|address| leader.parse() == Ok(*address))
-            {
+                .any(|address| leader.parse() == Ok(*address));
+            if is_new_server {
                 RequestResult::Worked
             } else {
                 RequestResult::Failed(RequestError::OtherLeader(leader))

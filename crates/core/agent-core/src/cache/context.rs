@@ -1,5 +1,5 @@
-//! The circumstances that decide whether a copy may be used: the time, and contact with the
-//! servers.
+//! The circumstances that decide whether an agent may answer from its cache: the time, and its
+//! contact with the servers.
 
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ const UNCONFIRMED_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 pub struct CacheContext {
     /// The time since the agent started.
     pub now: Duration,
+    /// The wall clock, in milliseconds since the Unix epoch.
     pub wall_ms: u64,
     /// When the last message from a server arrived, and how old that server's data was at the time.
     pub heard: Confirmation,

@@ -1,6 +1,7 @@
 //! Alias checks of another service of this agent. A sidecar is of no use while its service is down,
 //! so an alias borrows the health of that service instead of running a probe. Its status is the
 //! worst of that service's checks and the node's, computed again when they change.
+//! The service that an alias check mirrors is called its *target*.
 //!
 //! Source: Consul 2.1 documentation, "Health checks"; transcripts/agent/alias.txt.
 
@@ -30,21 +31,21 @@ const ROUNDS: usize = 2;
 pub(crate) fn follow(state: &mut State) {
     let mut postponed = SortedSet::new();
     for _ in 0..ROUNDS {
-        let due = std::mem::take(&mut state.checks.aliases.due);
-        if state.checks.aliases.of.is_empty() || due.is_empty() {
+        let changed_targets = std::mem::take(&mut state.checks.aliases.due);
+        if state.checks.aliases.of.is_empty() || changed_targets.is_empty() {
             break;
         }
-        for (target, id) in aliases_of(state, &due) {
+        for (target, id) in aliases_of(state, &changed_targets) {
             let is_critical = state
                 .checks
                 .get(&id)
                 .is_some_and(|check| check.row.status == CheckStatus::Critical);
-            let follows_nothing = is_critical && !state.services.contains_key(&target);
-            if follows_nothing && state.sync.is_unsynced(&Item::Check(id.clone())) {
+            let lacks_target = !state.services.contains_key(&target);
+            if is_critical && lacks_target && state.sync.is_unsynced(&Item::Check(id.clone())) {
                 postponed.insert(target);
                 continue;
             }
-            let (status, output) = judge(state, &target);
+            let (status, output) = alias_result(state, &target);
             run::follow(state, &id, status, output);
         }
     }
@@ -54,35 +55,41 @@ pub(crate) fn follow(state: &mut State) {
 /// Lists the alias checks that follow the changed services, each with the service that it follows.
 /// The empty id stands for the node, whose checks affect every alias.
 fn aliases_of(state: &State, changed: &SortedSet<ServiceId>) -> Vec<(ServiceId, CheckId)> {
-    let all = &state.checks.aliases.of;
-    if changed.iter().any(ServiceId::is_empty) {
-        return all.iter().cloned().collect();
+    let aliases_by_target = &state.checks.aliases.of;
+    let has_node_changed = changed.iter().any(ServiceId::is_empty);
+    if has_node_changed {
+        return aliases_by_target.iter().cloned().collect();
     }
     let mut aliases = Vec::new();
     for target in changed {
-        for id in checks_of(all, target) {
+        for id in checks_of(aliases_by_target, target) {
             aliases.push((target.clone(), id));
         }
     }
     aliases
 }
 
-fn judge(state: &State, target: &ServiceId) -> (CheckStatus, String) {
+/// Computes the status and output of an alias check of the service `target`.
+fn alias_result(state: &State, target: &ServiceId) -> (CheckStatus, String) {
     if !state.services.contains_key(target) {
         let text = messages::alias_service_unknown(target.as_str(), "");
         return (CheckStatus::Critical, text);
     }
-    let of_target = state.checks.of_service(target).into_iter();
-    let of_node = state.checks.of_service(&ServiceId::default()).into_iter();
-    let checks = |id: CheckId| state.checks.get(&id);
+    // The checks of the node itself are stored under the empty service id.
+    let no_service = ServiceId::default();
+    let target_check_ids = state.checks.of_service(target).into_iter();
+    let node_check_ids = state.checks.of_service(&no_service).into_iter();
+    let find_check = |id: CheckId| state.checks.get(&id);
+    let target_checks = target_check_ids.filter_map(find_check);
     // Leave out the node's own alias checks. Otherwise a node-level alias check would be an input
     // to its own status, and once critical it would stay critical forever.
     let is_alias = |check: &&Check| matches!(check.plan.run, Run::Alias(_) | Run::Follow(..));
-    let of_node = of_node.filter_map(checks).filter(|check| !is_alias(check));
+    let node_checks = node_check_ids
+        .filter_map(find_check)
+        .filter(|check| !is_alias(check));
     worst(
-        of_target
-            .filter_map(checks)
-            .chain(of_node)
+        target_checks
+            .chain(node_checks)
             .map(|check| check.row.as_ref()),
     )
 }

@@ -1,4 +1,8 @@
 //! The configuration entries `service-router` and `service-splitter`, which route HTTP requests.
+//!
+//! In `objects!` and `keywords!`, the string after `=` is the name in JSON. `[Always]` marks a
+//! field that is encoded even if it is empty, and `[OnlyEnvoy]` one that the built-in proxy
+//! ignores.
 
 use tribune_api::duration::GoDuration;
 
@@ -113,13 +117,14 @@ impl ServiceRouter {
             .filter_map(|route| route.destination.as_ref())
     }
 
+    /// Converts the HTTP methods in the conditions of the routes to upper case.
     pub(super) fn fill_defaults(&mut self) {
         let matchers = self
             .routes
             .iter_mut()
             .filter_map(|route| route.matcher.as_mut());
-        let matches = matchers.filter_map(|matcher| matcher.http.as_mut());
-        for method in matches.flat_map(|http| &mut http.methods) {
+        let http_matches = matchers.filter_map(|matcher| matcher.http.as_mut());
+        for method in http_matches.flat_map(|http| &mut http.methods) {
             *method = method.to_uppercase();
         }
     }

@@ -3,6 +3,9 @@
 //! One entry holds all intentions for a destination. Even while the replicating datacenter (the
 //! copy) keeps its own version of an entry, it must still receive the denies and the deletions of
 //! single intentions from the datacenter that it replicates (the source).
+//!
+//! The *caller* of an intention is the service whose requests it allows or denies. The type
+//! `IntentionSource` is the intention for one caller, and is unrelated to the source datacenter.
 
 use tribune_mesh_model::EntryRow;
 use tribune_mesh_model::entry::{Action, Entry, IntentionSource, ServiceIntentions, read_row};
@@ -20,12 +23,12 @@ pub struct Versions<'a> {
 /// replicating datacenter's version (`versions.copy`). For each caller, the intention from
 /// `versions.source` is used instead if it allows less.
 pub fn with_denies(versions: Versions<'_>) -> Option<EntryRow> {
-    let mut merged = callers(versions.copy);
-    for (caller, in_source) in callers(versions.source) {
+    let mut merged = intentions_by_caller(versions.copy);
+    for (caller, in_source) in intentions_by_caller(versions.source) {
         // If the replicating datacenter has no intention for this caller, wildcards and the default
         // policy decide there, and they may already deny the caller. So adopt only a deny, which
         // cannot widen access.
-        let copy_reach = merged.get(&caller).map_or(Reach::Some, Reach::of);
+        let copy_reach = merged.get(&caller).map_or(Reach::SomeRequests, Reach::of);
         if Reach::of(&in_source) < copy_reach {
             merged.insert(caller, in_source);
         }
@@ -37,14 +40,17 @@ pub fn with_denies(versions: Versions<'_>) -> Option<EntryRow> {
 /// (`versions.copy`), and returns the result. The changes are the differences between that other
 /// datacenter's previous entry (`earlier`) and its current one (`versions.source`).
 pub fn with_changes(versions: Versions<'_>, earlier: Option<&EntryRow>) -> Option<EntryRow> {
-    let mut merged = callers(versions.copy);
-    let before = callers(earlier);
-    let now = callers(versions.source);
-    merged.retain(|caller, _| now.contains_key(caller) || !before.contains_key(caller));
-    merged.extend(
-        now.into_iter()
-            .filter(|(caller, intention)| before.get(caller) != Some(intention)),
-    );
+    let mut merged = intentions_by_caller(versions.copy);
+    let before = intentions_by_caller(earlier);
+    let current = intentions_by_caller(versions.source);
+    merged.retain(|caller, _| {
+        let was_deleted = before.contains_key(caller) && !current.contains_key(caller);
+        !was_deleted
+    });
+    let added_or_changed = current
+        .into_iter()
+        .filter(|(caller, intention)| before.get(caller) != Some(intention));
+    merged.extend(added_or_changed);
     entry_of(versions, merged)
 }
 
@@ -56,12 +62,12 @@ pub fn without_deleted(
     side: Option<&EntryRow>,
     was_deleted: &dyn Fn(&str, &str) -> bool,
 ) -> Option<EntryRow> {
-    let mut kept = callers(Some(entry));
-    let on_side = callers(side);
+    let mut kept = intentions_by_caller(Some(entry));
+    let on_side = intentions_by_caller(side);
     let count_before = kept.len();
     kept.retain(|caller, intention| {
         on_side.contains_key(caller)
-            || Reach::of(intention) == Reach::Nothing
+            || Reach::of(intention) == Reach::NoRequests
             || !was_deleted(&caller.name, &caller.peer)
     });
 
@@ -76,8 +82,8 @@ pub fn without_deleted(
 /// Returns the `service-intentions` entry `copy` with only its deny intentions. A replicating
 /// datacenter uses this when the entry has been deleted in the datacenter that it replicates from.
 pub fn only_denies(copy: &EntryRow) -> Option<EntryRow> {
-    let mut kept = callers(Some(copy));
-    kept.retain(|_, intention| Reach::of(intention) == Reach::Nothing);
+    let mut kept = intentions_by_caller(Some(copy));
+    kept.retain(|_, intention| Reach::of(intention) == Reach::NoRequests);
     entry_of(
         Versions {
             copy: Some(copy),
@@ -90,11 +96,11 @@ pub fn only_denies(copy: &EntryRow) -> Option<EntryRow> {
 /// Describes the intentions of an entry in one line, such as `web => db (allow), * => db (deny)`.
 pub fn summary(row: &EntryRow) -> String {
     let mut parts = Vec::new();
-    for (caller, intention) in callers(Some(row)) {
+    for (caller, intention) in intentions_by_caller(Some(row)) {
         let action = match Reach::of(&intention) {
-            Reach::Nothing => "deny",
-            Reach::Some => "by request",
-            Reach::All => "allow",
+            Reach::NoRequests => "deny",
+            Reach::SomeRequests => "by request",
+            Reach::AllRequests => "allow",
         };
         parts.push(format!("{} => {} ({action})", caller.name, row.name));
     }
@@ -104,17 +110,18 @@ pub fn summary(row: &EntryRow) -> String {
 /// Which requests an intention allows, ordered from the most to the least restrictive.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Reach {
-    Nothing,
-    Some,
-    All,
+    NoRequests,
+    /// The intention has HTTP rules that decide for each request.
+    SomeRequests,
+    AllRequests,
 }
 
 impl Reach {
     fn of(intention: &IntentionSource) -> Reach {
         match intention.action.known() {
-            Some(Action::Deny) => Reach::Nothing,
-            Some(Action::Allow) => Reach::All,
-            None => Reach::Some,
+            Some(Action::Deny) => Reach::NoRequests,
+            Some(Action::Allow) => Reach::AllRequests,
+            None => Reach::SomeRequests,
         }
     }
 }
@@ -125,9 +132,9 @@ struct CallerKey {
     peer: String,
 }
 
-type Callers = SortedMap<CallerKey, IntentionSource>;
+type IntentionsByCaller = SortedMap<CallerKey, IntentionSource>;
 
-fn callers(row: Option<&EntryRow>) -> Callers {
+fn intentions_by_caller(row: Option<&EntryRow>) -> IntentionsByCaller {
     let entry: ServiceIntentions = row.map(read_row).unwrap_or_default();
     let key = |source: &IntentionSource| CallerKey {
         name: source.name.clone(),
@@ -142,9 +149,12 @@ fn callers(row: Option<&EntryRow>) -> Callers {
 
 /// Builds a `service-intentions` entry with the `merged` intentions. If `source` or `copy` already
 /// has exactly these intentions, that entry is returned unchanged, byte for byte.
-fn entry_of(Versions { copy, source }: Versions<'_>, merged: Callers) -> Option<EntryRow> {
+fn entry_of(
+    Versions { copy, source }: Versions<'_>,
+    merged: IntentionsByCaller,
+) -> Option<EntryRow> {
     let mut sides = source.into_iter().chain(copy);
-    if let Some(same) = sides.find(|side| callers(Some(side)) == merged) {
+    if let Some(same) = sides.find(|side| intentions_by_caller(Some(side)) == merged) {
         return Some(same.clone());
     }
     if merged.is_empty() {
@@ -155,11 +165,11 @@ fn entry_of(Versions { copy, source }: Versions<'_>, merged: Callers) -> Option<
     // If `source` or `copy` has a field that only a newer version of Tribune knows, skip the merge
     // and return `copy` unchanged. Encoding the entry again would drop that field, which may
     // restrict access.
-    if source
+    let has_unknown_field = source
         .into_iter()
         .chain(copy)
-        .any(|side| Entry::parse(side.json.expose()).is_err())
-    {
+        .any(|side| Entry::parse(side.json.expose()).is_err());
+    if has_unknown_field {
         return copy.cloned();
     }
     let sources = merged.into_values().collect::<Vec<_>>().into();

@@ -1,4 +1,5 @@
-//! Computes the plan of a proxy from its registration and the configuration entries.
+//! Computes the plan of a proxy from its registration and the configuration entries. A plan
+//! consists of the listeners, routes, destinations and intentions that the proxy needs.
 //!
 //! Invariant: the built-in proxy, Envoy, and the commands `why connection` and `intention suggest`
 //! all get their facts from this module.
@@ -31,6 +32,7 @@ pub struct PlanInputs<'a> {
     pub datacenter: &'a str,
     /// The cluster's DNS domain, such as `consul`.
     pub domain: &'a str,
+    /// True if a connection that no intention covers is allowed.
     pub allows_by_default: bool,
     /// The names of the services that `*` matches in a gateway's configuration entry.
     pub wildcard: &'a [String],

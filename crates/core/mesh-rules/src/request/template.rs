@@ -30,7 +30,9 @@ pub enum Variable {
 pub enum Endpoint {
     /// The original client: the address that a trusted proxy reports, or else the direct client.
     Origin,
+    /// The direct client, which may be another proxy.
     Client,
+    /// This proxy's end of the client's connection.
     Proxy,
 }
 
@@ -47,16 +49,16 @@ pub fn parse(value: &str) -> Vec<Part> {
     let mut parts = Vec::new();
     let mut text = String::new();
     let mut rest = value;
-    while let Some((before, after)) = rest.split_once('%') {
+    while let Some((before, after_percent)) = rest.split_once('%') {
         text += before;
-        let Some((inner, after)) = split_variable(after) else {
+        let Some((inner, after_variable)) = split_variable(after_percent) else {
             text.push('%');
-            rest = after.strip_prefix('%').unwrap_or(after);
+            rest = after_percent.strip_prefix('%').unwrap_or(after_percent);
             continue;
         };
         parts.push(Part::Text(std::mem::take(&mut text)));
-        parts.push(part(inner));
-        rest = after;
+        parts.push(classify(inner));
+        rest = after_variable;
     }
     parts.push(Part::Text(text + rest));
     parts.retain(|part| *part != Part::Text(String::new()));
@@ -68,26 +70,32 @@ pub fn parse(value: &str) -> Vec<Part> {
 fn split_variable(text: &str) -> Option<(&str, &str)> {
     let is_name_char = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_';
     let mut rest = text.trim_start_matches(is_name_char);
+    let name_length = text.len() - rest.len();
     // A name needs three characters, so that a URL escape such as `%C3` is not taken for a
     // variable.
-    if text.len() - rest.len() < 3 || !text.starts_with(|c: char| c.is_ascii_uppercase()) {
+    if name_length < 3 || !text.starts_with(|c: char| c.is_ascii_uppercase()) {
         return None;
     }
     if rest.starts_with('(') {
-        rest = rest.split_once(')')?.1;
+        let (_argument, after_argument) = rest.split_once(')')?;
+        rest = after_argument;
     }
     if let Some(length) = rest.strip_prefix(':') {
         rest = length.trim_start_matches(|c: char| c.is_ascii_digit());
     }
-    Some((text.strip_suffix(rest)?, rest.strip_prefix('%')?))
+    let inner = text.strip_suffix(rest)?;
+    let after_variable = rest.strip_prefix('%')?;
+    Some((inner, after_variable))
 }
 
-fn part(inner: &str) -> Part {
-    const OF_ENVOY: [&str; 4] = ["DOWNSTREAM_", "UPSTREAM_", "REQ(", "START_TIME("];
+/// Classifies a variable by which proxies substitute it. `inner` is the text between its percent
+/// signs.
+fn classify(inner: &str) -> Part {
+    const ENVOY_PREFIXES: [&str; 4] = ["DOWNSTREAM_", "UPSTREAM_", "REQ(", "START_TIME("];
     let text = format!("%{inner}%");
     match variable(inner) {
         Some(variable) => Part::Variable(variable, text),
-        None if OF_ENVOY.iter().any(|start| inner.starts_with(start)) => Part::OfEnvoy(text),
+        None if ENVOY_PREFIXES.iter().any(|start| inner.starts_with(start)) => Part::OfEnvoy(text),
         None => Part::Unknown(text),
     }
 }
@@ -106,25 +114,32 @@ fn variable(inner: &str) -> Option<Variable> {
         return Some(Variable::StartTime(format.to_owned()));
     }
 
+    match inner {
+        "PROTOCOL" => Some(Variable::Protocol),
+        "HOSTNAME" => Some(Variable::HostName),
+        "START_TIME" => Some(Variable::StartTime(String::new())),
+        _ => address_variable(inner),
+    }
+}
+
+/// Parses a variable such as `DOWNSTREAM_LOCAL_PORT`, which names an endpoint and then a part of
+/// its address.
+fn address_variable(inner: &str) -> Option<Variable> {
     let endpoints = [
         ("DOWNSTREAM_REMOTE_", Endpoint::Origin),
         ("DOWNSTREAM_DIRECT_REMOTE_", Endpoint::Client),
         ("DOWNSTREAM_LOCAL_", Endpoint::Proxy),
     ];
-    let address = endpoints
+    let (prefix, endpoint) = endpoints
         .into_iter()
-        .find_map(|(prefix, endpoint)| Some((endpoint, inner.strip_prefix(prefix)?)));
-    Some(match (inner, address) {
-        ("PROTOCOL", _) => Variable::Protocol,
-        ("HOSTNAME", _) => Variable::HostName,
-        ("START_TIME", _) => Variable::StartTime(String::new()),
-        (_, Some((endpoint, "ADDRESS"))) => Variable::Address(endpoint, AddressPart::Whole),
-        (_, Some((endpoint, "ADDRESS_WITHOUT_PORT"))) => {
-            Variable::Address(endpoint, AddressPart::Ip)
-        }
-        (_, Some((endpoint, "PORT"))) => Variable::Address(endpoint, AddressPart::Port),
+        .find(|(prefix, _)| inner.starts_with(*prefix))?;
+    let part = match inner.strip_prefix(prefix)? {
+        "ADDRESS" => AddressPart::Whole,
+        "ADDRESS_WITHOUT_PORT" => AddressPart::Ip,
+        "PORT" => AddressPart::Port,
         _ => return None,
-    })
+    };
+    Some(Variable::Address(endpoint, part))
 }
 
 /// Returns `ARGUMENT` if `variable` has the form `name(ARGUMENT)`.
@@ -137,9 +152,9 @@ fn argument_of<'a>(variable: &'a str, name: &str) -> Option<&'a str> {
 
 /// Escapes a header value for Envoy, so that Envoy substitutes only the variables known here.
 pub fn for_envoy(value: &str) -> String {
-    let written = |part| match part {
+    let escape = |part| match part {
         Part::Text(text) | Part::Unknown(text) => text.replace('%', "%%"),
         Part::Variable(_, text) | Part::OfEnvoy(text) => text,
     };
-    parse(value).into_iter().map(written).collect()
+    parse(value).into_iter().map(escape).collect()
 }

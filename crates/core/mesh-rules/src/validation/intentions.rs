@@ -1,4 +1,6 @@
-//! Checks `service-intentions`.
+//! Validates a `service-intentions` entry, which says who may call one destination service.
+//!
+//! `require!` returns an error with the given message unless its condition holds.
 
 use std::collections::BTreeSet;
 
@@ -10,15 +12,16 @@ use super::error::{InvalidEntry, NO_SAMENESS, require};
 use super::http;
 
 pub(super) fn validate(entry: &ServiceIntentions) -> Result<(), InvalidEntry> {
-    whole_name(&entry.name)?;
+    validate_name(&entry.name)?;
     require!(!entry.sources.is_empty(), "At least one source is required");
     let mut seen = BTreeSet::new();
-    for (at, source) in entry.sources.iter().enumerate() {
+    for (position, source) in entry.sources.iter().enumerate() {
         validate_source(source, &entry.name)
-            .map_err(|error| error.with_prefix(&format!("Sources[{at}].")))?;
+            .map_err(|error| error.with_prefix(&format!("Sources[{position}].")))?;
+        let is_new = seen.insert((source.peer.as_str(), source.name.as_str()));
         require!(
-            seen.insert((source.peer.as_str(), source.name.as_str())),
-            "Sources[{at}] defines {:?} more than once",
+            is_new,
+            "Sources[{position}] defines {:?} more than once",
             source.name
         );
     }
@@ -26,7 +29,7 @@ pub(super) fn validate(entry: &ServiceIntentions) -> Result<(), InvalidEntry> {
 }
 
 /// Checks that `name` is either a complete service name or the wildcard `*`.
-fn whole_name(name: &str) -> Result<(), InvalidEntry> {
+fn validate_name(name: &str) -> Result<(), InvalidEntry> {
     require!(!name.is_empty(), "Name is required");
     require!(
         name == WILDCARD || !name.contains('*'),
@@ -36,7 +39,7 @@ fn whole_name(name: &str) -> Result<(), InvalidEntry> {
 }
 
 fn validate_source(source: &IntentionSource, destination: &str) -> Result<(), InvalidEntry> {
-    whole_name(&source.name)?;
+    validate_name(&source.name)?;
     require!(
         source.source_type == SourceType::Consul,
         "Type must be set to 'consul'"
@@ -46,7 +49,7 @@ fn validate_source(source: &IntentionSource, destination: &str) -> Result<(), In
         "SamenessGroup: {NO_SAMENESS}"
     );
     if source.permissions.is_empty() {
-        return action(&source.action);
+        return validate_action(&source.action);
     }
     require!(
         !source.action.is_set(),
@@ -56,16 +59,16 @@ fn validate_source(source: &IntentionSource, destination: &str) -> Result<(), In
         destination != WILDCARD,
         "Permissions need a destination that is not a wildcard"
     );
-    for (at, permission) in source.permissions.iter().enumerate() {
-        let place = format!("Permissions[{at}].");
-        action(&permission.action).map_err(|error| error.with_prefix(&place))?;
+    for (position, permission) in source.permissions.iter().enumerate() {
+        let field_path = format!("Permissions[{position}].");
+        validate_action(&permission.action).map_err(|error| error.with_prefix(&field_path))?;
         match &permission.http {
             Some(condition) if condition.is_set() => {
-                http::permission(condition, format!("{place}HTTP"))?
+                http::permission(condition, format!("{field_path}HTTP"))?
             }
             _ => {
                 return Err(InvalidEntry(format!(
-                    "{place}HTTP needs a path, a header or a method"
+                    "{field_path}HTTP needs a path, a header or a method"
                 )));
             }
         }
@@ -73,7 +76,7 @@ fn validate_source(source: &IntentionSource, destination: &str) -> Result<(), In
     Ok(())
 }
 
-fn action(action: &Keyword<Action>) -> Result<(), InvalidEntry> {
+fn validate_action(action: &Keyword<Action>) -> Result<(), InvalidEntry> {
     require!(
         action.known().is_some(),
         "Action must be set to 'allow' or 'deny'"

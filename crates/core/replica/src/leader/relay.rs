@@ -1,10 +1,14 @@
 //! Holds the requests that the leader relays to the agents of other nodes. A caller repeats its
 //! request until it has the answer, so a new leader needs nothing from the old one. Every request
 //! may run twice without harm.
+//!
+//! A request takes three steps: the caller leaves it here (`Ask`), the agent of the target node
+//! collects it (`Fetch`), and that agent returns the result (`Answer`). The next `Ask` gets it.
 
 use std::time::Duration;
 
 use tribune_state::codec::encoded_bytes;
+use tribune_state::ids::NodeName;
 
 use crate::request_types::SignalOutcome;
 use crate::request_types::relay::{RELAYED_BYTES_MAX, Relay, RelayedAnswer, RelayedRequest};
@@ -19,11 +23,15 @@ const UNASKED_TIME_MAX: Duration = Duration::from_secs(2);
 const REQUESTS_MAX: usize = 32;
 /// The maximum size of a relayed request, which contains only a few names and a reason.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
+/// The HTTP status for a request that exceeds `REQUEST_BYTES_MAX`.
+const STATUS_TOO_LARGE: u16 = 413;
 
 /// The requests that the leader passes on from clients to the agents of other nodes, for as long as
 /// the clients wait for the answers.
 #[derive(Debug, Default)]
-pub(crate) struct Relays(Vec<PendingRelay>);
+pub(crate) struct Relays {
+    pending: Vec<PendingRelay>,
+}
 
 #[derive(Debug)]
 struct PendingRelay {
@@ -32,45 +40,61 @@ struct PendingRelay {
     expires_at: Duration,
 }
 
+impl PendingRelay {
+    /// True if the request is addressed to `node`. The case of the name is ignored.
+    fn is_for(&self, node: &NodeName) -> bool {
+        self.request.node.folded() == node.folded()
+    }
+}
+
 impl Relays {
     pub fn carry_out(&mut self, now: Duration, relay: &Relay) -> SignalOutcome {
         self.expire(now);
         match relay {
             Relay::Ask(request) => SignalOutcome::Relayed(self.ask(now, request)),
-            Relay::Fetch(node) => {
-                let requests = self
-                    .0
-                    .iter()
-                    .filter(|pending| pending.answer.is_none())
-                    .filter(|pending| pending.request.node.folded() == node.folded())
-                    .map(|pending| pending.request.clone());
-                SignalOutcome::Fetched(requests.collect())
+            Relay::Fetch(node) => SignalOutcome::Fetched(self.unanswered(node)),
+            Relay::Answer { node, id, answer } => self.store_answer(node, *id, answer),
+        }
+    }
+
+    fn unanswered(&self, node: &NodeName) -> Vec<RelayedRequest> {
+        self.pending
+            .iter()
+            .filter(|pending| pending.answer.is_none() && pending.is_for(node))
+            .map(|pending| pending.request.clone())
+            .collect()
+    }
+
+    fn store_answer(
+        &mut self,
+        node: &NodeName,
+        id: uuid::Uuid,
+        answer: &RelayedAnswer,
+    ) -> SignalOutcome {
+        let answered = self
+            .pending
+            .iter_mut()
+            .find(|pending| pending.request.id == id && pending.is_for(node));
+        match answered {
+            Some(pending) if answer.body.len() <= RELAYED_BYTES_MAX => {
+                pending.answer = Some(answer.clone());
+                SignalOutcome::Done
             }
-            Relay::Answer { node, id, answer } => {
-                let answered = self.0.iter_mut().find(|pending| {
-                    pending.request.id == *id && pending.request.node.folded() == node.folded()
-                });
-                match answered {
-                    Some(pending) if answer.body.len() <= RELAYED_BYTES_MAX => {
-                        pending.answer = Some(answer.clone());
-                        SignalOutcome::Done
-                    }
-                    _ => SignalOutcome::NotFound,
-                }
-            }
+            _ => SignalOutcome::NotFound,
         }
     }
 
     pub fn expire(&mut self, now: Duration) {
-        self.0.retain(|pending| now < pending.expires_at);
+        self.pending.retain(|pending| now < pending.expires_at);
     }
 
+    /// Stores a new request, or renews a stored one. Returns its answer once there is one.
     fn ask(&mut self, now: Duration, request: &RelayedRequest) -> Option<RelayedAnswer> {
         let expires_at = now + UNASKED_TIME_MAX;
         // Check whether this is a retry of a stored request. The whole request must match and not
         // only its id, because the caller's permission was checked for this exact request.
         if let Some(pending) = self
-            .0
+            .pending
             .iter_mut()
             .find(|pending| pending.request == *request)
         {
@@ -79,15 +103,18 @@ impl Relays {
         }
         if encoded_bytes(request) > REQUEST_BYTES_MAX {
             let body = format!("the names and the reason have more than {REQUEST_BYTES_MAX} bytes");
-            return Some(RelayedAnswer { status: 413, body });
+            return Some(RelayedAnswer {
+                status: STATUS_TOO_LARGE,
+                body,
+            });
         }
         let is_write = request.work.is_write();
         let same_kind = self
-            .0
+            .pending
             .iter()
             .filter(|pending| pending.request.work.is_write() == is_write);
         if same_kind.count() < REQUESTS_MAX {
-            self.0.push(PendingRelay {
+            self.pending.push(PendingRelay {
                 request: request.clone(),
                 answer: None,
                 expires_at,

@@ -1,6 +1,10 @@
 //! Autopilot: the leader watches the health of the members, gives new ones their vote, and removes
 //! those that are gone. It also raises the level once every member supports a higher one.
 //!
+//! The *level* is the newest data format that the cluster may write. A *learner* is a member that
+//! receives the log but does not vote yet. `Hello` is the message in which a server describes
+//! itself.
+//!
 //! The autopilot settings and the feature gates are stored in the state. A new cluster takes both
 //! from the configuration of its first leader.
 
@@ -28,8 +32,11 @@ const REMOVE_AFTER: Duration = Duration::from_secs(60);
 /// Autopilot does not remove a voter if fewer than this number, or fewer than `bootstrap_expect`,
 /// would be left running. The setting `min_quorum` overrides both limits.
 const VOTERS_MIN: usize = 3;
+const MIN_QUORUM_UNSET: usize = 0;
 /// A server that has left is listed for this time: 72 hours, as in Consul.
 const LEFT_KEPT_MS: u64 = 72 * 3_600_000;
+/// The check-and-set index with which a write takes effect only if there is no value yet.
+const ONLY_IF_UNSET: Option<Index> = Some(Index(0));
 
 fn settings(replica: &ReplicaState) -> AutopilotSettings {
     replica
@@ -55,8 +62,10 @@ pub(super) fn is_responsive(replica: &ReplicaState, id: u64, now: Duration) -> b
 /// The time at which a member last responded to this leader. On a server that does not lead, it is
 /// the time of the member's last message of any kind.
 pub(super) fn contact_at(replica: &ReplicaState, id: u64) -> Option<Duration> {
-    let answered_at = replica.leadership.health.answered_at.get(&id).copied();
-    answered_at.unwrap_or_else(|| replica.membership.heard_at(id))
+    match replica.leadership.health.answered_at.get(&id) {
+        Some(answered_at) => *answered_at,
+        None => replica.membership.heard_at(id),
+    }
 }
 
 /// Records the time if a Raft message is a member's response to this leader. Heartbeat responses
@@ -132,26 +141,27 @@ pub(super) fn promotions(
     let settings = settings(replica);
     let is_formed = replica.membership.is_formed(replica.log.view(), members);
     // While a new cluster is forming, learners are promoted without the stabilization time.
-    let wait = if is_formed {
+    let stable_time_min = if is_formed {
         settings.server_stabilization_time
     } else {
         Duration::ZERO
     };
-    let is_due = now >= replica.leadership.health.checked_at + HEALTH_EVERY;
-    if is_due {
+    let is_check_due = now >= replica.leadership.health.checked_at + HEALTH_EVERY;
+    if is_check_due {
         replica.leadership.health.checked_at = now;
     }
     let mut promotions = Vec::new();
     for id in members.voters.iter().chain(&members.learners) {
         let is_healthy = is_healthy(replica, &settings, *id, now);
-        if is_healthy || is_due {
+        // Good health is recorded at once, but bad health only once per `HEALTH_EVERY`.
+        if is_healthy || is_check_due {
             replica.leadership.health.record(*id, now, is_healthy);
         }
         if !is_healthy || !members.learners.contains(id) {
             continue;
         }
         let stable_time = replica.leadership.health.stable_time(*id, now);
-        if stable_time.is_some_and(|time| time >= wait) {
+        if stable_time.is_some_and(|time| time >= stable_time_min) {
             promotions.push((*id, MemberChange::Promote));
         }
     }
@@ -162,9 +172,9 @@ pub(super) fn promotions(
 /// and the cluster must still have the required number of voters without it.
 pub(super) fn dead_member(replica: &ReplicaState, members: &Members, now: Duration) -> Option<u64> {
     let settings = settings(replica);
-    let expected = usize::try_from(replica.membership.hello()?.bootstrap_expect).ok()?;
+    let bootstrap_expect = usize::try_from(replica.membership.hello()?.bootstrap_expect).ok()?;
     let voters_min = match usize::try_from(settings.min_quorum).ok()? {
-        0 => expected.max(VOTERS_MIN),
+        MIN_QUORUM_UNSET => bootstrap_expect.max(VOTERS_MIN),
         min_quorum => min_quorum,
     };
     if !settings.cleanup_dead_servers || replica.requests.forwarding.leader_age(now) < REMOVE_AFTER
@@ -216,15 +226,15 @@ pub(super) fn raise_level(replica: &mut ReplicaState, members: &Members, added: 
         .membership
         .hello()
         .map_or(0, |hello| hello.bootstrap_expect);
-    let servers = members.voters.len() + members.learners.len() + added.len();
+    let server_count = members.voters.len() + members.learners.len() + added.len();
     // Do not enable a newer data format while a new cluster still waits for an expected server.
     // That server may run an older version that cannot read the format.
-    let has_expected_servers = !added.is_empty() && servers >= expected as usize;
-    let is_complete = replica.role.is_leader || has_expected_servers;
+    let has_expected_servers = !added.is_empty() && server_count >= expected as usize;
+    let knows_all_servers = replica.role.is_leader || has_expected_servers;
     let Some(common) = common_level(replica, members, added) else {
         return;
     };
-    if !is_complete || common <= level(replica) {
+    if !knows_all_servers || common <= level(replica) {
         return;
     }
 
@@ -247,7 +257,7 @@ pub(super) fn commands(replica: &mut ReplicaState) -> Vec<Command> {
         let settings = replica.config.autopilot.clone();
         let set = AutopilotSet {
             settings,
-            cas: Some(Index(0)),
+            cas: ONLY_IF_UNSET,
         };
         commands.push(Command::System(SystemCommand::Autopilot(Box::new(set))));
     }
@@ -256,14 +266,14 @@ pub(super) fn commands(replica: &mut ReplicaState) -> Vec<Command> {
         let set = FeatureGatesSet {
             gates,
             source: GateSource::Bootstrap,
-            cas: Some(Index(0)),
+            cas: ONLY_IF_UNSET,
         };
         commands.push(Command::System(SystemCommand::FeatureGates(Box::new(set))));
     }
     let now_ms = view.system().running_ms();
-    for left in view.left_servers() {
-        if left.since_ms + LEFT_KEPT_MS < now_ms {
-            let raft_id = left.server.raft_id;
+    for departed in view.left_servers() {
+        if departed.since_ms + LEFT_KEPT_MS < now_ms {
+            let raft_id = departed.server.raft_id;
             let prune = SystemCommand::Leave {
                 raft_id,
                 reason: LeaveReason::Pruned,
@@ -306,7 +316,7 @@ fn member_level(replica: &ReplicaState, id: u64) -> Option<Level> {
     // After a member is rolled back to an older version, its `Hello` message reports an older data
     // format before the replicated state does. So take the older of the two formats.
     match replica.membership.met.level_of(id) {
-        Some(introduced) => Some(introduced.min(row.level)),
+        Some(hello_level) => Some(hello_level.min(row.level)),
         None => Some(row.level),
     }
 }

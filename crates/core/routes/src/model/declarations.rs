@@ -1,5 +1,9 @@
 //! The routes, middlewares and Traefik services that the tags of one instance declare. References
 //! by name are still unresolved here; the routing table resolves them.
+//!
+//! The tags use the syntax of the load balancers Traefik or Fabio. In Traefik's terms, a
+//! *middleware* is a named list of steps that routes apply to requests, and a *service* is a named
+//! destination of routes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,6 +35,7 @@ pub struct DeclaredRoute {
     pub transport: Transport,
     pub condition: Condition,
     pub tls: TlsNeeds,
+    /// What the route does to a request before it goes to `target`.
     pub parts: Vec<Part>,
     pub target: Target,
 }
@@ -54,6 +59,7 @@ pub enum Part {
     Closed(Problem),
 }
 
+/// The name by which a route or a middleware refers to a middleware.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reference {
     /// The name of a middleware that is defined in service tags. The definition is looked up first
@@ -66,6 +72,7 @@ pub enum Reference {
     Operator(String),
 }
 
+/// What finally handles the requests of a route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Target {
     Action(Action),

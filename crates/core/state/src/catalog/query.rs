@@ -1,4 +1,6 @@
 //! The types of catalog queries and their answers, and the topics that a blocking query waits on.
+//! A topic is a part of the state whose changes wake the query. Topics use names in lower case,
+//! which `folded` returns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -99,6 +101,8 @@ pub struct ServiceRead {
 }
 
 impl ServiceRead {
+    /// Returns the kinds of change that wake this read. If the service has no instance, the index
+    /// of the answer also rises with changes to other services, so those wake it too.
     fn topics(&self, tables: &CatalogTables) -> Vec<Topic> {
         let service = self.service.folded();
         if self.connect {

@@ -1,8 +1,8 @@
 //! The `filter=` language. A filter string is compiled to a program over typed fields.
 //!
-//! `scan` and `parse` read the string, `model` defines the selectors and their types, `compile`
-//! checks the parsed filter against a model, and `eval` runs the result over a row. The error
-//! messages are Consul's, except for those about limits.
+//! `scan` and `parse` read the string, `model` defines the selectors (the paths of a row's fields)
+//! and their types, `compile` checks the parsed filter against a model, and `eval` runs the result
+//! over a row. The error messages are Consul's, except for those about limits.
 //! Source: Consul 2.1 documentation of filtering; recordings health/more, agent/registration;
 //! the observed behaviour of the public bexpr 0.1 library.
 
@@ -69,40 +69,43 @@ impl Filter {
             return Vec::new();
         };
         let mut pending = vec![root];
-        let mut found = Vec::new();
+        let mut paths = Vec::new();
         while let Some(expression) = pending.pop() {
             match expression {
                 Expression::Or(parts) | Expression::And(parts) => pending.extend(parts),
                 Expression::Not(inner) => pending.push(*inner),
                 Expression::Test(mut test) => {
-                    let is_map = matches!(&test.selector[..], [name] if maps.contains(&&**name));
+                    let is_map = match &test.selector[..] {
+                        [name] => maps.contains(&name.as_str()),
+                        _ => false,
+                    };
                     if is_map && test.operator == parse::Operator::In {
                         test.selector.push(test.value);
                     }
-                    found.push(test.selector);
+                    paths.push(test.selector);
                 }
             }
         }
-        found
+        paths
     }
 
     /// Returns the only values that the string field at `path` can have in a matching row, or
     /// `None` if the filter does not restrict the field to a fixed list.
     pub(crate) fn possible_values(&self, path: &[&str]) -> Option<Vec<String>> {
-        self.0.loaded()?.possible_values(path)
+        self.0.compiled_program()?.possible_values(path)
     }
 
     /// Frees the compiled program, which may be a thousand times larger than the filter's source.
     /// The filter is compiled again when it is next used.
     pub fn unload(&self) {
-        *self.0.program() = None;
+        *self.0.lock_program() = None;
     }
 
     /// Returns true if `row` passes the filter. The row must be of the type that the filter was
     /// compiled for. `budget` limits the filtering work of one query, and once it is exceeded, no
     /// row passes.
     pub fn matches(&self, row: &impl Serialize, budget: &Budget) -> bool {
-        self.matches_by_depth(|_| row, budget)
+        self.matches_by_depth(|_depth| row, budget)
     }
 
     /// Works like `matches`, but calls `row` before each comparison to get the data to examine. The
@@ -114,12 +117,13 @@ impl Filter {
         row: impl Fn(usize) -> &'a R,
         budget: &Budget,
     ) -> bool {
-        let Some(program) = self.0.loaded() else {
+        let Some(program) = self.0.compiled_program() else {
             return false;
         };
         eval::matches(&program, &row, budget) && !budget.is_exceeded()
     }
 
+    /// What identifies a filter: the name of its row type, and its text.
     fn key(&self) -> (&str, &str) {
         (self.0.model.name, &self.0.text)
     }
@@ -128,15 +132,15 @@ impl Filter {
 impl Inner {
     /// Returns the compiled filter, and compiles it again if `Filter::unload` has freed it.
     /// Compiling cannot fail in practice, because the same text has compiled before.
-    fn loaded(&self) -> Option<Arc<compile::Program>> {
-        let mut compiled = self.program();
+    fn compiled_program(&self) -> Option<Arc<compile::Program>> {
+        let mut compiled = self.lock_program();
         if compiled.is_none() {
             *compiled = parse_and_compile(&self.text, self.model).ok();
         }
         compiled.clone()
     }
 
-    fn program(&self) -> MutexGuard<'_, Option<Arc<compile::Program>>> {
+    fn lock_program(&self) -> MutexGuard<'_, Option<Arc<compile::Program>>> {
         self.program.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -168,7 +172,7 @@ compare_by_key!(Filter, |filter| filter.key());
 
 impl fmt::Debug for Filter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let unloaded = if self.0.program().is_none() {
+        let unloaded = if self.0.lock_program().is_none() {
             ", unloaded"
         } else {
             ""

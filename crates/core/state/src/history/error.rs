@@ -1,12 +1,13 @@
-//! The reasons why the history cannot answer a query, and why a dry run would not write. Answers
-//! contain only the message of such an error.
+//! The reasons why the history of KV keys cannot answer a query, and why a dry run would not write.
+//! Answers contain only the message of such an error.
 //!
-//! Invariant: the messages that refuse an undo are never reworded, since servers compare the hashes
-//! of refusals.
+//! Invariant: the messages that refuse an undo are never reworded. Servers compare a hash of each
+//! write's outcome, which includes the message, so all versions must produce the same text.
 
 use crate::ids::{Index, Key};
 use crate::outcome::Refusal;
 
+/// Why earlier values of a key or prefix are not available.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HistoryError {
     #[error("index {} is in the future: the newest is {}", .index.0, .newest.0)]
@@ -31,6 +32,7 @@ impl From<HistoryError> for Refusal {
     }
 }
 
+/// Why a write that is only being tried out would not take effect.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DryRunError {
     #[error(transparent)]

@@ -49,17 +49,19 @@ impl KvQuery {
             KvQuery::Get(key) => vec![Topic::KvKey(key.clone())],
             KvQuery::List(prefix) | KvQuery::Keys { prefix, .. } => {
                 let is_empty = tables.under(prefix).next().is_none();
-                let start = if is_empty {
+                let watched_prefix = if is_empty {
                     tables.shared_with_neighbours(prefix)
                 } else {
                     prefix.clone()
                 };
-                vec![Topic::KvPrefix(start)]
+                vec![Topic::KvPrefix(watched_prefix)]
             }
         }
     }
 }
 
+/// Returns the index and the result of a query. `filter` hides the keys of a list that the caller
+/// may not read.
 pub(crate) fn answer(
     tables: &KvTables,
     query: &KvQuery,
@@ -82,8 +84,9 @@ pub(crate) fn answer(
         KvQuery::Keys { prefix, separator }
             if prefix.is_empty() && filter.shows_all(Resource::Key) =>
         {
-            let keys = tables.top_names(|key| cut(key, 0, separator));
-            (prefix_index(tables, prefix, None), KvBody::Keys(keys))
+            let prefix_len = 0;
+            let keys = tables.top_names(|key| cut(key, prefix_len, separator));
+            (tables.index, KvBody::Keys(keys))
         }
         KvQuery::Keys { prefix, separator } => {
             let mut newest = None;
@@ -115,16 +118,20 @@ fn prefix_index(tables: &KvTables, prefix: &Key, newest: Option<Index>) -> Index
     if prefix.is_empty() {
         return tables.index;
     }
-    let mut is_known = newest.is_some();
+    let prefix_bytes = prefix.as_bytes().len();
+    let mut has_own_index = newest.is_some();
+    // `floor` stands in for the deletions whose tombstones are gone.
     let mut index = newest.unwrap_or_default().max(tables.floor);
     for tombstone in tables.tombstones_under(prefix) {
-        let prefix_bytes = prefix.as_bytes().len();
-        is_known |= tombstone
+        let is_from_wider_delete = tombstone
             .tree_bytes
-            .is_none_or(|tree| tree as usize >= prefix_bytes);
+            .is_some_and(|deleted_prefix_bytes| (deleted_prefix_bytes as usize) < prefix_bytes);
+        if !is_from_wider_delete {
+            has_own_index = true;
+        }
         index = index.max(tombstone.index);
     }
-    if is_known { index } else { tables.index }
+    if has_own_index { index } else { tables.index }
 }
 
 /// Returns the distinct names of `rows`, each cut after the first separator that follows `prefix`.
@@ -152,10 +159,9 @@ fn cut<'a>(name: &'a [u8], prefix_len: usize, separator: &[u8]) -> &'a [u8] {
     let position = rest
         .windows(separator.len())
         .position(|window| window == separator);
-    match position {
-        Some(position) => name
-            .get(..prefix_len + position + separator.len())
-            .unwrap_or(name),
-        None => name,
-    }
+    let Some(position) = position else {
+        return name;
+    };
+    let separator_end = prefix_len + position + separator.len();
+    name.get(..separator_end).unwrap_or(name)
 }

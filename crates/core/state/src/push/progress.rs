@@ -1,5 +1,9 @@
 //! Compares what nodes report with the keys that they should have applied. Only the leader holds
 //! the reports. The state knows which nodes must send one, so that a silent node can be identified.
+//!
+//! A *sync* delivers the keys under a prefix to files or to a program on a node. A *rollout* is a
+//! change of keys that reaches the nodes in steps. A reported version lists the rollouts whose
+//! values the node uses in its field `pushes`.
 
 use std::sync::Arc;
 
@@ -57,7 +61,8 @@ impl HeldReport {
         let listeners: Vec<_> = listeners
             .iter()
             .filter(|listener| {
-                listener.follows(&prefix.0, true) && filter.shows(Resource::Key, &listener.key)
+                let recurse = true;
+                listener.follows(&prefix.0, recurse) && filter.shows(Resource::Key, &listener.key)
             })
             .cloned()
             .collect();
@@ -146,11 +151,9 @@ impl TargetVersion {
     fn is_reached_by(self, version: &KeysVersion, newest: Index, running: &[Index]) -> bool {
         match self {
             TargetVersion::Index(index) => {
-                version.index >= index.min(newest).0
-                    && version
-                        .pushes
-                        .iter()
-                        .all(|id| running.contains(&Index(*id)))
+                let has_all_changes = version.index >= index.min(newest).0;
+                let is_running = |id: &u64| running.contains(&Index(*id));
+                has_all_changes && version.pushes.iter().all(is_running)
             }
             TargetVersion::Replaced(index) => version.index == index.0 && version.pushes.is_empty(),
             TargetVersion::Rollout(id) => version.pushes.contains(&id.0),
@@ -166,45 +169,62 @@ pub fn progress(
     held: Option<&HeldReport>,
     goal: TargetVersion,
 ) -> NodeProgress {
-    let mut found = NodeProgress {
+    let mut result = NodeProgress {
         node: follower.node.to_string(),
         state: NodeState::Current,
         age_ms: held.map_or(0, |held| held.age_ms),
         ..NodeProgress::default()
     };
     for (prefix, newest) in &follower.prefixes {
-        let reaches =
+        let reaches_goal =
             |version: &KeysVersion| goal.is_reached_by(version, *newest, &follower.running);
         let syncs = held.iter().flat_map(|held| &held.report.syncs);
         let mut syncs = syncs
             .filter(|sync| sync.prefix.as_bytes() == prefix.0)
             .peekable();
         if syncs.peek().is_none() {
-            found.state = found.state.max(NodeState::Silent);
+            result.state = result.state.max(NodeState::Silent);
         }
         for sync in syncs {
-            let state = match (&sync.applied, &sync.failed) {
-                (Some(applied), None) if reaches(applied) => NodeState::Current,
-                (Some(applied), Some(_)) if reaches(applied) => NodeState::Failed,
-                (_, Some(failed)) if failed.index == 0 || reaches(failed) => NodeState::Failed,
-                _ => NodeState::Behind,
-            };
-            if state > NodeState::Current && state >= found.state && !sync.error.is_empty() {
-                found.error = format!("{}: {}", sync.name, sync.error);
+            let state = sync_state(sync, &reaches_goal);
+            // A worse state compares as greater.
+            let is_worst_so_far = state > NodeState::Current && state >= result.state;
+            if is_worst_so_far && !sync.error.is_empty() {
+                result.error = format!("{}: {}", sync.name, sync.error);
             }
-            found.state = found.state.max(state);
-            found.syncs.push(sync.clone());
+            result.state = result.state.max(state);
+            result.syncs.push(sync.clone());
         }
     }
 
-    if follower.is_down && found.state != NodeState::Current {
-        found.state = NodeState::Down;
-        found.error = "the node is down".to_owned();
-    } else if matches!(goal, TargetVersion::Replaced(_)) && found.state == NodeState::Behind {
-        found.state = NodeState::Failed;
-        found.error = "a later write has replaced the values".to_owned();
-    } else if found.error.is_empty() && found.state == NodeState::Silent {
-        "the leader has no report of it".clone_into(&mut found.error);
+    if follower.is_down && result.state != NodeState::Current {
+        result.state = NodeState::Down;
+        result.error = "the node is down".to_owned();
+    } else if matches!(goal, TargetVersion::Replaced(_)) && result.state == NodeState::Behind {
+        result.state = NodeState::Failed;
+        result.error = "a later write has replaced the values".to_owned();
+    } else if result.error.is_empty() && result.state == NodeState::Silent {
+        "the leader has no report of it".clone_into(&mut result.error);
     }
-    found
+    result
+}
+
+/// Returns the state of one sync. `reaches_goal` says whether a version of the keys is the expected
+/// one.
+fn sync_state(sync: &SyncStatus, reaches_goal: &dyn Fn(&KeysVersion) -> bool) -> NodeState {
+    let has_applied_goal = sync.applied.as_ref().is_some_and(reaches_goal);
+    let Some(failed) = &sync.failed else {
+        return if has_applied_goal {
+            NodeState::Current
+        } else {
+            NodeState::Behind
+        };
+    };
+    // A sync reports the index 0 if it can apply no version at all.
+    let fails_every_version = failed.index == 0;
+    if has_applied_goal || fails_every_version || reaches_goal(failed) {
+        NodeState::Failed
+    } else {
+        NodeState::Behind
+    }
 }

@@ -3,6 +3,9 @@
 //! Between agents, a query is one enum and its answer is another, so the compiler cannot see which
 //! variants belong together. The tables in this file state that once. Each of their lines becomes a
 //! function that builds the query and knows how to extract the result from the answer.
+//!
+//! For example, `trust() = Query::Trust => Body::Trust: Trust;` defines `pub fn trust()`. That
+//! function builds `Query::Trust`, whose answer is the variant `Body::Trust` with a `Trust` in it.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -48,24 +51,27 @@ pub struct TypedQuery<T, Q> {
 pub type NodeServices = Option<(Arc<NodeRow>, Vec<Arc<ServiceRow>>)>;
 
 /// Defines one constructor for each line of the form `name(arguments) = query => Variant: Type;`,
-/// where `Variant` is the variant of the answer that contains the result. The header gives the type
-/// of the query, and a pattern that extracts the enum of `Variant` from a `Body`.
+/// where `Variant` is the variant of the answer that contains the result.
+///
+/// The header `Query: Body::Kv(body) => body;` says that the queries have the type `Query`, and
+/// that `Variant` is nested in `Body::Kv`. With `body => body`, it is a variant of `Body` itself.
 macro_rules! queries {
-    ($part:ty: $body:pat => $rows:ident; $(
-        $name:ident($($argument:ident: $kind:ty),*) = $query:expr => $variant:path: $type:ty;
+    ($query_type:ty: $body_pattern:pat => $inner_body:ident; $(
+        $name:ident($($argument:ident: $argument_type:ty),*) = $query:expr => $variant:path: $result_type:ty;
     )*) => {$(
         #[doc = concat!("`", stringify!($query), "`")]
-        pub fn $name($($argument: $kind),*) -> TypedQuery<$type, $part> {
+        pub fn $name($($argument: $argument_type),*) -> TypedQuery<$result_type, $query_type> {
             #[allow(irrefutable_let_patterns, reason = "some rows are directly in the body")]
-            let rows: fn(&Body) -> Option<&$type> = |body| {
-                let $body = body else { return None };
-                if let $variant(rows) = $rows { Some(rows) } else { None }
+            let rows: fn(&Body) -> Option<&$result_type> = |body| {
+                let $body_pattern = body else { return None };
+                if let $variant(rows) = $inner_body { Some(rows) } else { None }
             };
             TypedQuery { query: $query, rows }
         }
     )*};
 }
 
+// Queries whose result is directly in a variant of `Body`.
 queries! { Query: body => body;
     sessions(which: SessionQuery) = Query::Session(which) => Body::Session: Vec<Arc<SessionRow>>;
     coordinates(which: CoordinateQuery) = Query::Coordinate(which)
@@ -91,6 +97,7 @@ queries! { Query: body => body;
     sign_on_methods() = Query::SignOnMethods => Body::SignOnMethods: Vec<SignOnMethod>;
 }
 
+// Reads of the current KV keys.
 queries! { Query: Body::Kv(body) => body;
     kv_get(key: Key) = Query::Kv(KvQuery::Get(key)) => KvBody::Rows: Vec<Arc<KvRow>>;
     kv_list(prefix: Key) = Query::Kv(KvQuery::List(prefix)) => KvBody::Rows: Vec<Arc<KvRow>>;
@@ -98,6 +105,7 @@ queries! { Query: Body::Kv(body) => body;
         => KvBody::Keys: Vec<Key>;
 }
 
+// Reads of earlier versions of KV keys, and dry runs of writes.
 queries! { Query: Body::History(body) => body;
     kv_versions(target: KeyOrPrefix, before: Index, limit: usize, has_values: bool)
         = HistoryQuery::Versions { target, before, limit, has_values }.into()
@@ -120,6 +128,7 @@ queries! { Query: Body::History(body) => body;
     history_rules() = HistoryQuery::Rules.into() => HistoryBody::Rules: Vec<(Rule, u64)>;
 }
 
+// Reads about the delivery of KV changes to nodes, at once or in the steps of a rollout.
 queries! { Query: Body::Push(body) => body;
     rollouts(prefix: Key) = PushQuery::Rollouts(prefix).into()
         => PushBody::Rollouts: Vec<Arc<Rollout>>;
@@ -133,6 +142,7 @@ queries! { Query: Body::Push(body) => body;
         => PushBody::Followers: Vec<Follower>;
 }
 
+// Reads of the catalog. Each only selects rows, so that the caller can still add filters.
 queries! { Catalog: Body::Catalog(body) => body;
     nodes() = Catalog::Nodes => CatalogBody::Nodes: Vec<Arc<NodeRow>>;
     node(name: NodeName) = Catalog::Node(name) => CatalogBody::Node: NodeServices;

@@ -1,4 +1,9 @@
-//! Route tables: which requests go to which clusters, with their timeouts and retries.
+//! Builds Envoy's route tables from the plan of a proxy: which requests go to which clusters, with
+//! their timeouts and retries.
+//!
+//! A route divides its requests by weight among *splits*. The *targets* of a split are the groups
+//! of instances that serve it, and a *cluster* is Envoy's name for such a destination.
+//! `message!` builds one of Envoy's messages from the listed fields, with defaults for the rest.
 
 use tribune_mesh_model::condition::{NamedCondition, RequestCondition};
 use tribune_mesh_model::entry::{self, HashField};
@@ -27,39 +32,42 @@ pub(super) fn table(
     plan: &Plan,
     cluster_of: ClusterOf<'_>,
 ) -> (RouteTable, Vec<String>) {
-    let mut used = Vec::new();
-    let mut built = Vec::new();
+    let mut cluster_names = Vec::new();
+    let mut routes_with_hosts = Vec::new();
     for route in routes {
         let splits = route.splits.iter().filter(|split| split.weight > 0);
         let clusters: Vec<_> = splits
             .filter_map(|split| Some(weighted(split, cluster_of(split)?)))
             .collect();
-        used.extend(clusters.iter().map(|cluster| cluster.name.clone()));
-        let targets: Vec<_> = route
-            .splits
-            .iter()
-            .filter_map(|split| plan.targets_of(split).next())
-            .collect();
-        let mut for_envoy = message!(Route {
-            r#match: route_match(&route.condition.condition())
-        });
-        if clusters.is_empty() {
-            let status = if route.is_probe { 200 } else { 503 };
-            for_envoy.direct_response = Some(DirectResponse { status });
-        } else {
-            for_envoy.route = Some(action(route, &targets, clusters));
-        }
-        built.push((route.host.as_str(), for_envoy));
+        cluster_names.extend(clusters.iter().map(|cluster| cluster.name.clone()));
+        routes_with_hosts.push((route.host.as_str(), envoy_route(route, plan, clusters)));
     }
-    let virtual_hosts = hosts::virtual_hosts(built);
-    (
-        message!(RouteTable {
-            name,
-            virtual_hosts,
-            ignore_port_in_host_matching: true
-        }),
-        used,
-    )
+    let virtual_hosts = hosts::virtual_hosts(routes_with_hosts);
+    let table = message!(RouteTable {
+        name,
+        virtual_hosts,
+        ignore_port_in_host_matching: true
+    });
+    (table, cluster_names)
+}
+
+/// Builds a route that forwards to `clusters`. If there are none, Envoy responds by itself.
+fn envoy_route(route: &plan::Route, plan: &Plan, clusters: Vec<ClusterWeight>) -> Route {
+    let first_targets: Vec<_> = route
+        .splits
+        .iter()
+        .filter_map(|split| plan.targets_of(split).next())
+        .collect();
+    let mut built = message!(Route {
+        r#match: route_match(&route.condition.condition())
+    });
+    if clusters.is_empty() {
+        let status = if route.is_probe { 200 } else { 503 };
+        built.direct_response = Some(DirectResponse { status });
+    } else {
+        built.route = Some(action(route, &first_targets, clusters));
+    }
+    built
 }
 
 /// Adapts a route table to gRPC clients. gRPC reads its timeout from a different field. It cannot
@@ -72,28 +80,40 @@ pub(super) fn adapt_to_grpc(table: &mut RouteTable) {
         .flat_map(|host| &mut host.routes)
     {
         if let Some(action) = &mut route.route {
-            action.max_stream_duration = Some(StreamLimit {
-                max_stream_duration: action.timeout,
-            });
-            for policy in &mut action.hash_policy {
-                if policy.connection_properties.is_some() {
-                    policy.connection_properties = None;
-                    policy.filter_state = Some(message!(HashState {
-                        key: "io.grpc.channel_id"
-                    }));
-                }
-            }
+            adapt_action_to_grpc(action);
         }
         if let Some(condition) = &mut route.r#match {
-            condition.headers.retain(|header| {
-                let methods = header
-                    .string_match
-                    .as_ref()
-                    .and_then(|text| text.safe_regex.as_ref());
-                header.name != ":method" || methods.is_none_or(|all| !all.regex.contains("POST"))
-            });
+            remove_post_condition(condition);
         }
     }
+}
+
+fn adapt_action_to_grpc(action: &mut RouteAction) {
+    action.max_stream_duration = Some(StreamLimit {
+        max_stream_duration: action.timeout,
+    });
+    for policy in &mut action.hash_policy {
+        let hashes_source_address = policy.connection_properties.is_some();
+        if hashes_source_address {
+            policy.connection_properties = None;
+            policy.filter_state = Some(message!(HashState {
+                key: "io.grpc.channel_id"
+            }));
+        }
+    }
+}
+
+/// Removes a condition on the HTTP method if it allows POST, since every gRPC call meets it.
+fn remove_post_condition(condition: &mut RouteMatch) {
+    condition.headers.retain(|header| {
+        let pattern = header
+            .string_match
+            .as_ref()
+            .and_then(|text| text.safe_regex.as_ref());
+        let allows_post = header.name == ":method"
+            && pattern.is_some_and(|methods| methods.regex.contains("POST"));
+        !allows_post
+    });
 }
 
 /// Adds routes that refuse requests which use repeated slashes to avoid a route. For example,
@@ -183,27 +203,25 @@ fn weighted(split: &Split, name: String) -> ClusterWeight {
 /// Builds the action of a route. Envoy has one timeout and one hash policy for all splits of a
 /// route, so the first target that sets one decides.
 fn action(route: &plan::Route, targets: &[&Target], clusters: Vec<ClusterWeight>) -> RouteAction {
-    let hashed = targets
+    let hash_policies = targets
         .iter()
         .map(|target| &target.balancing.hash_policies)
-        .find(|all| !all.is_empty());
-    let is_local = targets
+        .find(|policies| !policies.is_empty());
+    let is_local_application = targets
         .iter()
         .all(|target| target.source.kind == SourceKind::Address);
+    let rewrites_host = targets.iter().any(|target| target.rewrites_host);
+    let timeout = targets
+        .iter()
+        .find_map(|target| duration(target.response_timeout));
     message!(RouteAction {
         weighted_clusters: WeightedClusters { clusters },
         prefix_rewrite: &route.prefix_rewrite,
-        auto_host_rewrite: targets
-            .iter()
-            .any(|target| target.rewrites_host)
-            .then_some(true),
-        timeout: targets
-            .iter()
-            .find_map(|target| duration(target.response_timeout))
-            .unwrap_or_default(),
+        auto_host_rewrite: rewrites_host.then_some(true),
+        timeout: timeout.unwrap_or_default(),
         idle_timeout: duration(route.destination.idle_timeout),
-        retry_policy: (!is_local).then(|| retry_policy(route)),
-        hash_policy: hashed
+        retry_policy: (!is_local_application).then(|| retry_policy(route)),
+        hash_policy: hash_policies
             .into_iter()
             .flatten()
             .map(hash_policy)
@@ -251,6 +269,7 @@ fn hash_policy(policy: &entry::HashPolicy) -> HashPolicy {
         }
         Some(HashField::Cookie) => {
             let cookie = policy.cookie.clone().unwrap_or_default();
+            // Envoy creates a session cookie if the TTL is present and zero.
             let ttl = duration(cookie.ttl.0).or(cookie.session.then(Default::default));
             built.cookie = Some(message!(HashCookie {
                 name,

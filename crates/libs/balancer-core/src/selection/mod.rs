@@ -1,7 +1,8 @@
 //! Selects the instance for a request.
 //!
-//! A request goes to the closest instances that can take it, and otherwise to more distant ones. If
-//! all instances are ejected, one of them is used anyway, because the fault is probably elsewhere.
+//! A request goes to the closest instances that can take it, and otherwise to more distant ones. An
+//! instance whose requests keep failing is "ejected": it gets none for a while. If all instances
+//! are ejected, one of them is used anyway, because the fault is probably elsewhere.
 //!
 //! An instance is not checked while its agent restarts. If that would leave a service without any
 //! instance, the last known ones stay in use for a while, and are called "away". An instance that
@@ -36,7 +37,8 @@ pub struct Selection {
     /// The usable instances, grouped by distance, with the closest group first.
     groups: Vec<Group>,
     /// The instances that are excluded from requests, each with the reason.
-    out: Vec<(Target, String)>,
+    excluded: Vec<(Target, String)>,
+    /// Counts the picks of the round-robin policy.
     turn: AtomicU64,
     /// If a service has no healthy instance, the last known ones stay in use for a while, in case
     /// their agents are only restarting. This is the end of that grace period, or `None` outside of
@@ -60,6 +62,13 @@ pub struct Request<'a> {
     pub tried: &'a [String],
 }
 
+/// An instance with its statistics, as it was before an update of the selection.
+struct PreviousTarget<'a> {
+    target: &'a Target,
+    /// True if the instance was getting no requests because of its health checks.
+    was_excluded: bool,
+}
+
 impl Selection {
     pub fn new(settings: SelectionSettings) -> Selection {
         Selection {
@@ -77,31 +86,32 @@ impl Selection {
         if rows.iter().any(|row| Instance::of(row).is_some()) {
             return BTreeSet::new();
         }
-        let mut nodes = BTreeSet::<&str>::new();
-        nodes.extend(rows.iter().map(|row| row.node.node.as_str()));
+        let mut listed_nodes = BTreeSet::<&str>::new();
+        listed_nodes.extend(rows.iter().map(|row| row.node.node.as_str()));
         let with_agent = self
             .targets()
             .filter(|target| target.agent == AgentState::Running);
-        let missing = with_agent.filter(|target| !nodes.contains(target.instance.node.as_str()));
+        let missing =
+            with_agent.filter(|target| !listed_nodes.contains(target.instance.node.as_str()));
         missing
             .map(|target| target.instance.node.clone())
             .take(LOOKUPS_MAX)
             .collect()
     }
 
-    /// Returns a new `Selection` with the instances in `rows`, a `health/service` response. `left`
-    /// contains the nodes that have left the cluster because their agents stopped, perhaps only to
-    /// restart. If no healthy instance remains, the instances on those nodes stay in use for a
-    /// while.
+    /// Returns a new `Selection` with the instances in `rows`, a `health/service` response.
+    /// `departed_nodes` contains the nodes that have left the cluster because their agents stopped,
+    /// perhaps only to restart. If no healthy instance remains, the instances on those nodes stay
+    /// in use for a while.
     #[must_use]
     pub fn follow(
         &self,
         rows: &[CheckServiceNode],
-        left: &BTreeSet<String>,
+        departed_nodes: &BTreeSet<String>,
         now: Duration,
     ) -> Selection {
         let rows: Vec<&CheckServiceNode> = rows.iter().collect();
-        self.follow_borrowed(&rows, left, now)
+        self.follow_borrowed(&rows, departed_nodes, now)
     }
 
     /// Works like [`Selection::follow`], for rows that are not stored in one slice.
@@ -109,17 +119,21 @@ impl Selection {
     pub fn follow_borrowed(
         &self,
         rows: &[&CheckServiceNode],
-        left: &BTreeSet<String>,
+        departed_nodes: &BTreeSet<String>,
         now: Duration,
     ) -> Selection {
-        let mut next = self.select_rows(rows, left, now);
-        let agents: BTreeMap<(&str, &str), bool> = rows
+        let mut selection = self.select_rows(rows, departed_nodes, now);
+        let has_agent_by_instance: BTreeMap<(&str, &str), bool> = rows
             .iter()
             .map(|row| ((&*row.node.node, &*row.service.id), has_running_agent(row)))
             .collect();
-        for target in next.groups.iter_mut().flat_map(|group| &mut group.targets) {
+        for target in selection
+            .groups
+            .iter_mut()
+            .flat_map(|group| &mut group.targets)
+        {
             let key = (&*target.instance.node, target.instance.service_id());
-            target.agent = match agents.get(&key) {
+            target.agent = match has_agent_by_instance.get(&key) {
                 Some(true) => AgentState::Running,
                 Some(false) => AgentState::NoneOrFailed,
                 // The instance is absent from the catalog's response. `select_rows` keeps such an
@@ -127,7 +141,7 @@ impl Selection {
                 None => AgentState::LeftGracefully,
             };
         }
-        next
+        selection
     }
 
     /// Builds a `Selection` from the healthy instances in `rows`. If there are none, it temporarily
@@ -135,26 +149,49 @@ impl Selection {
     fn select_rows(
         &self,
         rows: &[&CheckServiceNode],
-        left: &BTreeSet<String>,
+        departed_nodes: &BTreeSet<String>,
         now: Duration,
     ) -> Selection {
         // If the share of healthy instances is below the service's panic threshold, the checks
         // themselves are probably broken. All instances are then used, except those in maintenance.
         let ignores_checks = mass_failure(rows).is_some();
-        let (kept, checked): (Vec<_>, Vec<_>) = rows
+        let (exempt_from_checks, checked): (Vec<_>, Vec<_>) = rows
             .iter()
             .copied()
             .partition(|row| ignores_checks && !is_in_maintenance(row));
         let healthy = checked.iter().copied().filter_map(Instance::of);
-        let healthy: Vec<_> = healthy
-            .chain(kept.into_iter().map(Instance::of_any))
+        let usable: Vec<_> = healthy
+            .chain(exempt_from_checks.into_iter().map(Instance::of_any))
             .collect();
-        let out: Vec<_> = checked.into_iter().filter_map(Instance::critical).collect();
-        let until = self.away_until.unwrap_or(now + AWAY_TIME_MAX);
-        if !healthy.is_empty() || now >= until {
-            return self.update_all(healthy, out, now);
+        let critical: Vec<_> = checked.into_iter().filter_map(Instance::critical).collect();
+        let away_until = self.away_until.unwrap_or(now + AWAY_TIME_MAX);
+        if !usable.is_empty() || now >= away_until {
+            return self.update_all(usable, critical, now);
         }
 
+        let away = self.away_instances(rows, departed_nodes);
+        if away.is_empty() {
+            return self.update_all(usable, critical, now);
+        }
+
+        let mut away_ids = BTreeSet::<&str>::new();
+        away_ids.extend(away.iter().map(|instance| instance.id.as_str()));
+        let excluded = critical
+            .into_iter()
+            .filter(|(instance, _)| !away_ids.contains(instance.id.as_str()))
+            .collect();
+        Selection {
+            away_until: Some(away_until),
+            ..self.update_all(away, excluded, now)
+        }
+    }
+
+    /// Returns the instances in use whose agents may only be restarting or unreachable.
+    fn away_instances(
+        &self,
+        rows: &[&CheckServiceNode],
+        departed_nodes: &BTreeSet<String>,
+    ) -> Vec<Instance> {
         let mut by_id = BTreeMap::new();
         for row in rows {
             by_id.insert(id_of(row), *row);
@@ -162,31 +199,16 @@ impl Selection {
         let is_away = |target: &&Target| match (by_id.get(&target.instance.id), target.agent) {
             (Some(row), _) => Instance::is_unchecked(row),
             (None, AgentState::NoneOrFailed) => false,
-            (None, AgentState::Running) => left.contains(&target.instance.node),
+            (None, AgentState::Running) => departed_nodes.contains(&target.instance.node),
             // The agent left the cluster earlier, and may be restarting. Keep using the instance
             // even if its node is back in the catalog, because a restarted agent registers its node
             // first and its services a little later.
             (None, AgentState::LeftGracefully) => true,
         };
-        let away: Vec<Instance> = self
-            .targets()
+        self.targets()
             .filter(is_away)
             .map(|target| target.instance.clone())
-            .collect();
-        if away.is_empty() {
-            return self.update_all(healthy, out, now);
-        }
-
-        let mut used = BTreeSet::<&str>::new();
-        used.extend(away.iter().map(|instance| instance.id.as_str()));
-        let out = out
-            .into_iter()
-            .filter(|(instance, _)| !used.contains(instance.id.as_str()))
-            .collect();
-        Selection {
-            away_until: Some(until),
-            ..self.update_all(away, out, now)
-        }
+            .collect()
     }
 
     /// Returns a selection with these instances. Known instances keep their statistics.
@@ -204,25 +226,17 @@ impl Selection {
         out: Vec<(Instance, String)>,
         now: Duration,
     ) -> Selection {
-        // Maps the id of each known instance to its `Target`, which holds its statistics. The flag
-        // is true if the instance has been getting no requests because of its health checks.
-        let mut known: BTreeMap<&str, (&Target, bool)> = BTreeMap::new();
-        for target in self.targets() {
-            known.insert(&target.instance.id, (target, false));
-        }
-        for (target, _) in &self.out {
-            known.insert(&target.instance.id, (target, true));
-        }
+        let previous_by_id = self.previous_targets();
 
         let mut groups: BTreeMap<u8, Group> = BTreeMap::new();
         for instance in instances {
             let group = groups.entry(self.settings.distance(&instance)).or_default();
-            let Some(&(old, was_out)) = known.get(&*instance.id) else {
+            let Some(previous) = previous_by_id.get(&*instance.id) else {
                 group.add(Target::new(instance, now));
                 continue;
             };
-            let target = old.renewed(instance, now);
-            if was_out {
+            let target = previous.target.renewed(instance, now);
+            if previous.was_excluded {
                 target.restart(now);
             }
             group.add(target);
@@ -230,14 +244,15 @@ impl Selection {
 
         let mut excluded = Vec::with_capacity(out.len());
         for (instance, reason) in out {
-            let (target, was_out) = match known.get(&*instance.id) {
-                Some(&(old, was_out)) => {
-                    let has_same_address = old.instance.address == instance.address;
-                    (old.renewed(instance, now), was_out && has_same_address)
-                }
-                None => (Target::new(instance, now), false),
+            let previous = previous_by_id.get(&*instance.id);
+            let stays_excluded = previous.is_some_and(|previous| {
+                previous.was_excluded && previous.target.instance.address == instance.address
+            });
+            let target = match previous {
+                Some(previous) => previous.target.renewed(instance, now),
+                None => Target::new(instance, now),
             };
-            if !was_out {
+            if !stays_excluded {
                 target.mark_out(now);
             }
             excluded.push((target, reason));
@@ -252,7 +267,7 @@ impl Selection {
         Selection {
             settings: self.settings.clone(),
             groups,
-            out: excluded,
+            excluded,
             turn,
             away_until: None,
             is_known: true,
@@ -260,12 +275,36 @@ impl Selection {
         }
     }
 
+    /// Returns all instances by id, so that the next selection can take over their statistics.
+    fn previous_targets(&self) -> BTreeMap<&str, PreviousTarget<'_>> {
+        let mut by_id: BTreeMap<&str, PreviousTarget<'_>> = BTreeMap::new();
+        for target in self.targets() {
+            by_id.insert(
+                &target.instance.id,
+                PreviousTarget {
+                    target,
+                    was_excluded: false,
+                },
+            );
+        }
+        for (target, _) in &self.excluded {
+            by_id.insert(
+                &target.instance.id,
+                PreviousTarget {
+                    target,
+                    was_excluded: true,
+                },
+            );
+        }
+        by_id
+    }
+
     /// Returns a selection with the instances of `earlier` and the settings of `self`.
     #[must_use]
     pub fn take_over(&self, earlier: &Selection, now: Duration) -> Selection {
         let settings = self.settings.clone();
         let groups = earlier.groups.clone();
-        let known = Selection {
+        let with_new_settings = Selection {
             settings,
             groups,
             ..Selection::default()
@@ -276,7 +315,7 @@ impl Selection {
             .collect();
         Selection {
             away_until: earlier.away_until,
-            ..known.update(instances, now)
+            ..with_new_settings.update(instances, now)
         }
     }
 
@@ -285,7 +324,7 @@ impl Selection {
     /// one's instances are added to it.
     pub fn share(&mut self, known: &mut BTreeMap<String, Target>) {
         let used = self.groups.iter_mut().flat_map(|group| &mut group.targets);
-        for target in used.chain(self.out.iter_mut().map(|(target, _)| target)) {
+        for target in used.chain(self.excluded.iter_mut().map(|(target, _)| target)) {
             if let Some(other) = known.get(&target.instance.id) {
                 target.join(other);
             }
@@ -296,7 +335,7 @@ impl Selection {
     /// Returns all instances, including those that are excluded because of their checks.
     pub fn all_targets(&self) -> impl Iterator<Item = &Target> {
         self.targets()
-            .chain(self.out.iter().map(|(target, _)| target))
+            .chain(self.excluded.iter().map(|(target, _)| target))
     }
 
     /// Returns true if the instances are no longer healthy in the catalog, and are only kept
@@ -320,7 +359,7 @@ impl Selection {
 
     /// How many instances get no requests because of their checks.
     pub fn out_count(&self) -> usize {
-        self.out.len()
+        self.excluded.len()
     }
 
     /// All instances that may get requests, the closest first.
@@ -331,11 +370,11 @@ impl Selection {
     /// Reports the state of each instance, the closest first and the excluded ones last.
     pub fn status(&self, now: Duration) -> Vec<BalancedInstance> {
         let open_max = self.settings.open_max;
-        let mut has_closer = false;
+        let mut has_usable_closer = false;
         let mut instances = Vec::new();
         for group in &self.groups {
             for target in &group.targets {
-                let reason = if !has_closer {
+                let reason = if !has_usable_closer {
                     ""
                 } else if target.instance.is_drained {
                     "it is drained"
@@ -344,9 +383,9 @@ impl Selection {
                 };
                 instances.push(target.status(open_max, now, reason));
             }
-            has_closer |= instances.iter().any(|instance| instance.out.is_empty());
+            has_usable_closer |= instances.iter().any(|instance| instance.out.is_empty());
         }
-        for (target, reason) in &self.out {
+        for (target, reason) in &self.excluded {
             instances.push(BalancedInstance {
                 out: reason.clone(),
                 out_for: target.out_for(now).into(),
@@ -395,38 +434,9 @@ impl Selection {
         if self.has_expired(request.now) {
             return None;
         }
-        let can_take = |target: &&Target| self.can_take(target, request);
         for group in &self.groups {
-            if policy == Policy::Hash {
-                match group.by_key(request.key, can_take) {
-                    None => continue,
-                    found => return found,
-                }
-            }
-
-            let mut random = request.random;
-            for _ in 0..ATTEMPTS {
-                let target = match policy {
-                    Policy::LeastRequests => group.less_busy(&mut random),
-                    _ => group.in_turn(self.turn.fetch_add(1, Relaxed)),
-                };
-                let Some(target) = target.filter(can_take) else {
-                    continue;
-                };
-                // During its slow start, an instance is randomly skipped some of the times that it
-                // is picked, so that its traffic grows gradually.
-                let warmth = target.warmth(self.settings.slow_start, request.now);
-                if warmth == 100 || next(&mut random) % 100 < warmth {
-                    return Some(target);
-                }
-            }
-
-            let has_weight = |target: &&Target| target.instance.weight > 0 && can_take(target);
-            let found = group
-                .find_from_random(random, has_weight)
-                .or_else(|| group.find_from_random(random, can_take));
-            if found.is_some() {
-                return found;
+            if let Some(target) = self.select_in_group(group, policy, request) {
+                return Some(target);
             }
         }
 
@@ -439,6 +449,42 @@ impl Selection {
             Policy::Hash => group.by_key(request.key, is_last_resort),
             _ => group.find_from_random(request.random, is_last_resort),
         })
+    }
+
+    /// Selects among equally close instances. Returns `None` if none of them can take the request.
+    #[inline]
+    fn select_in_group<'a>(
+        &'a self,
+        group: &'a Group,
+        policy: Policy,
+        request: &Request<'_>,
+    ) -> Option<&'a Target> {
+        let can_take = |target: &&Target| self.can_take(target, request);
+        if policy == Policy::Hash {
+            return group.by_key(request.key, can_take);
+        }
+
+        let mut random = request.random;
+        for _ in 0..PICKS_MAX {
+            let picked = match policy {
+                Policy::LeastRequests => group.less_busy(&mut random),
+                _ => group.in_turn(self.turn.fetch_add(1, Relaxed)),
+            };
+            let Some(target) = picked.filter(can_take) else {
+                continue;
+            };
+            // During its slow start, an instance is randomly skipped some of the times that it is
+            // picked, so that its traffic grows gradually.
+            let accepted_percent = target.warmth(self.settings.slow_start, request.now);
+            if accepted_percent == 100 || next(&mut random) % 100 < accepted_percent {
+                return Some(target);
+            }
+        }
+
+        let has_weight = |target: &&Target| target.instance.weight > 0 && can_take(target);
+        group
+            .find_from_random(random, has_weight)
+            .or_else(|| group.find_from_random(random, can_take))
     }
 }
 
@@ -476,4 +522,4 @@ const LOOKUPS_MAX: usize = 16;
 /// How many times the balancing policy (round robin or least requests) may pick among equally close
 /// instances for one request. If none of its picks can take the request, any usable one of those
 /// instances gets it.
-const ATTEMPTS: usize = 4;
+const PICKS_MAX: usize = 4;

@@ -1,5 +1,9 @@
 //! The credentials for connections between agents and keepers: a self-signed certificate, a note in
 //! which a server vouches for that certificate, and the public keys of the servers.
+//! A keeper is a client agent that stores services for other agents to use during a server outage.
+//!
+//! The TLS handshake accepts any certificate. After it, each side sends its note, and the other
+//! side checks that a server has signed the note, and that it names the certificate in use.
 
 use std::io;
 use std::net::SocketAddr;
@@ -42,6 +46,7 @@ pub(super) struct KeeperCredentials {
     certificate: Vec<u8>,
     key: Vec<u8>,
     pub note: Note,
+    /// A server's signature of `note`.
     signature: Bytes,
     pub servers: ServerKeys,
 }
@@ -72,7 +77,7 @@ impl KeeperCredentials {
         let CallOutcome::KeeperNote(note, signature, servers) = call.await? else {
             return Err(ClusterError::UnknownRequest);
         };
-        let pass = KeeperCredentials {
+        let credentials = KeeperCredentials {
             certificate,
             key,
             note,
@@ -81,15 +86,16 @@ impl KeeperCredentials {
         };
         let save = move || {
             if let Some(data_dir) = &data_dir {
-                cache_file::write(&data_dir.join(FILE), &pass);
+                cache_file::write(&data_dir.join(FILE), &credentials);
             }
-            pass
+            credentials
         };
         spawn_blocking(save)
             .await
             .map_err(|_| ClusterError::Stopping)
     }
 
+    /// Connects to another agent, and authenticates both sides.
     pub async fn dial(&self, address: SocketAddr) -> io::Result<TlsStream<TcpStream>> {
         let TlsParts {
             provider,
@@ -113,6 +119,7 @@ impl KeeperCredentials {
         self.exchange_notes(stream.into()).await
     }
 
+    /// Accepts the connection of another agent, and authenticates both sides.
     pub async fn accept(&self, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let TlsParts {
             provider,
@@ -128,8 +135,9 @@ impl KeeperCredentials {
                     .with_single_cert(chain, key)
             });
         socket.set_nodelay(true)?;
-        let stream = TlsAcceptor::from(Arc::new(config.map_err(io::Error::other)?)).accept(socket);
-        self.exchange_notes(stream.await?.into()).await
+        let handshake =
+            TlsAcceptor::from(Arc::new(config.map_err(io::Error::other)?)).accept(socket);
+        self.exchange_notes(handshake.await?.into()).await
     }
 
     fn tls_parts(&self) -> io::Result<TlsParts> {
@@ -159,9 +167,9 @@ impl KeeperCredentials {
         let (note, signature): (Note, Bytes) = read(&mut stream, SHORT_BYTES_MAX).await?;
         let (_, tls) = stream.get_ref();
         let certificate = tls.peer_certificates().and_then(<[_]>::first);
-        if certificate
-            .is_some_and(|certificate| self.admits(certificate, &note, &signature, wall_ms()))
-        {
+        let is_admitted = certificate
+            .is_some_and(|certificate| self.admits(certificate, &note, &signature, wall_ms()));
+        if is_admitted {
             Ok(stream)
         } else {
             Err(io::Error::other(
@@ -170,12 +178,14 @@ impl KeeperCredentials {
         }
     }
 
+    /// True if a peer's `note` is for `certificate`, has not expired, and is signed by a server.
     fn admits(&self, certificate: &[u8], note: &Note, signature: &[u8], wall_ms: u64) -> bool {
+        // If this agent's credentials were issued with ACLs enabled, reject a peer whose
+        // credentials were issued without an ACL check.
+        let lacks_acl_check = self.note.is_checked && !note.is_checked;
         note.certificate == hash(certificate)
             && wall_ms < note.until_ms
-            // If this agent's credentials were issued with ACLs enabled, reject a peer whose
-            // credentials were issued without an ACL check.
-            && note.is_checked >= self.note.is_checked
+            && !lacks_acl_check
             && self.servers.have_signed(note, signature)
     }
 }

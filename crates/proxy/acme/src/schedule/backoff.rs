@@ -1,4 +1,7 @@
-//! How the record of a name changes with each attempt.
+//! Decides how long to pause between attempts to order a certificate for a host name.
+//!
+//! An attempt fails as a *refusal* if the certificate authority (CA) rejects it, and as an *outage*
+//! otherwise. Each kind has its own count, and its own list of growing pauses.
 
 use serde::{Deserialize, Serialize};
 use tribune_ordering::Order as _;
@@ -59,6 +62,7 @@ pub(crate) struct NameRecord {
     /// progress. A refusal resets this count.
     pub outages: usize,
     pub last_attempt_ms: u64,
+    /// The time at which the pause after the last attempt ends.
     pub retry_ms: u64,
     /// The error of the last failed attempt, for display to operators. It stays empty until a
     /// failure causes a pause longer than `QUICK_PAUSE_MS_MAX`.
@@ -77,10 +81,10 @@ impl NameRecord {
         let pause_length_ms = self.retry_ms.saturating_sub(self.last_attempt_ms);
         let remaining_ms = pause_length_ms.saturating_sub(age_ms);
         let pause_end_ms = self.retry_ms.min(now_ms.saturating_add(remaining_ms));
-        self.certificate
-            .as_ref()
-            .map_or(0, |issued| issued.due_ms(now_ms))
-            .max(pause_end_ms)
+        match &self.certificate {
+            Some(issued) => issued.due_ms(now_ms).max(pause_end_ms),
+            None => pause_end_ms,
+        }
     }
 
     pub fn order_kind(&self) -> OrderKind {
@@ -99,20 +103,22 @@ impl NameRecord {
     pub fn begin(&mut self, now_ms: u64) {
         self.last_attempt_ms = now_ms;
         self.validations.begin_attempt();
-        self.retry_ms = now_ms + pause_ms(OUTAGE_PAUSES_MS, self.outages);
+        self.retry_ms = now_ms + pause_after_ms(OUTAGE_PAUSES_MS, self.outages);
         self.outages = self.outages.saturating_add(1);
     }
 
+    /// Records that the attempt in progress has failed, and schedules the next one.
     pub fn fail(&mut self, error: &AcmeError, mut attempt: AttemptContext<'_>, now_ms: u64) {
         attempt.retry_after_ms = attempt.retry_after_ms.min(RETRY_AFTER_MS_MAX);
         let backoff_ms = match error {
             AcmeError::Refusal(_) | AcmeError::Validation { .. } => {
-                let earlier = self.refusals;
-                self.refusals = earlier.saturating_add(1);
+                let earlier_refusals = self.refusals;
+                self.refusals = earlier_refusals.saturating_add(1);
                 self.outages = 0;
-                pause_ms(REFUSAL_PAUSES_MS, earlier)
+                pause_after_ms(REFUSAL_PAUSES_MS, earlier_refusals)
             }
-            _ => pause_ms(OUTAGE_PAUSES_MS, self.outages.saturating_sub(1)),
+            // `begin` has already counted this attempt as an outage.
+            _ => pause_after_ms(OUTAGE_PAUSES_MS, self.outages.saturating_sub(1)),
         };
         let mut pause_ms = backoff_ms.max(attempt.retry_after_ms);
         if let AcmeError::Validation { challenge, .. } = error {
@@ -124,11 +130,13 @@ impl NameRecord {
             });
         }
         self.retry_ms = now_ms + pause_ms;
-        if pause_ms > QUICK_PAUSE_MS_MAX || !self.error.is_empty() {
+        let is_already_reported = !self.error.is_empty();
+        if pause_ms > QUICK_PAUSE_MS_MAX || is_already_reported {
             self.error = error.to_string();
         }
     }
 
+    /// Records a new certificate, and forgets the earlier failures.
     pub fn succeed(&mut self, issued: IssuedCertificate) {
         let NameRecord {
             last_attempt_ms,
@@ -147,12 +155,14 @@ impl NameRecord {
     /// Returns the allowed challenge types in the order in which to try them for this name.
     pub fn order_challenges(&self, allowed: &[ChallengeKind]) -> Vec<ChallengeKind> {
         let mut challenges = allowed.to_vec();
+        // `false` sorts first, so the type in `self.challenge` moves to the front.
         challenges.order_by_key(|kind| Some(*kind) != self.challenge);
         challenges
     }
 }
 
-fn pause_ms(pauses_ms: &[u64], earlier_failures: usize) -> u64 {
+/// Picks the pause for a failure from `pauses_ms`. The last one repeats indefinitely.
+fn pause_after_ms(pauses_ms: &[u64], earlier_failures: usize) -> u64 {
     pauses_ms
         .get(earlier_failures)
         .or(pauses_ms.last())

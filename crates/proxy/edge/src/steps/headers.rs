@@ -6,8 +6,15 @@ use tribune_balancer::proxy::is_spelling_of;
 use tribune_balancer::proxy::router::HeaderChange;
 use tribune_routes::model::{HeaderAction, HeaderEdit};
 
-/// A list of header changes, each with a flag that is true if it applies only to TLS clients.
-pub(crate) struct Edits(Vec<(HeaderChange, bool)>);
+/// Changes of headers, in the order in which they are applied. Setting a header takes two of them:
+/// one removes the old values, and one appends the new value.
+pub(crate) struct Edits(Vec<Edit>);
+
+struct Edit {
+    change: HeaderChange,
+    /// True if the change applies only if the client uses TLS.
+    needs_tls: bool,
+}
 
 impl Edits {
     pub fn new(edits: &[HeaderEdit]) -> Edits {
@@ -25,10 +32,12 @@ impl Edits {
             };
             let needs_tls = *action == HeaderAction::SetOverTls;
             if *action != HeaderAction::Add {
-                changes.push((HeaderChange::Remove(name.clone()), needs_tls));
+                let change = HeaderChange::Remove(name.clone());
+                changes.push(Edit { change, needs_tls });
             }
             if *action != HeaderAction::Remove {
-                changes.push((HeaderChange::Append(name, value), needs_tls));
+                let change = HeaderChange::Append(name, value);
+                changes.push(Edit { change, needs_tls });
             }
         }
         Edits(changes)
@@ -39,7 +48,11 @@ impl Edits {
     pub fn of_request(edits: &[HeaderEdit]) -> Edits {
         let mut edits = Edits::new(edits);
         if REPEATED_IN_FORWARDED.iter().any(|name| edits.touches(name)) {
-            edits.0.insert(0, (HeaderChange::Remove(FORWARDED), false));
+            let remove_forwarded = Edit {
+                change: HeaderChange::Remove(FORWARDED),
+                needs_tls: false,
+            };
+            edits.0.insert(0, remove_forwarded);
         }
         edits
     }
@@ -65,8 +78,8 @@ impl Edits {
     /// Returns true if any of the edits changes the header `name` or a lookalike, such as `X_User`
     /// for `X-User`.
     pub fn touches(&self, name: &str) -> bool {
-        self.0.iter().any(|(change, _)| {
-            let (HeaderChange::Remove(changed) | HeaderChange::Append(changed, _)) = change;
+        self.0.iter().any(|edit| {
+            let (HeaderChange::Remove(changed) | HeaderChange::Append(changed, _)) = &edit.change;
             are_alike(name, changed.as_str())
         })
     }
@@ -75,8 +88,8 @@ impl Edits {
         let wanted = self
             .0
             .iter()
-            .filter(move |(_, needs_tls)| is_secure || !needs_tls);
-        wanted.map(|(change, _)| change)
+            .filter(move |edit| is_secure || !edit.needs_tls);
+        wanted.map(|edit| &edit.change)
     }
 }
 
@@ -86,6 +99,7 @@ pub(crate) fn remove_spellings(headers: &mut HeaderMap, known: &str) {
     remove_if(headers, |name| are_alike(name, known));
 }
 
+/// True if an application may confuse two header names, such as `X_User` and `X-User`.
 pub(crate) fn are_alike(one: &str, other: &str) -> bool {
     is_spelling_of(one, other) || is_spelling_of(other, one)
 }

@@ -1,4 +1,5 @@
-//! Writes requests to an instance.
+//! Writes HTTP/1.1 requests to an instance. The bytes collect in a buffer, which is sent when it is
+//! large enough, or when the next part of the body has not arrived yet.
 //!
 //! Invariant: only this file determines a body's framing, whatever the request's headers claim.
 //! Source: RFC 9112, sections 3, 6 and 7.1.
@@ -29,7 +30,9 @@ pub struct Writer {
 
 /// The framing that the head of a request has announced for its body.
 pub enum BodyFormat {
+    /// The number of bytes that remain to be written.
     Length(u64),
+    /// A body of unknown length. Only the trailers with these names are passed on.
     Chunked { trailers: Vec<HeaderName> },
 }
 
@@ -92,37 +95,28 @@ impl Writer {
         body: &mut RequestBody,
         mut format: BodyFormat,
     ) -> Result<(), Http1Error> {
-        let mut fields = HeaderMap::new();
+        let mut received_trailers = HeaderMap::new();
         while !matches!(format, BodyFormat::Length(0)) {
             if self.buffer.len() >= WRITE_BYTES_MIN {
                 self.flush().await?;
             }
-            let mut next = |context: &mut Context<'_>| Pin::new(&mut *body).poll_frame(context);
-            // Flush the buffer only if the next frame has not arrived yet.
-            let frame = match poll_fn(|context| Poll::Ready(next(context))).await {
+            let mut poll_frame =
+                |context: &mut Context<'_>| Pin::new(&mut *body).poll_frame(context);
+            // Poll once without waiting, and flush the buffer only if no frame has arrived yet.
+            let frame = match poll_fn(|context| Poll::Ready(poll_frame(context))).await {
                 Poll::Ready(frame) => frame,
                 Poll::Pending => {
                     self.flush().await?;
-                    poll_fn(next).await
+                    poll_fn(poll_frame).await
                 }
             };
             let Some(frame) = frame else { break };
             match frame.map_err(|_| Http1Error::RequestBody)?.into_data() {
                 Ok(data) => self.put_data(&data, &mut format)?,
-                Err(frame) => fields = frame.into_trailers().unwrap_or_default(),
+                Err(frame) => received_trailers = frame.into_trailers().unwrap_or_default(),
             }
         }
-        match format {
-            BodyFormat::Length(0) => {}
-            BodyFormat::Chunked { trailers } => {
-                self.put([b"0\r\n"]);
-                for (name, value) in fields.iter().filter(|(name, _)| trailers.contains(name)) {
-                    self.put_field(name, value);
-                }
-                self.put([b"\r\n"]);
-            }
-            BodyFormat::Length(_) => return Err(Http1Error::RequestBody),
-        }
+        self.put_end(format, &received_trailers)?;
         self.flush().await?;
         self.buffer.shrink_to(WRITE_BYTES_MIN);
         Ok(())
@@ -138,8 +132,8 @@ impl Writer {
 
     fn put_data(&mut self, data: &[u8], format: &mut BodyFormat) -> Result<(), Http1Error> {
         match format {
-            BodyFormat::Length(left) => {
-                *left = left
+            BodyFormat::Length(remaining) => {
+                *remaining = remaining
                     .checked_sub(data.len() as u64)
                     .ok_or(Http1Error::RequestBody)?;
                 self.put([data]);
@@ -148,6 +142,28 @@ impl Writer {
             BodyFormat::Chunked { .. } if data.is_empty() => {}
             BodyFormat::Chunked { .. } => {
                 self.put([format!("{:X}\r\n", data.len()).as_bytes(), data, b"\r\n"]);
+            }
+        }
+        Ok(())
+    }
+
+    /// Puts the end of a body in the buffer. Fails if the body was shorter than announced.
+    fn put_end(
+        &mut self,
+        format: BodyFormat,
+        received_trailers: &HeaderMap,
+    ) -> Result<(), Http1Error> {
+        match format {
+            BodyFormat::Length(0) => {}
+            BodyFormat::Length(_) => return Err(Http1Error::RequestBody),
+            BodyFormat::Chunked { trailers } => {
+                self.put([b"0\r\n"]);
+                for (name, value) in received_trailers {
+                    if trailers.contains(name) {
+                        self.put_field(name, value);
+                    }
+                }
+                self.put([b"\r\n"]);
             }
         }
         Ok(())

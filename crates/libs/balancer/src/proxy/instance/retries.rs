@@ -1,5 +1,9 @@
 //! Tries one instance after another, until there is a response for the client.
 //!
+//! There are two kinds of retry, which are counted separately. A *safe* retry cannot do harm, since
+//! the instance has not processed the request or its method is idempotent. Any other retry happens
+//! only if the route's retry policy asks for it.
+//!
 //! Invariant: a retry goes to an instance that has not been tried yet, as long as there is one.
 
 use std::future::pending;
@@ -29,11 +33,14 @@ pub struct Delivery<'a> {
     pub settings: &'a LoadBalancer,
     pub upstreams: &'a Rc<Upstreams>,
     pub route: &'a Route,
+    /// The connections to instances that this client has authenticated with NTLM or Negotiate.
     pub logins: &'a Rc<Logins>,
+    /// Passes interim (1xx) responses on to the client.
     pub interim: &'a Interim<'a>,
     pub deadline: Option<&'a Deadline>,
 }
 
+/// A response with the state that it holds until its body ends, or why there is no response.
 type AttemptResult = Result<(Response<InstanceBody>, Lease), AttemptError>;
 
 #[derive(Default)]
@@ -59,26 +66,25 @@ impl Delivery<'_> {
             ..
         } = self.route;
         let mut attempts = Attempts::default();
-        let mut last = None::<Box<AttemptResult>>;
+        let mut last_result: Option<Box<AttemptResult>> = None;
         let is_http1 = request.version() != Version::HTTP_2;
         let result = loop {
             let selection = service.selection().await;
-            let (target, dedicated) = match self.logins.take(service, &selection) {
-                Some((target, connection)) if is_http1 && last.is_none() => {
+            let is_retry = last_result.is_some();
+            let (target, login_connection) = match self.logins.take(service, &selection) {
+                Some((target, connection)) if is_http1 && !is_retry => {
                     (Some(target), Some(Connection::Http1(connection)))
                 }
                 unusable => {
                     // `logins.take` may have returned a connection that this client authenticated
                     // earlier. This attempt cannot use that connection, so close it.
                     drop(unusable);
-                    (
-                        self.select(&selection, &attempts.tried, last.as_deref()),
-                        None,
-                    )
+                    let target = self.select(&selection, &attempts.tried, last_result.as_deref());
+                    (target, None)
                 }
             };
             let Some(target) = target else {
-                match last {
+                match last_result {
                     Some(result) => break *result,
                     None => {
                         return Err(Refusal::no_instance(
@@ -90,9 +96,9 @@ impl Delivery<'_> {
                 }
             };
 
-            if last.is_some() {
+            if is_retry {
                 // Release the previous attempt's response before the next attempt starts.
-                drop(last.take());
+                drop(last_result.take());
                 request.body_mut().restart();
                 if policy.is_some() && attempts.tried.contains(&target.instance.id) {
                     Box::pin(sleep(back_off(attempts.tried.len()))).await;
@@ -100,33 +106,37 @@ impl Delivery<'_> {
             }
             // An HTTP/1 response reuses the request's header map, so a retry policy, which can
             // retry after a response, needs a copy of the headers.
-            let headers = if is_http1 && policy.is_some() {
+            let saved_headers = if is_http1 && policy.is_some() {
                 Some(Box::new(request.headers().clone()))
             } else {
                 None
             };
-            let result = self.attempt(request, target, dedicated).await;
+            let result = self.attempt(request, target, login_connection).await;
             let will_retry = self.claim_retry(&result, request, &mut attempts);
             if !will_retry {
                 break result;
             }
             attempts.tried.push(target.instance.id.clone());
-            if let Some(headers) = headers {
+            if let Some(headers) = saved_headers {
                 *request.headers_mut() = *headers;
             }
-            last = Some(result.into());
+            last_result = Some(Box::new(result));
         };
         request.body().stop_buffering();
-        result.map_err(|AttemptError { cause, reason, .. }| {
-            let status = cause.status(self.route.is_mesh);
-            let refusal =
-                Refusal::new(status, format!("an instance of {}: {reason}", service.name));
-            Refusal {
-                is_cancelled: cause == Cause::Cancelled,
-                failure: cause.failure(),
-                ..refusal
-            }
-        })
+        result.map_err(|error| self.refusal(error))
+    }
+
+    /// Converts the error of the last attempt to the error that the client gets.
+    fn refusal(&self, error: AttemptError) -> Refusal {
+        let AttemptError { cause, reason, .. } = error;
+        let status = cause.status(self.route.is_mesh);
+        let text = format!("an instance of {}: {reason}", self.route.service.name);
+        let refusal = Refusal::new(status, text);
+        Refusal {
+            is_cancelled: cause == Cause::Cancelled,
+            failure: cause.failure(),
+            ..refusal
+        }
     }
 
     /// Selects the instance for the next attempt. `last` is the result of the previous attempt.
@@ -167,11 +177,13 @@ impl Delivery<'_> {
         })
     }
 
+    /// Sends the request to one instance, and records the outcome in the statistics of that
+    /// instance.
     async fn attempt(
         &self,
         request: &mut Request<RequestBody>,
         target: &Target,
-        dedicated: Option<Connection>,
+        login_connection: Option<Connection>,
     ) -> AttemptResult {
         let Delivery {
             settings,
@@ -181,20 +193,12 @@ impl Delivery<'_> {
         } = *self;
         let address = &*target.instance.address;
         let is_http2 = request.version() == Version::HTTP_2;
-        let open = target.begin();
+        let open_request = target.begin();
         let body = request.body().clone();
         let sent_at = services::now();
-        let is_authenticated = dedicated.is_some() || login::has_credentials(request.headers());
-        let owner = if !is_authenticated {
-            Owner::Everybody(upstreams.clone())
-        } else if self.interim.link().is_none() {
-            // NTLM and Negotiate credentials authenticate the whole connection to the instance. The
-            // streams of an HTTP/2 client may belong to different users, so none of them may reuse
-            // that connection.
-            Owner::Nobody
-        } else {
-            Owner::Client(self.logins.clone(), self.route.service.clone())
-        };
+        let is_authenticated =
+            login_connection.is_some() || login::has_credentials(request.headers());
+        let owner = self.connection_owner(is_authenticated);
         let is_grpc = is_http2 && is_grpc(request.headers());
         if self.route.host != InstanceHost::OfRequest {
             rewrite_host(request, self.route.host, address);
@@ -219,12 +223,12 @@ impl Delivery<'_> {
         let sent = tokio::select! {
             biased;
             failed = overdue => Err(failed),
-            sent = attempt.send(request, dedicated) => sent,
+            sent = attempt.send(request, login_connection) => sent,
         };
         record_outcome(&self.route.service.name, target, sent_at, is_http2, &sent);
 
         let answer = sent?;
-        let refused = if answer.status().is_success() {
+        let refused_body = if answer.status().is_success() {
             None
         } else {
             Some(body)
@@ -232,10 +236,26 @@ impl Delivery<'_> {
         let lease = Lease {
             owner,
             is_grpc,
-            refused,
-            open,
+            refused: refused_body,
+            open: open_request,
         };
         Ok((answer, lease))
+    }
+
+    /// Decides who may reuse the connection to the instance after the response.
+    fn connection_owner(&self, is_authenticated: bool) -> Owner {
+        if !is_authenticated {
+            return Owner::Everybody(self.upstreams.clone());
+        }
+        // NTLM and Negotiate credentials authenticate the whole connection to the instance. The
+        // streams of an HTTP/2 client may belong to different users, so none of them may reuse that
+        // connection.
+        let is_http2_client = self.interim.link().is_none();
+        if is_http2_client {
+            Owner::Nobody
+        } else {
+            Owner::Client(self.logins.clone(), self.route.service.clone())
+        }
     }
 
     /// Decides whether to retry after this result. A retry is counted in `attempts`, and charged to
@@ -247,14 +267,14 @@ impl Delivery<'_> {
         attempts: &mut Attempts,
     ) -> bool {
         let policy = self.route.retries.as_deref();
-        let by_policy = policy.map_or(0, |policy| policy.count);
+        let policy_retries_max = policy.map_or(0, |policy| policy.count);
         let (count, count_max) = match result {
             Err(failed) if failed.cause.is_safe_to_repeat(request) => (
                 &mut attempts.safe_retries,
-                by_policy.max(self.settings.retries),
+                policy_retries_max.max(self.settings.retries),
             ),
             _ if policy.is_some_and(|policy| asks_for_retry(policy, result)) => {
-                (&mut attempts.retries_by_policy, by_policy)
+                (&mut attempts.retries_by_policy, policy_retries_max)
             }
             _ => return false,
         };
@@ -311,7 +331,8 @@ fn lists_grpc_code(policy: &RetryPolicy, code: &str) -> bool {
 
 /// Returns a random, exponentially growing delay before the same instance is tried again.
 fn back_off(attempts: usize) -> Duration {
-    let ms_max = (BACK_OFF_MS_FIRST << (attempts.min(8) - 1)).min(BACK_OFF_MS_MAX);
+    let doublings = attempts.min(8) - 1;
+    let ms_max = (BACK_OFF_MS_FIRST << doublings).min(BACK_OFF_MS_MAX);
     Duration::from_millis(random() % ms_max)
 }
 
@@ -356,7 +377,7 @@ fn record_outcome(
     }
     let now = services::now();
     target.add_latency(now.saturating_sub(sent_at), now);
-    if let Some(time) = target.learn(result, now) {
+    if let Some(ejection_time) = target.learn(result, now) {
         target.set_reason(reason);
         let instance = &*target.instance.id;
         let address = &*target.instance.address;
@@ -365,7 +386,7 @@ fn record_outcome(
             instance,
             address,
             reason,
-            ?time,
+            time = ?ejection_time,
             "an instance is failing and will get no requests for a while"
         );
     }

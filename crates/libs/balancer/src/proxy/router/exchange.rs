@@ -1,4 +1,5 @@
 //! The types through which a handler observes a request or a connection, and asks for retries.
+//! A handler is the code that decides where the proxy sends each request or connection.
 
 use std::net::SocketAddr;
 use std::task::{Context, Poll};
@@ -13,7 +14,8 @@ use crate::proxy::refusal::Failure;
 /// drops the observer when the request or connection has finished.
 pub trait Exchange {
     /// Called with the response that the client is about to receive. For a TCP connection, the
-    /// status is 200 if an instance was reached.
+    /// status is 200 if an instance was reached. `problem` explains a failure for the log, and is
+    /// otherwise empty.
     fn answer(&self, status: StatusCode, headers: &mut HeaderMap, problem: &str);
 
     /// Called when the service's instances have failed to serve the request. If the balancer sends
@@ -61,6 +63,7 @@ pub struct Addresses {
 /// The retries that a route asks for, in addition to those that are always safe.
 #[derive(Debug)]
 pub struct RetryPolicy {
+    /// The maximum number of retries of one request.
     pub count: u32,
     /// The HTTP statuses and gRPC codes that trigger a retry. The gRPC codes are those below 100.
     pub statuses: Vec<u64>,

@@ -1,5 +1,5 @@
 //! What Linux reports without /proc. This file replaces `darwin.rs` when the portable
-//! implementation is tested on Linux.
+//! implementation is tested on Linux. The functions for facts that `sysinfo` lacks return nothing.
 //!
 //! Source: the manual page sysinfo(2).
 
@@ -12,10 +12,10 @@ use super::{MemoryUse, ProcessorTicks, Task};
 /// Counts the page cache as active memory, because `sysinfo` does not report it separately.
 pub(super) fn memory_use() -> Option<MemoryUse> {
     let info = sysinfo();
-    let bytes = |units| u64::try_from(u128::from(units) * u128::from(info.mem_unit)).ok();
-    let free = bytes(info.freeram)?;
-    let inactive = bytes(info.bufferram)?;
-    let active = bytes(info.totalram)?
+    let to_bytes = |units| u64::try_from(u128::from(units) * u128::from(info.mem_unit)).ok();
+    let free = to_bytes(info.freeram)?;
+    let inactive = to_bytes(info.bufferram)?;
+    let active = to_bytes(info.totalram)?
         .saturating_sub(free)
         .saturating_sub(inactive);
     Some(MemoryUse {
