@@ -57,7 +57,8 @@ pub type NodeServices = Option<(Arc<NodeRow>, Vec<Arc<ServiceRow>>)>;
 /// that `Variant` is nested in `Body::Kv`. With `body => body`, it is a variant of `Body` itself.
 macro_rules! queries {
     ($query_type:ty: $body_pattern:pat => $inner_body:ident; $(
-        $name:ident($($argument:ident: $argument_type:ty),*) = $query:expr => $variant:path: $result_type:ty;
+        $name:ident($($argument:ident: $argument_type:ty),*)
+            = $query:expr => $variant:path: $result_type:ty;
     )*) => {$(
         #[doc = concat!("`", stringify!($query), "`")]
         pub fn $name($($argument: $argument_type),*) -> TypedQuery<$result_type, $query_type> {
