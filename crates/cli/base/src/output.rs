@@ -124,7 +124,7 @@ pub fn shell_word(word: &str) -> String {
     let needs_no_quotes = word
         .chars()
         .all(|symbol| symbol.is_alphanumeric() || "/._-".contains(symbol));
-    if needs_no_quotes {
+    if needs_no_quotes && !word.is_empty() {
         return word.to_owned();
     }
     format!("'{}'", word.replace('\'', r"'\''"))

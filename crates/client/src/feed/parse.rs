@@ -56,7 +56,12 @@ impl Parser {
             match field {
                 "event" => value.clone_into(&mut self.event.name),
                 "id" => self.event.id = Some(value.to_owned()),
-                "data" => self.event.data.push_str(value),
+                "data" => {
+                    if !self.event.data.is_empty() {
+                        self.event.data.push('\n');
+                    }
+                    self.event.data.push_str(value);
+                }
                 _ if line.is_empty() && !self.event.data.is_empty() => {
                     return Some(std::mem::take(&mut self.event));
                 }
@@ -80,6 +85,12 @@ mod tests {
             found.extend(std::iter::from_fn(|| parser.next_event()));
         }
         found
+    }
+
+    #[test]
+    fn several_data_lines_are_joined_by_line_breaks() {
+        let found = events(b"data: [1,\ndata: 2]\n\n", 1);
+        assert_eq!(found[0].data, "[1,\n2]");
     }
 
     proptest! {

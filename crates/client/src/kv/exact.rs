@@ -82,6 +82,10 @@ pub(crate) fn transaction(call: &Call) -> Result<Call, Error> {
         }
     }
 
+    // No single operation both compares the index and takes or releases a lock.
+    if is_cas && lock_verb.is_some() {
+        return Err(refused());
+    }
     let verb = match call.method {
         "GET" if is_recursive => "get-tree",
         "GET" => "get",
@@ -156,6 +160,13 @@ const CONFLICT: u16 = 409;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_write_with_both_an_index_and_a_lock_is_refused() {
+        let locking = Call::new("PUT", ROUTE, "a//b").with("acquire", "session");
+        assert!(transaction(&locking).is_ok());
+        assert!(transaction(&locking.with("cas", 1)).is_err());
+    }
 
     #[test]
     fn a_path_that_agents_would_change_is_found() {

@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use tribune_cli_base::Console;
-use tribune_cli_base::output::{json, table};
+use tribune_cli_base::output::{json, shell_word, table};
 use tribune_command_line::command_table::{COMMANDS, GROUPS};
 use tribune_command_line::dispatch;
 use tribune_command_line::unsupported::MISSING;
@@ -731,4 +731,11 @@ fn a_login_without_a_token_in_the_response_keeps_the_old_token_file() {
     assert_eq!(code, 1);
     assert!(err.text().contains("contains no token"), "{}", err.text());
     assert_eq!(std::fs::read_to_string(sink).unwrap(), "old");
+}
+
+#[test]
+fn a_quoted_word_is_exactly_one_argument() {
+    for (word, quoted) in [("a/b.c", "a/b.c"), ("a b", "'a b'"), ("", "''")] {
+        assert_eq!(shell_word(word), quoted);
+    }
 }
