@@ -1,5 +1,6 @@
-//! The background work that a front door does in the cluster: ordering certificates for the hosts
-//! of its routes, and reporting certificate files that expire and routes that do not work.
+//! The background work that a front door (a load balancer that routes to many services) does in the
+//! cluster: ordering certificates for the hosts of its routes by ACME, and reporting certificate
+//! files that expire and routes that do not work.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -28,7 +29,9 @@ const NAMES_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Default)]
 pub struct CertificateWork {
     acme: SharedAcme,
-    reporter: Option<FileReporter>,
+    /// Reports certificate files that expire.
+    file_reporter: Option<FileReporter>,
+    /// Reports routes that do not work.
     pub(crate) routing_reporter: Option<Reporter>,
     tasks: JoinSet<()>,
 }
@@ -51,7 +54,7 @@ impl CertificateWork {
     ) -> Result<CertificateWork, AcmeError> {
         let mut work = CertificateWork {
             acme: acme.clone(),
-            reporter: None,
+            file_reporter: None,
             routing_reporter: None,
             tasks: JoinSet::new(),
         };
@@ -63,6 +66,7 @@ impl CertificateWork {
                 progress.clone(),
             )));
         }
+        // Reports name the balancer by its first listener with TLS, or else by its first listener.
         let listener = settings
             .listeners
             .iter()
@@ -73,7 +77,7 @@ impl CertificateWork {
             let certificates = edge.certificates().clone();
             let files = move || CertificateFile::of_store(&certificates);
             let owner = format!("the balancer at {}", listener.address);
-            work.reporter = Some(FileReporter::start(cluster, owner, files));
+            work.file_reporter = Some(FileReporter::start(cluster, owner, files));
         }
         Ok(work)
     }
@@ -82,11 +86,11 @@ impl CertificateWork {
     /// certificate order at once.
     pub async fn stop(mut self) {
         let acme = self.acme.lock().take();
-        let reporter = self.reporter.take();
+        let file_reporter = self.file_reporter.take();
         let stops = futures_util::future::join3(
             OptionFuture::from(self.routing_reporter.take().map(Reporter::stop)),
             OptionFuture::from(acme.map(Acme::stop)),
-            OptionFuture::from(reporter.map(FileReporter::stop)),
+            OptionFuture::from(file_reporter.map(FileReporter::stop)),
         );
         let _ = tokio::time::timeout(STOP_TIME_MAX, stops).await;
     }
@@ -104,11 +108,13 @@ impl SharedAcme {
     }
 
     /// Returns false if the ACME client needs a restart, because a file of the `acme` block has
-    /// changed since it was read, or could not be used.
+    /// changed since it was read, or could not be used. `has_block` is true if the configuration
+    /// has an `acme` block.
     pub fn is_current(&self, has_block: bool) -> bool {
-        self.lock()
-            .as_ref()
-            .map_or(!has_block, Acme::has_current_files)
+        match self.lock().as_ref() {
+            Some(client) => client.has_current_files(),
+            None => !has_block,
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Acme>> {
@@ -124,28 +130,29 @@ async fn follow_names(edge: Edge, acme: SharedAcme, progress: Arc<Progress>) {
         .wait_for(|is_complete| *is_complete)
         .await;
     let mut changes = edge.tls_host_changes();
+    // Make the first scan run without waiting for a change.
     changes.mark_changed();
-    let mut warned = BTreeSet::new();
+    let mut warned_hosts = BTreeSet::new();
     while changes.changed().await.is_ok() {
-        let mut names = BTreeSet::new();
-        let mut uncovered = BTreeSet::new();
+        let mut names_to_order = BTreeSet::new();
+        let mut without_certificate = BTreeSet::new();
         for host in edge.table().tls_hosts() {
             if host.wants_acme {
-                names.insert(host.name);
+                names_to_order.insert(host.name);
             } else if !host.is_dns_name() && !edge.certificates().has_file_for(&host.name) {
-                uncovered.insert(host.name);
+                without_certificate.insert(host.name);
             }
         }
-        for host in uncovered.difference(&warned) {
+        for host in without_certificate.difference(&warned_hosts) {
             tracing::warn!(
                 host,
                 "a load balancer cannot order a certificate for a wildcard, an address or an \
                  invalid DNS name: add a certificate file for this host"
             );
         }
-        warned = uncovered;
+        warned_hosts = without_certificate;
         if let Some(acme) = &*acme.lock() {
-            acme.set_names(names);
+            acme.set_names(names_to_order);
         }
         tokio::time::sleep(NAMES_PAUSE).await;
     }

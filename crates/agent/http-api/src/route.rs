@@ -42,6 +42,7 @@ pub struct Action {
 /// The permission that a request needs while access control is on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Permission {
+    /// The request needs no permission.
     Open,
     /// The request needs a valid token, but no particular permission.
     Token,
@@ -75,18 +76,17 @@ impl Route {
     /// Returns true if the work for a request grows with the stored data, or with an expression in
     /// the request. Such a request runs on the threads for long work.
     pub fn takes_long(&self, call: &Call) -> bool {
-        let has_value = |name: &&str| !call.params.get(name).is_empty();
-        let is_listing =
-            |name: &str| matches!(name, "recurse" | "keys") || OWN_READS.contains(&name);
-        if self.cost == Cost::Long || has_value(&"filter") {
+        let has_value = |name: &str| !call.params.get(name).is_empty();
+        if self.cost == Cost::Long || has_value("filter") {
             return true;
         }
         let has_several_tags = call.params.all("tag").nth(1).is_some();
-        if has_several_tags || call.params.names().any(is_listing) {
+        if has_several_tags || call.params.names().any(is_kv_listing) {
             return true;
         }
         // These parameters of an event are regular expressions that select its recipients.
-        self.pattern == EVENT_PATTERN && ["node", "service", "tag"].iter().any(has_value)
+        self.pattern == EVENT_PATTERN
+            && (has_value("node") || has_value("service") || has_value("tag"))
     }
 
     /// Starts the handler. If the request may take long, the handler runs on a separate runtime, so
@@ -113,6 +113,11 @@ impl Route {
         }
         allow
     }
+}
+
+/// Returns true if the query parameter `name` makes a KV read go through many keys or versions.
+fn is_kv_listing(name: &str) -> bool {
+    matches!(name, "recurse" | "keys") || OWN_READS.contains(&name)
 }
 
 /// The pattern of the route that fires a user event.

@@ -17,6 +17,7 @@ use tribune_state::{NodeName, ServiceName};
 
 use crate::catalog::{HEALTH_VIEW, Read, ReadSpec, service_read};
 
+// Which of the parameters `filter`, `node-meta` and `near` each kind of route supports.
 const INSTANCES: ReadSpec = ReadSpec {
     filter: Some(&INSTANCE),
     node_meta: true,
@@ -33,18 +34,22 @@ const NODE_CHECKS: ReadSpec = ReadSpec {
     near: false,
 };
 
+/// Lists the instances of a service, with their checks.
 pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    instances(&api, &call, false).await
+    let connect = false;
+    instances(&api, &call, connect).await
 }
 
 /// Lists the instances through which a service is reached in the mesh, with their checks.
 pub async fn connect(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    instances(&api, &call, true).await
+    let connect = true;
+    instances(&api, &call, connect).await
 }
 
 async fn instances(api: &Arc<Api>, call: &Call, connect: bool) -> Result<Reply, HttpError> {
-    let wanted = wanted(call, connect)?;
-    if !call.params.get("sg").is_empty() {
+    let wanted = wanted_instances(call, connect)?;
+    let has_sameness_group = !call.params.get("sg").is_empty();
+    if has_sameness_group {
         return Err(HttpError::internal(messages::SAMENESS_GROUPS_ENTERPRISE));
     }
     // On this endpoint, Consul reports an invalid filter without the query metadata headers, such
@@ -62,7 +67,8 @@ async fn instances(api: &Arc<Api>, call: &Call, connect: bool) -> Result<Reply, 
         .await
 }
 
-fn wanted(call: &Call, connect: bool) -> Result<ServiceRead, HttpError> {
+/// Parses which instances a request asks for. `connect` selects the service's mesh endpoints.
+fn wanted_instances(call: &Call, connect: bool) -> Result<ServiceRead, HttpError> {
     let mut wanted = service_read(call, connect)?;
     wanted.passing = match call.params.find("passing") {
         None => false,
@@ -74,16 +80,14 @@ fn wanted(call: &Call, connect: bool) -> Result<ServiceRead, HttpError> {
 
 /// The ingress gateways of a service.
 pub async fn ingress(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    Read::begin(
-        &api,
-        &call,
-        query::ingress(wanted(&call, false)?),
-        INSTANCES,
-    )?
-    .list(HEALTH_VIEW, Piece::Health)
-    .await
+    let connect = false;
+    let wanted = wanted_instances(&call, connect)?;
+    Read::begin(&api, &call, query::ingress(wanted), INSTANCES)?
+        .list(HEALTH_VIEW, Piece::Health)
+        .await
 }
 
+/// Lists the checks of a node.
 pub async fn node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = call.rest_or(messages::MISSING_NODE_NAME)?;
     checks(
@@ -95,6 +99,7 @@ pub async fn node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     .await
 }
 
+/// Lists the checks of a service.
 pub async fn checks_of(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let name = call.rest_or(messages::MISSING_SERVICE_NAME)?;
     checks(
@@ -106,6 +111,7 @@ pub async fn checks_of(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     .await
 }
 
+/// Lists the checks that have a given status, such as `critical`.
 pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let state = call.rest_or(messages::MISSING_CHECK_STATE)?;
     checks(&api, &call, query::checks_in(state), CHECKS).await
@@ -114,10 +120,10 @@ pub async fn state(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 async fn checks(
     api: &Arc<Api>,
     call: &Call,
-    what: TypedQuery<Vec<Arc<CheckRow>>, Catalog>,
+    checks_query: TypedQuery<Vec<Arc<CheckRow>>, Catalog>,
     spec: ReadSpec,
 ) -> Result<Reply, HttpError> {
-    Read::begin(api, call, what, spec)?
+    Read::begin(api, call, checks_query, spec)?
         .list(HEALTH_VIEW, Piece::Check)
         .await
 }

@@ -8,7 +8,10 @@ use tribune_ordering::Order as _;
 
 /// The parameters of a query string, in the order they were sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Params(Vec<(String, String)>);
+pub struct Params {
+    /// The name and the value of each parameter.
+    pairs: Vec<(String, String)>,
+}
 
 impl Params {
     /// Parses a query string. Bytes that are not UTF-8 become U+FFFD, since no parameter is binary.
@@ -20,12 +23,14 @@ impl Params {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             Some((decode_plus(name)?, decode_plus(value)?))
         });
-        Params(decoded.collect())
+        Params {
+            pairs: decoded.collect(),
+        }
     }
 
     /// Adds a parameter at the end.
     pub fn push(&mut self, name: &str, value: String) {
-        self.0.push((name.to_owned(), value));
+        self.pairs.push((name.to_owned(), value));
     }
 
     /// Returns the first value of `name`, or an empty string if it is absent.
@@ -38,16 +43,19 @@ impl Params {
     /// if a script appends `?token=` to a URL that already has a query. Use this method for values
     /// that are stored or logged, so that the token does not leak.
     pub fn public(&self, name: &str) -> &str {
-        split_at_token(self.get(name)).0
+        let (before_token, _token) = split_at_token(self.get(name));
+        before_token
     }
 
     /// Finds a token that has ended up inside another parameter. That happens if a script appends
     /// `?token=` to a URL that already has a query. The token is then part of the last parameter's
     /// value, or of its name if that parameter has no value and the `=` is escaped.
     pub fn misplaced_token(&self) -> Option<&str> {
-        self.0
-            .iter()
-            .find_map(|(name, value)| split_at_token(value).1.or(split_at_token(name).1))
+        self.pairs.iter().find_map(|(name, value)| {
+            let (_, token_in_value) = split_at_token(value);
+            let (_, token_in_name) = split_at_token(name);
+            token_in_value.or(token_in_name)
+        })
     }
 
     /// True if `name` is present, with or without a value.
@@ -72,24 +80,24 @@ impl Params {
     }
 
     pub fn remove(&mut self, name: &str) {
-        self.0.retain(|(key, _)| key != name);
+        self.pairs.retain(|(key, _)| key != name);
     }
 
     /// The first value of `name`, if it is present.
     #[inline]
     pub fn find(&self, name: &str) -> Option<&str> {
-        self.0
+        self.pairs
             .iter()
             .find(|(key, _)| key == name)
             .map(|(_, value)| value.as_str())
     }
 
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().map(|(name, _)| name.as_str())
+        self.pairs.iter().map(|(name, _)| name.as_str())
     }
 
     pub fn all<'a>(&'a self, name: &'static str) -> impl Iterator<Item = &'a str> {
-        self.0
+        self.pairs
             .iter()
             .filter(move |(key, _)| key == name)
             .map(|(_, value)| value.as_str())
@@ -99,11 +107,11 @@ impl Params {
     /// contains `token` are left out.
     pub fn encode(&self) -> String {
         let mut pairs: Vec<_> = self
-            .0
+            .pairs
             .iter()
             .filter(|(name, _)| !name.to_lowercase().contains("token"))
             .collect();
-        pairs.order_by(|one, other| one.0.cmp(&other.0));
+        pairs.order_by(|(name, _), (other_name, _)| name.cmp(other_name));
         let encoded: Vec<_> = pairs
             .iter()
             .map(|(name, value)| format!("{}={}", escape(name), escape(value)))
@@ -144,16 +152,7 @@ fn escape(text: &str) -> String {
 /// Formats a request's path and query for the log, with secrets hidden. A token can be in the query
 /// or, in Consul's legacy ACL API, in the path.
 pub fn shown_target(path: &str, query: &str) -> String {
-    let mut target = match path.match_indices('/').nth(3) {
-        Some((end, _)) if path.starts_with("/v1/acl/") => {
-            format!("{}/{HIDDEN}", path.get(..end).unwrap_or_default())
-        }
-        // A client library may treat `?token=` as part of the path, and escape the question mark.
-        _ => match path.to_ascii_lowercase().find("%3ftoken") {
-            Some(end) => format!("{}%3F{HIDDEN}", path.get(..end).unwrap_or_default()),
-            None => path.to_owned(),
-        },
-    };
+    let mut target = path_without_secrets(path);
     for (number, pair) in query.split('&').filter(|pair| !pair.is_empty()).enumerate() {
         target.push(if number == 0 { '?' } else { '&' });
         let name = pair.split('=').next().unwrap_or_default();
@@ -166,6 +165,7 @@ pub fn shown_target(path: &str, query: &str) -> String {
         if !must_hide {
             target.push_str(pair);
         } else if decode_plus(name).is_some_and(has_token) {
+            // The name itself contains a token, after an escaped `=`.
             target.push_str(HIDDEN);
         } else {
             target.extend([name, "=", HIDDEN]);
@@ -174,6 +174,22 @@ pub fn shown_target(path: &str, query: &str) -> String {
     target
 }
 
+/// Hides the end of a path if it may contain a token.
+fn path_without_secrets(path: &str) -> String {
+    // In `/v1/acl/<action>/<token>`, the token follows the fourth slash.
+    if path.starts_with("/v1/acl/")
+        && let Some((fourth_slash, _)) = path.match_indices('/').nth(3)
+    {
+        return format!("{}/{HIDDEN}", path.get(..fourth_slash).unwrap_or_default());
+    }
+    // A client library may treat `?token=` as part of the path, and escape the question mark.
+    match path.to_ascii_lowercase().find("%3ftoken") {
+        Some(end) => format!("{}%3F{HIDDEN}", path.get(..end).unwrap_or_default()),
+        None => path.to_owned(),
+    }
+}
+
+/// What the log shows in place of a secret.
 const HIDDEN: &str = "<hidden>";
 
 /// Decodes a name or value from a query string, in which `+` stands for a space.
@@ -199,15 +215,15 @@ pub fn decode_percent(text: &[u8]) -> Option<Cow<'_, [u8]>> {
             rest = after;
             continue;
         }
-        let high = hex(*after.first()?)?;
-        let low = hex(*after.get(1)?)?;
+        let high = hex_value(*after.first()?)?;
+        let low = hex_value(*after.get(1)?)?;
         bytes.push(high * 16 + low);
         rest = after.get(2..)?;
     }
     Some(Cow::Owned(bytes))
 }
 
-fn hex(digit: u8) -> Option<u8> {
+fn hex_value(digit: u8) -> Option<u8> {
     char::from(digit)
         .to_digit(16)
         .and_then(|value| u8::try_from(value).ok())
@@ -221,6 +237,7 @@ pub fn is_printable(path: &[u8]) -> bool {
 }
 
 fn is_unprintable(symbol: char) -> bool {
+    // Unusual spaces, zero-width and direction marks, line separators, and private-use characters.
     let invisible = matches!(
         symbol,
         '\u{a0}' | '\u{ad}' | '\u{1680}' | '\u{2000}'..='\u{200f}' | '\u{2028}'..='\u{202f}'

@@ -1,5 +1,8 @@
 //! Writes the lines of the audit log, on a thread for each file.
 //!
+//! A *sink* is one file with its queue of lines. It is *enforced* if it is configured with
+//! `delivery_guarantee = "enforced"`. Responses then wait until their line is in the file.
+//!
 //! A line records the outcome of a request, so it can only be written afterwards. To guarantee that
 //! it can be written, disk space is reserved beyond the end of the file. When the reservation
 //! fails, an enforced sink refuses new requests, while the lines of the running ones still fit.
@@ -46,17 +49,21 @@ pub struct AuditLog {
 struct Sink {
     config: AuditSink,
     queue: Mutex<Queue>,
+    /// Wakes the sink's thread when a line is queued.
     has_lines: Condvar,
-    /// The number of lines that are in the file.
+    /// The number of lines that are in the file. A caller that waits for its line compares this
+    /// with `Queue::added`.
     written: watch::Sender<u64>,
 }
 
 #[derive(Debug, Default)]
 struct Queue {
     lines: VecDeque<Arc<[u8]>>,
+    /// The total size of `lines`.
     bytes: usize,
     /// The number of lines that were ever queued.
     added: u64,
+    /// The number of lines that did not fit into the queue, and whose loss is not logged yet.
     dropped: u64,
     /// Whether the last attempt to write lines or to reserve disk space failed.
     is_failing: bool,
@@ -161,6 +168,8 @@ impl Sink {
         LogFile::open(&self.config.path, rotation, ClockReading::now())
     }
 
+    /// Waits until the lines queued so far are in the file, but at most `WRITE_TIME_MAX`. Returns
+    /// at once if the file cannot be written.
     async fn await_written(&self) {
         let added = {
             let queue = self.queue();
@@ -174,10 +183,12 @@ impl Sink {
         let all_written = written.wait_for(|written| *written >= added);
         let has_timed_out = timeout(WRITE_TIME_MAX, all_written).await.is_err();
         if has_timed_out {
-            self.report(Err(io::Error::other("the disk does not answer")), false);
+            self.report_stuck(io::Error::other("the disk does not answer"));
         }
     }
 
+    /// The loop of the sink's thread. It writes when lines arrive, and after each `RETRY_INTERVAL`.
+    /// While writes fail, new lines do not end the pause.
     fn run(&self, mut file: Option<LogFile>) {
         loop {
             let has_no_work = |queue: &mut Queue| queue.lines.is_empty() || queue.is_stuck;
@@ -192,19 +203,20 @@ impl Sink {
     /// Writes the queued lines. A failure closes the file, so that the next attempt opens it again:
     /// somebody may have deleted it to free disk space.
     fn write(&self, file: &mut Option<LogFile>) {
-        let mut open = match self.write_queued(file.take()) {
-            Ok(open) => open,
-            Err(error) => return self.report(Err(error), false),
+        let mut written = match self.write_queued(file.take()) {
+            Ok(written) => written,
+            Err(error) => return self.report_stuck(error),
         };
-        let reserved = if open.is_reserved {
+        let reserved = if written.is_reserved {
             Ok(())
         } else {
-            open.file.reserve(RESERVED_BYTES)
+            written.file.reserve(RESERVED_BYTES)
         };
         if reserved.is_ok() {
-            *file = Some(open.file);
+            *file = Some(written.file);
         }
-        self.report(reserved, true);
+        let is_stuck = false;
+        self.report(reserved, is_stuck);
     }
 
     /// Opens the file if necessary, tries to reserve disk space, and writes the queued lines. The
@@ -223,12 +235,14 @@ impl Sink {
             file = self.open()?;
         }
 
+        // Work on a copy, so that the lock is not held during a write. Each line stays in the queue
+        // until it is in the file.
         let queued = self.queue().lines.clone();
         for line in queued {
             file.write(&line, ClockReading::now())?;
             let mut queue = self.queue();
-            if let Some(line) = queue.lines.pop_front() {
-                queue.bytes -= line.len();
+            if let Some(written_line) = queue.lines.pop_front() {
+                queue.bytes -= written_line.len();
             }
             self.written.send_modify(|written| *written += 1);
         }
@@ -238,11 +252,17 @@ impl Sink {
         })
     }
 
+    /// Records that lines cannot be written at all.
+    fn report_stuck(&self, error: io::Error) {
+        let is_stuck = true;
+        self.report(Err(error), is_stuck);
+    }
+
     /// Records the result of a write, and logs when the sink starts failing and when it recovers.
-    fn report(&self, result: io::Result<()>, has_written: bool) {
+    fn report(&self, result: io::Result<()>, is_stuck: bool) {
         let mut queue = self.queue();
         let path = self.config.path.display();
-        queue.is_stuck = !has_written;
+        queue.is_stuck = is_stuck;
         let was_failing = std::mem::replace(&mut queue.is_failing, result.is_err());
         match result {
             Err(error) if !was_failing => {

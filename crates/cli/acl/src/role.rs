@@ -76,13 +76,15 @@ identities are added.
     ..Command::FOR_SERVERS
 };
 
+/// Each flag with the JSON field of a role that it sets.
 const FIELDS: &[(&str, &str)] = &[("name", "Name"), ("description", "Description")];
 
 fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     required(flags, "name")?;
     let mut requests = Requests::new(console, flags)?;
     let mut role = json!({});
-    if !grants::fill(&mut requests, &mut role, ExistingGrants::Keep)? {
+    let has_grants = grants::fill(&mut requests, &mut role, ExistingGrants::Keep)?;
+    if !has_grants {
         return Err(Failure::text(
             "Cannot create a role without specifying -policy-name, -policy-id, -service-identity, \
              -node-identity, -templated-policy-file or -templated-policy at least once",

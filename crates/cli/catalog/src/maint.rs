@@ -57,6 +57,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
     let client = console.client(flags)?;
     let agent = client.agent();
+    // The client enables maintenance if it gets a reason, even an empty one, and else disables it.
     let reason = enable.then_some(reason);
     let (target, request) = match service {
         "" => ("node", agent.maintenance(reason)),
@@ -78,8 +79,8 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let checks = console.wait(client.agent().checks(), "Error getting checks")?;
     // The checks are sorted by id, which puts the node's maintenance before that of the services.
-    let shown: Vec<String> = checks.values().filter_map(block).collect();
-    console.print(&shown.concat());
+    let blocks: Vec<String> = checks.values().filter_map(block).collect();
+    console.print(&blocks.concat());
     Ok(())
 }
 

@@ -1,5 +1,9 @@
 //! `kv push` writes a directory of files as the keys below a prefix, and `kv pull` does the
 //! reverse.
+//!
+//! A push compares `values` (what the files contain) with `keys` (what the servers store), both by
+//! their name relative to the prefix. It sends the differences as `edits`, in one atomic write.
+//! With `-to` or `-percent` the push is *staged*: the servers roll it out to the nodes in steps.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -100,7 +104,7 @@ left out.
     ..Command::FOR_SERVERS
 };
 
-fn arguments(flags: &Parsed) -> Result<(String, &Path), Failure> {
+fn prefix_and_directory(flags: &Parsed) -> Result<(String, &Path), Failure> {
     match flags.words.as_slice() {
         [prefix, folder] if !prefix.is_empty() && !folder.is_empty() => {
             Ok((folder_prefix(prefix), Path::new(folder)))
@@ -131,66 +135,43 @@ fn read_keys(
 }
 
 fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (prefix, root) = arguments(flags)?;
+    let (prefix, root) = prefix_and_directory(flags)?;
     check_wait(flags)?;
-    let is_staged = flags.text("to").or(flags.text("percent")).is_some();
-    let (files, hidden) =
-        folder::read(root).map_err(|why| nothing_written(&escape_message(&why.to_string())))?;
-    // Unlike the error above, this one is not escaped here, so that it keeps one line for each
-    // invalid file. The function `values` has already escaped each line.
-    let mut values = values(flags, root, files).map_err(|why| nothing_written(&why.to_string()))?;
+    let (mut values, hidden) = read_values(flags, root)?;
     let requests = Requests::new(console, flags)?;
     if flags.bool("all-datacenters") {
         datacenters::check(flags, &requests, &prefix)?;
     }
-    let (mut keys, index) = read_keys(&requests, &prefix)?;
+
+    let (mut keys, read_index) = read_keys(&requests, &prefix)?;
     print_left_out(console, "Hidden", hidden);
     let deletes = flags.bool("delete");
     let has_files = !values.is_empty();
-    let held = remove_held(&mut keys, &mut values, deletes);
-    print_left_out(console, "Of a session", held);
+    let locked = remove_locked(&mut keys, &mut values, deletes);
+    print_left_out(console, "Of a session", locked);
     let edits = edits(&prefix, &values, &keys, deletes);
     if edits.iter().any(|edit| edit.delete) && !flags.bool("all") {
         refuse_sweeping_delete(&prefix, root, has_files)?;
     }
-    let mut query = params(flags, &["reason", "to", "percent", "hold"]);
-    if is_staged {
-        query.extend(params(flags, &["timeout"]));
-    }
-    // The dry run lets the servers reject the edits before the user is asked to confirm them. With
-    // `-yes` there is no prompt, and the real write gets the same validation. The edits are then
-    // left out, to avoid sending them twice.
-    let tried = if flags.bool("yes") && !flags.bool("dry-run") {
-        &[][..]
-    } else {
-        &edits
-    };
-    let dry_run_result = requests.dry_run((PUSH, &prefix), &query, &json!(tried))?;
+
+    let mut query = push_params(flags);
+    let supports_dry_runs = dry_run(flags, &requests, &prefix, &query, &edits)?;
     // `cas` makes the write fail if any key below the prefix has changed since we read it. Servers
     // that support dry runs also support this parameter.
-    if dry_run_result.is_some() {
-        query.push(("cas", index.to_string()));
+    if supports_dry_runs {
+        query.push(("cas", read_index.to_string()));
     }
     show_edits(console, &prefix, &edits, &keys);
-    let kept = keys
-        .keys()
-        .filter(|name| !values.contains_key(*name))
-        .count();
-    if kept > 0 && !deletes {
-        console.line(&format!(
-            "Keeping {} without a file, because -delete is not given",
-            count(kept, "key")
-        ));
+    if !deletes {
+        show_keys_without_file(console, &values, &keys);
     }
+
     let mut pushed = None;
     if edits.is_empty() {
         console.line("No differences");
     } else if !flags.bool("dry-run") {
-        confirm(
-            console,
-            flags,
-            &format!("Write {}?", count(edits.len(), "key")),
-        )?;
+        let question = format!("Write {}?", count(edits.len(), "key"));
+        confirm(console, flags, &question)?;
         // Normally the write fails if someone else changes any key below the prefix meanwhile. With
         // `-yes` and without `-delete` that is too strict: no user has reviewed the diff, and keys
         // without a file in the directory are left alone anyway. A concurrent change to one of
@@ -204,30 +185,89 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         };
         let fallback = tolerates_other_changes.then_some(edits_for_all_files);
         let written = send(&requests, &prefix, &edits, query, fallback)?;
-        let keys = count(written.keys, "key");
-        if is_staged {
-            console.line(&format!("Began push {} of {keys} in steps", written.index));
-            console.line(&format!(
-                "To stop and undo it: tribune kv steps -stop {prefix}"
-            ));
-            if !flags.bool("wait") {
-                console.line(&format!("Follow it with: tribune kv steps -wait {prefix}"));
-                return Ok(());
-            }
-            steps::follow(console, &requests, &prefix, written.index)?;
-            if flags.bool("all-datacenters") {
-                wait(console, flags, &requests, &prefix, None)?;
-            }
-            return require_values(&requests, &prefix, values, deletes);
+        if is_staged(flags) {
+            return follow_staged_push(console, flags, &requests, &prefix, written, values);
         }
-        console.line(&format!("Wrote {keys} at index {}", written.index));
+        let key_count = count(written.keys, "key");
+        console.line(&format!("Wrote {key_count} at index {}", written.index));
         pushed = Some(written);
     }
     if flags.bool("wait") && !flags.bool("dry-run") {
-        wait(console, flags, &requests, &prefix, pushed)?;
+        wait_for_nodes(console, flags, &requests, &prefix, pushed)?;
         require_values(&requests, &prefix, values, deletes)?;
     }
     Ok(())
+}
+
+/// Reads the directory `root`. Returns the values to write, and the names of the hidden files that
+/// were skipped.
+fn read_values(flags: &Parsed, root: &Path) -> Result<(Files, BTreeSet<String>), Failure> {
+    let (files, hidden) =
+        folder::read(root).map_err(|why| nothing_written(&escape_message(&why.to_string())))?;
+    // Unlike the error above, this one is not escaped here, so that it keeps one line for each
+    // invalid file. `files_to_values` has already escaped each line.
+    let values =
+        files_to_values(flags, root, files).map_err(|why| nothing_written(&why.to_string()))?;
+    Ok((values, hidden))
+}
+
+/// True if the push is to reach the nodes in steps.
+fn is_staged(flags: &Parsed) -> bool {
+    flags.text("to").is_some() || flags.text("percent").is_some()
+}
+
+/// Returns the query parameters with which the flags are passed on to the servers.
+fn push_params(flags: &Parsed) -> Params {
+    let mut query = params(flags, &["reason", "to", "percent", "hold"]);
+    if is_staged(flags) {
+        query.extend(params(flags, &["timeout"]));
+    }
+    query
+}
+
+/// Lets the servers reject `edits` before the user is asked to confirm them. Returns false if the
+/// servers are too old to support dry runs.
+fn dry_run(
+    flags: &Parsed,
+    requests: &Requests,
+    prefix: &str,
+    query: &Params,
+    edits: &[KeyEdit],
+) -> Result<bool, Failure> {
+    // With `-yes` there is no prompt, and the real write gets the same validation. The edits are
+    // then left out, to avoid sending them twice.
+    let writes_without_prompt = flags.bool("yes") && !flags.bool("dry-run");
+    let edits_to_check: &[KeyEdit] = if writes_without_prompt { &[] } else { edits };
+    let response = requests.dry_run((PUSH, prefix), query, &json!(edits_to_check))?;
+    Ok(response.is_some())
+}
+
+/// Reports that a push in steps has begun. With `-wait`, follows it to its end, and then checks
+/// that the keys match `values`.
+fn follow_staged_push(
+    console: &mut Console,
+    flags: &Parsed,
+    requests: &Requests,
+    prefix: &str,
+    begun: Written,
+    values: Files,
+) -> Result<(), Failure> {
+    let push_id = begun.index;
+    let key_count = count(begun.keys, "key");
+    console.line(&format!("Began push {push_id} of {key_count} in steps"));
+    console.line(&format!(
+        "To stop and undo it: tribune kv steps -stop {prefix}"
+    ));
+    if !flags.bool("wait") {
+        console.line(&format!("Follow it with: tribune kv steps -wait {prefix}"));
+        return Ok(());
+    }
+    steps::follow(console, requests, prefix, push_id)?;
+    if flags.bool("all-datacenters") {
+        let written = None;
+        wait_for_nodes(console, flags, requests, prefix, written)?;
+    }
+    require_values(requests, prefix, values, flags.bool("delete"))
 }
 
 /// Removes the keys that a session has locked from both `keys` and `values`. Returns those among
@@ -235,14 +275,14 @@ fn push(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 ///
 /// Current servers skip locked keys by themselves. They are still removed here, so that the diff
 /// shown to the user omits them, and because older versions of Tribune would overwrite them.
-fn remove_held(
+fn remove_locked(
     keys: &mut SortedMap<String, KvPair>,
     values: &mut Files,
     deletes: bool,
 ) -> Vec<String> {
-    let held = keys.remove_if(|_, pair| !pair.session.is_empty());
+    let locked = keys.remove_if(|_, pair| !pair.session.is_empty());
     let mut changed = Vec::new();
-    for (name, pair) in held {
+    for (name, pair) in locked {
         let would_change = match values.remove(&name) {
             Some(value) => value != pair.value.0,
             None => deletes,
@@ -260,7 +300,7 @@ fn show_edits(
     edits: &[KeyEdit],
     keys: &SortedMap<String, KvPair>,
 ) {
-    let shown = edits.iter().map(|edit| Difference {
+    let differences = edits.iter().map(|edit| Difference {
         name: &edit.key,
         before: keys.get(&edit.key[prefix.len()..]).map(Content::of_key),
         after: (!edit.delete).then_some(Content {
@@ -268,7 +308,20 @@ fn show_edits(
             flags: edit.flags,
         }),
     });
-    difference::show(console, &shown.collect::<Vec<_>>(), PREVIEW_MAX);
+    difference::show(console, &differences.collect::<Vec<_>>(), PREVIEW_MAX);
+}
+
+fn show_keys_without_file(console: &mut Console, values: &Files, keys: &SortedMap<String, KvPair>) {
+    let kept = keys
+        .keys()
+        .filter(|name| !values.contains_key(*name))
+        .count();
+    if kept > 0 {
+        console.line(&format!(
+            "Keeping {} without a file, because -delete is not given",
+            count(kept, "key")
+        ));
+    }
 }
 
 /// Validates the flags that control waiting, before anything is written.
@@ -281,7 +334,8 @@ fn check_wait(flags: &Parsed) -> Result<(), Failure> {
     applied::timeout(flags).map(drop)
 }
 
-fn wait(
+/// Waits until the nodes have applied the write `written`, or the current keys if it is `None`.
+fn wait_for_nodes(
     console: &mut Console,
     flags: &Parsed,
     requests: &Requests,
@@ -309,9 +363,9 @@ fn send(
         |edits: &[KeyEdit], query: &_| with_params(requests.client.kv().push(prefix, edits), query);
     requests.wait(async {
         match (push(edits, &query).await, fallback) {
-            (Err(error), Some(all)) if error.status() == Some(409) => {
+            (Err(error), Some(fallback_edits)) if error.status() == Some(409) => {
                 query.retain(|(name, _)| *name != "cas");
-                push(&all(), &query).await
+                push(&fallback_edits(), &query).await
             }
             (result, _) => result,
         }
@@ -351,8 +405,8 @@ fn require_values(
     mut values: Files,
     deletes: bool,
 ) -> Result<(), Failure> {
-    let mut keys = read_keys(requests, prefix)?.0;
-    remove_held(&mut keys, &mut values, deletes);
+    let (mut keys, _index) = read_keys(requests, prefix)?;
+    remove_locked(&mut keys, &mut values, deletes);
     let differing = edits(prefix, &values, &keys, deletes);
     let Some(KeyEdit { key, .. }) = differing.first() else {
         return Ok(());
@@ -380,32 +434,32 @@ enum ValuesError {
 /// Converts the files into the values to write, by key name relative to the prefix. Files of a
 /// known format, such as JSON, have their syntax checked. With `-spread`, they are also split into
 /// one key for each value.
-fn values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, ValuesError> {
-    let checks = flags.text("check").is_none() || flags.bool("check");
+fn files_to_values(flags: &Parsed, root: &Path, files: Files) -> Result<Files, ValuesError> {
+    let checks_syntax = flags.text("check").is_none() || flags.bool("check");
     let mut values = Files::new();
-    let mut bytes = 0;
+    let mut total_bytes = 0;
     let mut errors = Vec::new();
     for (name, content) in files {
-        let found = match formats::Format::of(&name) {
+        let file_values = match formats::Format::of(&name) {
             Some((stem, format)) if flags.bool("spread") => format.spread(stem, &content),
-            Some((_, format)) if checks => format
+            Some((_, format)) if checks_syntax => format
                 .check(&content)
                 .map(|()| vec![(name.clone(), content.to_vec())]),
             _ => Ok(vec![(name.clone(), content.to_vec())]),
         };
-        bytes += found
+        total_bytes += file_values
             .iter()
             .flatten()
             .map(|(_, value)| value.len())
             .sum::<usize>();
-        let added = found.and_then(|pairs| insert_new(&mut values, pairs));
+        let added = file_values.and_then(|pairs| insert_new(&mut values, pairs));
         if let Err(why) = added {
             errors.push(escape_message(&format!(
                 "{}: {why}",
                 root.join(name).display()
             )));
         }
-        if values.len() > PUSH_KEYS_MAX || bytes > PUSH_BYTES_MAX {
+        if values.len() > PUSH_KEYS_MAX || total_bytes > PUSH_BYTES_MAX {
             return Err(ValuesError::TooLarge);
         }
     }
@@ -470,7 +524,7 @@ fn edit(prefix: &str, name: &str, values: &Files, keys: &SortedMap<String, KvPai
 }
 
 fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let (prefix, root) = arguments(flags)?;
+    let (prefix, root) = prefix_and_directory(flags)?;
     let requests = Requests::new(console, flags)?;
     let (keys, _) = read_keys(&requests, &prefix)?;
     if keys.is_empty() {
@@ -485,51 +539,54 @@ fn pull(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .collect_map();
     tribune_file_sync::folder::check_names(&values).map_err(failure)?;
     let files = if root.exists() {
-        folder::read(root).map_err(failure)?.0
+        let (files, _hidden) = folder::read(root).map_err(failure)?;
+        files
     } else {
         Files::new()
     };
-    let old: BTreeSet<String> = if flags.bool("delete") {
+    // These files are deleted if they have no key.
+    let deletable: BTreeSet<String> = if flags.bool("delete") {
         files.keys().cloned().collect()
     } else {
         BTreeSet::new()
     };
     let kept = files
         .keys()
-        .filter(|name| !old.contains(*name))
+        .filter(|name| !deletable.contains(*name))
         .map(String::as_str);
     tribune_file_sync::folder::check_spellings(root, &values, kept).map_err(failure)?;
-    let names: SortedSet<&String> = values.keys().chain(&old).collect();
-    let shown = names.into_iter().map(|name| Difference {
+
+    let names: SortedSet<&String> = values.keys().chain(&deletable).collect();
+    let comparisons = names.into_iter().map(|name| Difference {
         name,
         before: files.get(name).map(|value| Content::of_file(value)),
         after: values.get(name).map(|value| Content::of_file(value)),
     });
-    let shown: Vec<_> = shown.filter(|file| file.before != file.after).collect();
-    difference::show(console, &shown, PREVIEW_MAX);
-    if shown.is_empty() {
+    let differences: Vec<_> = comparisons
+        .filter(|file| file.before != file.after)
+        .collect();
+    difference::show(console, &differences, PREVIEW_MAX);
+    if differences.is_empty() {
         console.line("No differences");
     } else if !flags.bool("dry-run") {
-        confirm(
-            console,
-            flags,
-            &format!("Write {}?", count(shown.len(), "file")),
-        )?;
-        write_files(root, &values, &old).map_err(failure)?;
-        console.line(&format!(
-            "Wrote {} in {}",
-            count(shown.len(), "file"),
-            root.display()
-        ));
+        let file_count = count(differences.len(), "file");
+        confirm(console, flags, &format!("Write {file_count}?"))?;
+        write_files(root, &values, &deletable).map_err(failure)?;
+        console.line(&format!("Wrote {file_count} in {}", root.display()));
     }
     Ok(())
 }
 
-fn write_files(root: &Path, values: &Files, old: &BTreeSet<String>) -> Result<(), FolderError> {
+/// Writes `values` as files below `root`, and deletes the `deletable` files that have no value.
+fn write_files(
+    root: &Path,
+    values: &Files,
+    deletable: &BTreeSet<String>,
+) -> Result<(), FolderError> {
     let mut folder = Folder::open(root, "-pull", Permissions::default())?;
     folder.lock()?;
     let written = folder
-        .compare(values, old)
+        .compare(values, deletable)
         .and_then(|changes| folder.apply(&changes));
     folder.finish();
     written

@@ -45,10 +45,10 @@ new PrivateKey rotates the root, without interrupting traffic.
 };
 
 fn get(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let found: serde_json::Value = Agent::new(console, flags)?
+    let config: serde_json::Value = Agent::new(console, flags)?
         .get(ROUTE, "", &[])
         .map_err(failed("Error querying CA configuration"))?;
-    console.print(&(indented(&found, "\t")? + "\n"));
+    console.print(&(indented(&config, "\t")? + "\n"));
     Ok(())
 }
 
@@ -64,10 +64,21 @@ fn set(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         .write("PUT", (ROUTE, ""), &[], &config)
         .map_err(failed("Error setting CA configuration"))?;
     console.line("Configuration updated!");
-    let fields = config.as_object().into_iter().flatten();
-    let settings = fields.filter(|(name, _)| is_same_field(name, "Config"));
-    for why in settings.filter_map(|(_, value)| CaSettings::warning(value.as_object()?)) {
-        console.error(&format!("Warning: {why}"));
-    }
+    warn_about_unknown_settings(console, &config);
     Ok(())
+}
+
+/// Prints a warning if the field `Config` of `config` has settings that the CA ignores.
+fn warn_about_unknown_settings(console: &mut Console, config: &serde_json::Value) {
+    let Some(fields) = config.as_object() else {
+        return;
+    };
+    for (name, value) in fields {
+        if is_same_field(name, "Config")
+            && let Some(settings) = value.as_object()
+            && let Some(why) = CaSettings::warning(settings)
+        {
+            console.error(&format!("Warning: {why}"));
+        }
+    }
 }

@@ -77,13 +77,14 @@ async fn interruptible<T, E: From<Failure>>(
 
 /// Formats names for a message, and shortens a long list to the form `a, b and 3 more`.
 fn listed<T: Display>(names: impl IntoIterator<Item = T>) -> String {
-    let mut all = Vec::new();
+    let mut texts = Vec::new();
     for name in names {
-        all.push(name.to_string());
+        texts.push(name.to_string());
     }
-    first_names(&all)
+    first_names(&texts)
 }
 
+/// Joins the first `NAMES_MAX` names with commas, and says how many more there are.
 fn first_names(names: &[String]) -> String {
     let (shown, others) = names.split_at(names.len().min(NAMES_MAX));
     match others.len() {
@@ -92,6 +93,7 @@ fn first_names(names: &[String]) -> String {
     }
 }
 
+/// Formats a duration for a message, such as `1.50 s`.
 fn seconds(time: Duration) -> String {
     format!("{:.2} s", time.as_secs_f64())
 }

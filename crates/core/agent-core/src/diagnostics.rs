@@ -1,5 +1,6 @@
-//! Diagnostics of a check's runs that its row does not have: the time and delay of the last run,
-//! the number of status changes, and how long flap damping holds the check.
+//! Reports what only the agent knows about the runs of a health check: the time and delay of the
+//! last run, the number of status changes, and how long flap damping (which holds back a check
+//! whose status keeps changing) still applies.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,6 +19,7 @@ use crate::state::State;
 /// Returns diagnostics about the runs of a service's checks and of the node's checks.
 pub(crate) fn of(state: &State, now: Duration, service: &ServiceId) -> BTreeMap<CheckId, WhyRuns> {
     let mut ids = state.checks.of_service(service);
+    // The node's own checks are stored under the empty service id.
     ids.extend(state.checks.of_service(&ServiceId::default()));
     let checks = ids.iter().filter_map(|id| state.checks.get(id));
     checks
@@ -35,34 +37,36 @@ fn other_port(state: &State, check: &Check) -> Option<u16> {
     if check.listener.is_some() {
         return None;
     }
-    let port = probe.spec.port()?;
+    let probed_port = probe.spec.port()?;
     let service = state.services.get(&check.persisted.service)?;
-    let named = service
+    let named_ports = service
         .persisted
         .definition
         .ports
         .iter()
         .flatten()
         .map(|named| named.port);
-    let mut advertised = std::iter::once(service.row.port)
-        .chain(named)
+    let mut advertised_ports = std::iter::once(service.row.port)
+        .chain(named_ports)
         .filter(|port| *port != 0)
         .peekable();
-    let has_ports = advertised.peek().is_some();
-    let is_advertised = advertised.any(|advertised| advertised == i64::from(port));
+    let has_ports = advertised_ports.peek().is_some();
+    let is_advertised = advertised_ports.any(|port| port == i64::from(probed_port));
     if has_ports && !is_advertised {
-        Some(port)
+        Some(probed_port)
     } else {
         None
     }
 }
 
+/// Returns the diagnostics of one check. A duration that does not apply is zero.
 pub(crate) fn runs(state: &State, now: Duration, check: &Check) -> WhyRuns {
     let id = &check.row.id;
     let history = &check.history;
     let time_left = |timer: Timer| {
-        let at = state.schedule.timers.get(&timer);
-        at.map(|at| at.saturating_sub(now))
+        let due_at = state.schedule.timers.get(&timer);
+        due_at
+            .map(|due_at| due_at.saturating_sub(now))
             .unwrap_or_default()
             .into()
     };

@@ -1,5 +1,6 @@
-//! Tracks how long a datacenter still needs a root for the certificates that it has signed. The
-//! remaining time is called a hold, and is stored in the CA's replicated ledger.
+//! Tracks how long a datacenter must still trust a CA root, for the certificates that it has
+//! signed. The remaining time is called a *hold*. Holds are stored in the CA's replicated records
+//! (the *ledger*), one for each `RootUse`: a root and a kind of certificate, service or agent.
 //!
 //! Before a server signs, it makes sure that the root is held for longer than the certificate's
 //! lifetime. The leader counts each hold down by its monotonic clock, so neither a shorter lifetime
@@ -26,7 +27,10 @@ const LAST_STEP_MS: u64 = 3000;
 // The next three constants depend on each other. A server signs a certificate only if the root is
 // set to stay trusted for at least 1.5 certificate lifetimes. The leader counts that time down by
 // at most a third at once, which still leaves one full lifetime.
+
+/// The shortest hold that allows signing, in halves of a certificate's lifetime.
 const SIGNING_HOLD_HALF_LIVES: u64 = 3;
+/// One step of a countdown subtracts at most the hold divided by this.
 const STEP_DIVISOR: u64 = 3;
 /// A replaced root stays trusted for twice the lifetime of a certificate, as it does in Consul.
 const FULL_HOLD_LIVES: u64 = 2;
@@ -56,12 +60,12 @@ pub fn before_signing(context: CaContext<'_>, kind: LeafKind) -> Option<Command>
 /// only in memory, so a new leader starts them afresh.
 #[derive(Debug, Default)]
 pub struct Countdown {
-    readings: SortedMap<RootUse, Reading>,
+    timers: SortedMap<RootUse, StepTimer>,
 }
 
 /// How much longer a CA root must stay trusted, and when the leader first saw that value.
 #[derive(Clone, Copy, Debug)]
-struct Reading {
+struct StepTimer {
     hold_ms: u64,
     since: Duration,
 }
@@ -75,13 +79,13 @@ impl Countdown {
             return Vec::new();
         }
         let holds_ms = &context.ledger().holds_ms;
-        let current = current_uses(context);
+        let in_use = current_uses(context);
         let mut changes = Vec::new();
 
         // A root that no longer signs may have no record yet of how long it must stay trusted.
         // Create that record, so that its countdown can begin.
         for root_use in trusted_uses(context) {
-            if !current.contains(&root_use) && !holds_ms.contains_key(&root_use) {
+            if !in_use.contains(&root_use) && !holds_ms.contains_key(&root_use) {
                 let hold_ms = first_hold_ms(context, root_use.kind);
                 changes.push(LedgerChange::Extend { root_use, hold_ms });
             }
@@ -89,14 +93,14 @@ impl Countdown {
 
         // If the stored remaining time of a root has changed, restart the timer that decides when
         // to lower it next.
-        self.readings
-            .retain(|root_use, reading| holds_ms.get(root_use) == Some(&reading.hold_ms));
+        self.timers
+            .retain(|root_use, timer| holds_ms.get(root_use) == Some(&timer.hold_ms));
 
         // A root that currently signs must always stay trusted for two more certificate lifetimes.
         // For every other root, count the remaining time down to zero.
         for (root_use, &hold_ms) in holds_ms {
             let root_use = root_use.clone();
-            let floor_ms = if current.contains(&root_use) {
+            let floor_ms = if in_use.contains(&root_use) {
                 full_hold_ms(context, root_use.kind)
             } else {
                 0
@@ -107,7 +111,7 @@ impl Countdown {
                     hold_ms: floor_ms,
                 });
             } else if hold_ms == floor_ms {
-                self.readings.remove(&root_use);
+                self.timers.remove(&root_use);
             } else if let Some(to_ms) = self.lowered_ms(&root_use, hold_ms, now) {
                 let to_ms = to_ms.max(floor_ms);
                 changes.push(LedgerChange::CountDown {
@@ -123,20 +127,17 @@ impl Countdown {
     /// Lowers `hold_ms`, the time for which a root must stay trusted, by one step of its countdown.
     /// Returns `None` until as much time has really passed as the step would subtract.
     fn lowered_ms(&mut self, root_use: &RootUse, hold_ms: u64, now: Duration) -> Option<u64> {
-        let first_reading = Reading {
+        let new_timer = StepTimer {
             hold_ms,
             since: now,
         };
-        let reading = self
-            .readings
-            .entry(root_use.clone())
-            .or_insert(first_reading);
+        let timer = self.timers.entry(root_use.clone()).or_insert(new_timer);
         let step_ms = if hold_ms <= LAST_STEP_MS {
             hold_ms
         } else {
             STEP_MS_MAX.min(hold_ms / STEP_DIVISOR)
         };
-        let has_passed = now.saturating_sub(reading.since) >= Duration::from_millis(step_ms);
+        let has_passed = now.saturating_sub(timer.since) >= Duration::from_millis(step_ms);
         has_passed.then_some(hold_ms - step_ms)
     }
 }
@@ -148,10 +149,16 @@ pub(crate) fn needed_roots(context: CaContext<'_>, kind: LeafKind) -> BTreeSet<S
     let mut needed = current_uses(context);
     // If a trusted root has no record of how long it must stay trusted, nothing is known about what
     // it signed. So assume that valid certificates still depend on it.
-    let trusted = trusted_uses(context).into_iter();
-    needed.extend(trusted.filter(|root_use| !holds_ms.contains_key(root_use)));
-    let running = holds_ms.iter().filter(|(_, hold_ms)| **hold_ms > 0);
-    needed.extend(running.map(|(root_use, _)| root_use.clone()));
+    for root_use in trusted_uses(context) {
+        if !holds_ms.contains_key(&root_use) {
+            needed.insert(root_use);
+        }
+    }
+    for (root_use, &hold_ms) in holds_ms {
+        if hold_ms > 0 {
+            needed.insert(root_use.clone());
+        }
+    }
     let of_kind = needed.into_iter().filter(|root_use| root_use.kind == kind);
     of_kind.map(|root_use| root_use.root_id).collect_set()
 }
@@ -162,8 +169,8 @@ fn current_uses(context: CaContext<'_>) -> SortedSet<RootUse> {
     let own_root_id = context.view.connect().active().map(|root| root.id.clone());
     let mut uses: SortedSet<RootUse> = uses_of(own_root_id, LeafKind::Agent).collect();
     if context.has_mesh {
-        let active = context.view.trust().active().map(|root| root.id.clone());
-        uses.extend(uses_of(active, LeafKind::Service));
+        let mesh_root_id = context.view.trust().active().map(|root| root.id.clone());
+        uses.extend(uses_of(mesh_root_id, LeafKind::Service));
         uses.extend(uses_of(chains::signing_root(context), LeafKind::Service));
     }
     uses
@@ -212,19 +219,22 @@ fn first_hold_ms(context: CaContext<'_>, kind: LeafKind) -> u64 {
     let now_s = active.map_or(context.now_s, |root| {
         context.now_s.max(made_at_s(root.not_before_s))
     });
-    let left_s = context
+    let until_last_expiry_s = context
         .view
         .mesh_ca()
         .earlier_leaves_end_s
         .saturating_sub(now_s);
-    let left_ms = u64::try_from(left_s).unwrap_or(0).saturating_mul(1000);
-    left_ms.max(full_hold_ms(context, kind))
+    let until_last_expiry_ms = u64::try_from(until_last_expiry_s)
+        .unwrap_or(0)
+        .saturating_mul(1000);
+    until_last_expiry_ms.max(full_hold_ms(context, kind))
 }
 
 fn full_hold_ms(context: CaContext<'_>, kind: LeafKind) -> u64 {
     life_ms(context, kind).saturating_mul(FULL_HOLD_LIVES)
 }
 
+/// Returns the lifetime of a new certificate of this kind.
 fn life_ms(context: CaContext<'_>, kind: LeafKind) -> u64 {
     let life = match kind {
         LeafKind::Service => context.service_life,

@@ -3,6 +3,9 @@
 //! The standard library compiles its whole sort again for each closure, and `collect` into a
 //! `BTreeMap` contains such a sort. The methods here give the same order, and all their callers
 //! share one sort. They are somewhat slower, so the hot paths keep the standard methods (ADR 42).
+//!
+//! The shared sort works on positions instead of items, so it is not generic. `sorted_positions`
+//! finds the order, and `rearrange` then swaps the items into it.
 
 #![forbid(unsafe_code)]
 
@@ -97,7 +100,8 @@ fn rearrange(mut sources: Vec<usize>, swap: &mut dyn FnMut(usize, usize)) {
     for start in 0..sources.len() {
         // Follow the cycle of the permutation that begins at `start`. Each swap puts the right item
         // at `position`. The item that began at `start` moves on with each swap, until it reaches
-        // the last position of the cycle, where it belongs.
+        // the last position of the cycle, where it belongs. A finished position is marked as its
+        // own source, so that no cycle is followed twice.
         let mut position = start;
         while sources[position] != start {
             let source = sources[position];

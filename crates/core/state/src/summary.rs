@@ -8,7 +8,7 @@ use tribune_ordering::CollectOrdered;
 use tribune_positional::DeserializePositional;
 
 use crate::acl::{Resource, RowFilter};
-use crate::catalog::{Instance, InstanceKey, NodeInfo};
+use crate::catalog::{CatalogTables, Instance, InstanceKey, NodeInfo};
 use crate::ids::{Key, NodeName, ServiceId};
 use crate::store::Tables;
 
@@ -61,12 +61,15 @@ pub(crate) fn summary(tables: &Tables, filter: &RowFilter<'_>) -> Summary {
         .map(|(node, row)| (node.clone(), row.service_id.clone()))
         .collect_set();
     let node_fails = |name: &NodeName| failing.contains(&(name.clone(), ServiceId::default()));
-    let instance_fails = |key: &InstanceKey| failing.contains(key) || node_fails(&key.0);
+    let instance_fails = |key: &InstanceKey| {
+        let (node_name, _) = key;
+        failing.contains(key) || node_fails(node_name)
+    };
 
-    let nodes = failing_first(|| catalog.nodes.iter(), |(name, _)| node_fails(name))
+    let visible_nodes = failing_first(|| catalog.nodes.iter(), |(name, _)| node_fails(name))
         .map(|(_, row)| row)
         .filter(|row| filter.shows(Resource::Node, &row.node));
-    let nodes = nodes.take(NODES_MAX).map(|node| NodeInfo {
+    let nodes = visible_nodes.take(NODES_MAX).map(|node| NodeInfo {
         node: node.clone(),
         services: Vec::new(),
         checks: catalog
@@ -75,19 +78,21 @@ pub(crate) fn summary(tables: &Tables, filter: &RowFilter<'_>) -> Summary {
             .collect(),
     });
 
-    let instances = failing_first(
+    let first_services = failing_first(
         || catalog.by_service.iter(),
         |row| instance_fails(&(row.node.folded(), row.id.clone())),
     )
     .filter(|row| filter.shows_instance(row))
     .take(INSTANCES_MAX);
-    let instances = catalog.with_checks(instances);
+    let instances = catalog.with_checks(first_services);
 
-    let shown_keys = || {
+    let visible_keys = || {
         kv.scan(&Key::default())
             .filter(|row| filter.shows(Resource::Key, row.key()))
     };
-    let keys = shown_keys().take(KEYS_MAX).map(|row| Key::from(row.key()));
+    let keys = visible_keys()
+        .take(KEYS_MAX)
+        .map(|row| Key::from(row.key()));
 
     let mut summary = Summary {
         services: catalog.indexes.service_count(),
@@ -107,22 +112,28 @@ pub(crate) fn summary(tables: &Tables, filter: &RowFilter<'_>) -> Summary {
 
     // The totals must not count rows that the caller may not see.
     if !filter.shows_all(Resource::Key) {
-        summary.keys.total = shown_keys().count();
+        summary.keys.total = visible_keys().count();
     }
     if !filter.shows_whole_catalog() {
-        let shown = || {
-            catalog
-                .all_services()
-                .filter(|row| filter.shows_instance(row))
-        };
-        summary.instances.total = shown().count();
-        summary.services = shown().map(|row| row.service.folded()).collect_set().len();
-        summary.nodes.total = catalog
-            .all_nodes()
-            .filter(|row| filter.shows(Resource::Node, &row.node))
-            .count();
+        count_visible_catalog(&mut summary, catalog, filter);
     }
     summary
+}
+
+/// Sets the totals of instances, services and nodes to the numbers that the caller may see.
+fn count_visible_catalog(summary: &mut Summary, catalog: &CatalogTables, filter: &RowFilter<'_>) {
+    let visible_instances = || {
+        catalog
+            .all_services()
+            .filter(|row| filter.shows_instance(row))
+    };
+    summary.instances.total = visible_instances().count();
+    let lowercase_service_names = visible_instances().map(|row| row.service.folded());
+    summary.services = lowercase_service_names.collect_set().len();
+    summary.nodes.total = catalog
+        .all_nodes()
+        .filter(|row| filter.shows(Resource::Node, &row.node))
+        .count();
 }
 
 /// Yields the rows for which `fails` returns true, and then all other rows. `rows` is called twice,

@@ -21,6 +21,7 @@ pub trait Authenticator: std::fmt::Debug + Send + Sync + 'static {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct Login {
+    /// The name of the auth method that is to verify the credential.
     pub method: String,
     /// Metadata that goes into the description of the new token.
     pub meta: BTreeMap<String, String>,
@@ -30,6 +31,7 @@ pub struct Login {
 /// One step of a login. This enum is serialised: append new variants, and never reorder them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum LoginStep {
+    /// Logs in with a single credential, such as a JWT.
     Bearer(Credential),
     /// Asks for the URL of the provider's page on which a person logs in.
     Begin {
@@ -48,10 +50,12 @@ pub enum LoginStep {
 /// them.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub enum LoginOutcome {
+    /// The login has succeeded, and `row` holds the new ACL token.
     Token {
         row: Box<AclRow>,
         logout_url: String,
     },
+    /// The URL of the provider's login page, in response to `LoginStep::Begin`.
     Page(String),
     /// The method is unknown, or gives this credential no permissions.
     Denied(String),

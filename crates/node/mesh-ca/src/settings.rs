@@ -15,7 +15,9 @@ use tribune_state::connect::{CaRoot, SettingValue, SharedSettings};
 use crate::CaError;
 
 const YEAR: Duration = Duration::from_hours(8760);
+/// The shortest lifetime of a leaf certificate, which is one that the CA issues to a service.
 const LEAF_TTL_MIN: Duration = Duration::from_hours(1);
+/// The default limit on how many leaf certificates a server signs per second.
 const LEAVES_PER_S: f64 = 50.0;
 
 /// The `Config` of the CA. Source: Consul 2.1 documentation, "Built-in CA".
@@ -39,6 +41,11 @@ enum Setting {
     KeyKind,
 }
 
+/// The values of `PrivateKeyType` and `PrivateKeyBits` that select P-256, the only supported kind
+/// of key. `0` asks for the default size.
+const SUPPORTED_KEY_KINDS: [&str; 3] = ["ec", "256", "0"];
+
+/// The keys of `Config` that the CA knows.
 const KEYS: [(&str, Setting); 8] = [
     ("LeafCertTTL", Setting::LeafTtl),
     ("RootCertTTL", Setting::RootTtl),
@@ -71,8 +78,8 @@ impl CaSettings {
             let text = value
                 .as_str()
                 .map_or_else(|| value.to_string(), str::to_owned);
-            let known = KEYS.iter().find(|(name, _)| is_same_field(name, key));
-            match known.map(|(_, setting)| setting) {
+            let known_key = KEYS.iter().find(|(name, _)| is_same_field(name, key));
+            match known_key.map(|(_, setting)| setting) {
                 Some(Setting::LeafTtl) => settings.lifetimes.leaf = parse_ttl(key, value, &text)?,
                 Some(Setting::RootTtl) => settings.lifetimes.root = parse_ttl(key, value, &text)?,
                 Some(Setting::IntermediateTtl) => {
@@ -84,7 +91,7 @@ impl CaSettings {
                 }
                 Some(Setting::PrivateKey) => settings.private_key = text,
                 Some(Setting::RootCert) => settings.root_cert = text,
-                Some(Setting::KeyKind) if ["ec", "256", "0"].contains(&&*text) => {}
+                Some(Setting::KeyKind) if SUPPORTED_KEY_KINDS.contains(&text.as_str()) => {}
                 Some(Setting::KeyKind) => {
                     return Err(CaError::OtherKeyKind {
                         key: key.clone(),
@@ -150,18 +157,19 @@ impl CaSettings {
     /// Returns the part of these settings that is shared with other datacenters, which excludes the
     /// private key. `config` must be the configuration from which `self` was parsed.
     pub fn shared(&self, config: &RawConfig, active: &CaRoot) -> SharedSettings {
-        let time = |time: Duration| GoDuration::from(time).to_string();
+        let duration_text = |ttl: Duration| GoDuration::from(ttl).to_string();
         let mut values = BTreeMap::new();
         for (name, setting) in KEYS {
             let normalized = match setting {
-                Setting::LeafTtl => time(self.lifetimes.leaf),
-                Setting::RootTtl => time(self.lifetimes.root),
-                Setting::IntermediateTtl => time(self.intermediate_ttl),
+                Setting::LeafTtl => duration_text(self.lifetimes.leaf),
+                Setting::RootTtl => duration_text(self.lifetimes.root),
+                Setting::IntermediateTtl => duration_text(self.intermediate_ttl),
                 Setting::Rate => self.leaves_per_s.to_string(),
                 Setting::PrivateKey | Setting::RootCert | Setting::KeyKind => continue,
             };
-            let mut given = given_values(config);
-            let (json, is_from_files) = match given.rfind(|(key, _)| is_same_field(name, key)) {
+            // `config` may have the key in several spellings. The last one counts, as in `parse`.
+            let given = given_values(config).rfind(|(key, _)| is_same_field(name, key));
+            let (json, is_from_files) = match given {
                 Some((_, value)) => (value.to_string(), false),
                 // Settings from the configuration files normally apply to one datacenter only. The
                 // root's lifetime is the exception: it is passed on to the other datacenters,

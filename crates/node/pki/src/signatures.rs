@@ -1,5 +1,6 @@
-//! The statements that servers sign for agents with the key of the built-in CA: the instance lists
-//! that keepers store for outages, and the notes that allow an agent to use keepers or be one.
+//! The statements that servers sign for agents with the key of the built-in CA. A `Seal` vouches
+//! for a list of instances that a keeper (a client agent) stores for others in case of an outage.
+//! A `Note` allows an agent to use keepers or to be one.
 //!
 //! Invariant: each kind of statement is signed with its own prefix, so that no signature is valid
 //! for another kind of statement, or for a certificate.
@@ -15,7 +16,9 @@ use tribune_state::codec::append;
 use tribune_state::connect::CaRoot;
 use tribune_state::feed::Seal;
 
+/// Something that a server can sign.
 pub trait Statement: Serialize {
+    /// The prefix of the signed bytes, which is different for each kind of statement.
     const KIND: &[u8];
 }
 
@@ -30,6 +33,7 @@ impl Statement for Seal {
 pub struct Note {
     /// The SHA-256 hash of the agent's self-signed certificate.
     pub certificate: [u8; 32],
+    /// When the permit expires, in milliseconds since 1970.
     pub until_ms: u64,
     /// True if the server checked that the holder's ACL token may read all services and nodes
     /// before it issued this permit. False if ACLs were disabled.
@@ -47,9 +51,10 @@ pub struct ServerKeys(Vec<Bytes>);
 impl ServerKeys {
     pub fn of<'a>(roots: impl Iterator<Item = &'a CaRoot>) -> ServerKeys {
         let public = |key: EcdsaKeyPair| Bytes::copy_from_slice(key.public_key().as_ref());
-        ServerKeys(roots.filter_map(key_of).map(public).collect())
+        ServerKeys(roots.filter_map(key_pair_of).map(public).collect())
     }
 
+    /// True if `signature` is valid for `statement` under any of the keys.
     pub fn have_signed<S: Statement>(&self, statement: &S, signature: &[u8]) -> bool {
         let message = append(statement, S::KIND.to_vec());
         let mut keys = self
@@ -60,14 +65,16 @@ impl ServerKeys {
     }
 }
 
+/// Signs the statement's prefix followed by its encoding. Returns `None` if `root` has no usable
+/// private key.
 pub fn sign<S: Statement>(root: &CaRoot, statement: &S) -> Option<Bytes> {
-    let key = key_of(root)?;
+    let key = key_pair_of(root)?;
     let message = append(statement, S::KIND.to_vec());
     let signature = key.sign(&SystemRandom::new(), &message).ok()?;
     Some(Bytes::copy_from_slice(signature.as_ref()))
 }
 
-fn key_of(root: &CaRoot) -> Option<EcdsaKeyPair> {
+fn key_pair_of(root: &CaRoot) -> Option<EcdsaKeyPair> {
     let der = super::keys::pkcs8(root.signing_key.expose())?;
     let algorithm = &ECDSA_P256_SHA256_ASN1_SIGNING;
     EcdsaKeyPair::from_pkcs8(algorithm, &der, &SystemRandom::new()).ok()

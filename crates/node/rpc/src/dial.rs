@@ -1,4 +1,5 @@
-//! Dials a server, and paces the attempts.
+//! The calling side of a connection to a server's RPC port: connecting, the greeting of a client
+//! agent, single requests, and the backoff between failed attempts.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -29,19 +30,20 @@ pub async fn connect(
     timeout(HANDSHAKE_TIME_MAX, access.dial(address, purpose)).await?
 }
 
-/// Introduces a client agent. Returns the reason if the server refuses it.
+/// Introduces a client agent. Returns the reason if the server refuses it. `hop` is given if the
+/// connection crosses datacenters.
 pub async fn greet(
     stream: &mut Stream,
     greeting: &Greeting,
     hop: Option<Hop>,
 ) -> io::Result<Option<String>> {
-    let mut first = agent_message::encode(greeting);
+    let mut first_frame = agent_message::encode(greeting);
     if let Some(hop) = hop {
-        first.append(&mut agent_message::encode(&hop));
+        first_frame.append(&mut agent_message::encode(&hop));
     }
-    frame::write_frame(stream, &first).await?;
-    let welcome = frame::read_frame(stream).await?;
-    let welcome: Welcome = agent_message::decode(&welcome).map_err(io::Error::other)?;
+    frame::write_frame(stream, &first_frame).await?;
+    let reply = frame::read_frame(stream).await?;
+    let welcome: Welcome = agent_message::decode(&reply).map_err(io::Error::other)?;
     Ok(welcome.refusal)
 }
 
@@ -54,6 +56,8 @@ pub async fn ask_once(
 ) -> io::Result<(AnswerHead, Vec<u8>)> {
     let work = agent_message::encode(work).into();
     let remaining_ms = whole_ms(remaining);
+    // This is the only request on the connection, so it needs no number, and there are no earlier
+    // answers to acknowledge.
     let request = AgentRequest {
         number: 0,
         answered: 0,
@@ -71,7 +75,7 @@ pub struct Retry {
     delay: Duration,
     delay_max: Duration,
     /// When to warn that the address does not answer; `None` once the warning has been logged.
-    report_at: Option<Instant>,
+    warn_at: Option<Instant>,
 }
 
 impl Retry {
@@ -80,7 +84,7 @@ impl Retry {
         Retry {
             delay,
             delay_max,
-            report_at: Some(Instant::now() + SILENCE_MAX),
+            warn_at: Some(Instant::now() + SILENCE_MAX),
         }
     }
 
@@ -90,14 +94,19 @@ impl Retry {
         tracing::debug!(address, %error, "cannot reach a server");
         // `PortAccess` has already logged a refusal, so it needs no second warning.
         let is_refusal = error.kind() == ErrorKind::PermissionDenied;
-        if may_warn && !is_refusal && self.report_at.is_some_and(|at| Instant::now() >= at) {
-            self.report_at = None;
+        if may_warn && !is_refusal && self.is_warning_due() {
+            self.warn_at = None;
             tracing::warn!(address, %error, "a server does not answer; trying again until it does");
         }
         let delay = self.delay;
         self.delay = (delay * 2).min(self.delay_max);
         // Add jitter, so that servers that lost each other together do not all retry together.
-        let [random] = random_bytes();
-        delay.mul_f64(1.0 - f64::from(random) / 512.0)
+        let [random_byte] = random_bytes();
+        let up_to_half = f64::from(random_byte) / 512.0;
+        delay.mul_f64(1.0 - up_to_half)
+    }
+
+    fn is_warning_due(&self) -> bool {
+        self.warn_at.is_some_and(|at| Instant::now() >= at)
     }
 }

@@ -1,5 +1,5 @@
-//! Sets aside the log of a server whose cluster has given way to another cluster. The server joins
-//! that other cluster at its next start.
+//! Sets aside the log of a server that leaves its cluster for another one, the successor. The
+//! server joins the successor at its next start.
 //!
 //! Invariant: after an interruption the server can still start, either with its former log, or with
 //! no log and a new Raft id. The former log is never deleted.
@@ -46,12 +46,15 @@ pub fn leave_log(path: &Path, successor: ClusterId) -> Result<(), DataDirError> 
     identity.is_complete = false;
     identity.save(&mut root)?;
 
-    let former = format!("{FORMER_LOG}{}", identity.incarnation);
-    fs::rename(path.join(LOG_DIR), path.join(former)).map_err(|error| DiskError::Io {
+    let former_log = format!("{FORMER_LOG}{}", identity.incarnation);
+    fs::rename(path.join(LOG_DIR), path.join(former_log)).map_err(|error| DiskError::Io {
         call: "rename",
         name: path.join(LOG_DIR).display().to_string(),
         text: error.to_string(),
     })?;
     root.sync_dir()?;
-    Ok(Identity::fresh(Some(identity.node_id)).save(&mut root)?)
+
+    // The server gets a new Raft id, but keeps its node id.
+    let new_identity = Identity::fresh(Some(identity.node_id));
+    Ok(new_identity.save(&mut root)?)
 }

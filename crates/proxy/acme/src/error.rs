@@ -1,4 +1,5 @@
-//! Why a balancer cannot get a certificate. The messages appear in the log and in `tribune status`.
+//! Why a load balancer cannot get a certificate from a certificate authority (CA) by ACME. The
+//! messages appear in the log and in `tribune status`.
 
 use crate::records::ChallengeKind;
 
@@ -8,11 +9,13 @@ pub enum AcmeError {
     Setting { key: &'static str, reason: String },
     #[error("the cluster does not answer: {0}")]
     Cluster(String),
+    /// The balancer's ACL token lacks the permission that the string describes.
     #[error(
         "the balancer's token needs {0}. In an agent, that is the agent token; for tribune lb, \
          the one of -token"
     )]
     Denied(String),
+    /// The KV store records earlier values under `prefix`, where private keys are stored.
     #[error(
         "the history of keys would keep old private keys, and the balancer cannot turn it off: \
          {reason}. Run `tribune kv limits -history=0 {prefix}`"
@@ -22,6 +25,7 @@ pub enum AcmeError {
     /// balancer wrote first or a session has expired.
     #[error("the shared keys have changed: {0}")]
     Conflict(String),
+    /// The value of this KV key cannot be decoded.
     #[error("the key {0:?} is damaged: delete it")]
     Damaged(String),
     #[error("the CA is not available: {0}")]

@@ -25,8 +25,8 @@ pub(super) async fn discover(api: &Api, join: &CloudJoin) -> Result<Addresses, C
     };
     let mut found = Addresses::new();
     for cluster in &clusters {
-        let arns = list_tasks(api, cluster, join.value("ecs_family")).await?;
-        for tasks in arns.chunks(DESCRIBED_TASKS_MAX) {
+        let task_arns = list_tasks(api, cluster, join.value("ecs_family")).await?;
+        for tasks in task_arns.chunks(DESCRIBED_TASKS_MAX) {
             let request = DescribeTasks {
                 cluster,
                 tasks,
@@ -43,6 +43,7 @@ pub(super) async fn discover(api: &Api, join: &CloudJoin) -> Result<Addresses, C
     Ok(found)
 }
 
+/// Returns the ARNs (Amazon Resource Names) of all ECS clusters.
 async fn list_clusters(api: &Api) -> Result<Vec<String>, CloudError> {
     let mut request = ListClusters {
         next_token: String::new(),
@@ -59,6 +60,7 @@ async fn list_clusters(api: &Api) -> Result<Vec<String>, CloudError> {
     Err(SettingsError::TooManyPages.into())
 }
 
+/// Returns the ARNs of a cluster's running tasks, or only of those in the task family `family`.
 async fn list_tasks(
     api: &Api,
     cluster: &str,

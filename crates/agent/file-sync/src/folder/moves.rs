@@ -1,5 +1,6 @@
-//! An update as a list of renames that can be rolled back. A rename cannot cross a mount, so new
-//! files wait in a hidden directory next to their destination, and old ones are kept there.
+//! Updates the files of a synced directory by a list of renames (moves) that can be rolled back.
+//! A rename cannot cross a mount, so each affected directory gets a hidden subdirectory. For move
+//! number N, the new file waits there as `N.new`, and the old one is kept there as `N.old`.
 //!
 //! The list is first written to a file named `plan`. That file is renamed to `intent` for exactly
 //! as long as old and new files may be mixed, so a process that finds `intent` must roll back. The
@@ -23,6 +24,8 @@ use super::{Changes, Folder, FolderError, Permissions, RESERVED};
 
 /// With more files than this, syncing each whole file system once is faster than syncing each file.
 const SINGLE_SYNCS_MAX: usize = 64;
+/// The path of the synced directory itself. All other paths are relative to it.
+const ROOT: &str = "";
 
 /// How one rename changes a path in the synced directory. If a path has several actions, they run
 /// in the order of these variants.
@@ -34,12 +37,15 @@ pub(super) enum Action {
     Replace,
 }
 
+/// The renames of one update.
 pub(super) struct Moves<'a> {
     folder: &'a Folder,
+    /// Each path with what happens to it, in the order of execution.
     pub all: Vec<(String, Action)>,
 }
 
 impl<'a> Moves<'a> {
+    /// Works out the renames that carry out `changes`. Nothing is written yet.
     pub fn plan(folder: &'a Folder, changes: &Changes) -> Result<Moves<'a>, FolderError> {
         let type_of = |name: &str| {
             folder
@@ -47,46 +53,52 @@ impl<'a> Moves<'a> {
                 .type_of(name)
                 .map_err(|error| folder.tree.failure(name, &error))
         };
+        // The existing paths that the file system treats as the same name as a new path.
         let old_spellings: SortedSet<&str> =
             changes.respelled.values().map(String::as_str).collect();
-        let mut all = SortedSet::new();
+        let mut moves = SortedSet::new();
         for name in &changes.deleted {
-            if paths(name).any(|path| old_spellings.contains(path)) {
+            let goes_with_old_spelling = paths(name).any(|path| old_spellings.contains(path));
+            if goes_with_old_spelling {
                 continue;
             }
             let goes_with_parent = parents(name).any(|parent| changes.written.contains_key(parent));
             if !goes_with_parent && type_of(name)?.is_some_and(|kind| kind != FileType::Directory) {
-                all.insert((name.clone(), Action::Delete));
+                moves.insert((name.clone(), Action::Delete));
             }
         }
 
         for name in changes.written.keys() {
             if let Some(path) = changes.respelled_path(name) {
-                all.insert((path.to_owned(), Action::Add));
+                moves.insert((path.to_owned(), Action::Add));
                 continue;
             }
+            // If a parent directory does not exist yet, a single rename adds it with all its files.
             let is_new = |parent: &&str| !matches!(type_of(parent), Ok(Some(FileType::Directory)));
-            let (name, actions): (_, &[_]) = match (parents(name).find(is_new), type_of(name)?) {
+            let new_parent = parents(name).find(is_new);
+            let existing_type = type_of(name)?;
+            let (path, actions): (_, &[_]) = match (new_parent, existing_type) {
                 (Some(parent), _) => (parent, &[Action::Add]),
                 (None, None) => (name, &[Action::Add]),
                 (None, Some(FileType::Directory)) => (name, &[Action::Delete, Action::Add]),
                 (None, Some(_)) => (name, &[Action::Replace]),
             };
-            all.extend(actions.iter().map(|action| (name.to_owned(), *action)));
+            moves.extend(actions.iter().map(|action| (path.to_owned(), *action)));
         }
 
         // Some existing names differ from a new name only in case or Unicode normalisation, such as
         // `db` and `DB`. The file system treats the two as one name, so delete the existing names
         // before anything is added.
-        let first = old_spellings
+        let early_deletes = old_spellings
             .into_iter()
             .map(|name| (name.to_owned(), Action::Delete));
         Ok(Moves {
             folder,
-            all: first.chain(all).collect(),
+            all: early_deletes.chain(moves).collect(),
         })
     }
 
+    /// Carries out the update, and rolls it back if a step fails.
     pub fn run(&self, changes: &Changes) -> Result<(), FolderError> {
         let result = self.prepare_and_move(changes);
         // This rolls back after a failure, and only removes the hidden files after a success.
@@ -98,8 +110,9 @@ impl<'a> Moves<'a> {
 
     fn prepare_and_move(&self, changes: &Changes) -> Result<(), FolderError> {
         self.prepare(changes)?;
+        let is_back = false;
         for number in 0..self.all.len() {
-            self.go(number, false)?;
+            self.go(number, is_back)?;
         }
         self.rename_list("intent", "plan")
     }
@@ -112,14 +125,15 @@ impl<'a> Moves<'a> {
             folder,
             all: Vec::new(),
         };
-        let intent = tree.text(&moves.list("intent"))?;
+        let intent = tree.text(&moves.list_path("intent"))?;
         if let Some(text) = &intent {
             moves.all = parse_list(text).ok_or_else(|| moves.damaged_intent())?;
+            let is_back = true;
             for number in (0..moves.all.len()).rev() {
-                moves.go(number, true)?;
+                moves.go(number, is_back)?;
             }
             moves.rename_list("intent", "plan")?;
-        } else if let Ok(Some(text)) = tree.text(&moves.list("plan")) {
+        } else if let Ok(Some(text)) = tree.text(&moves.list_path("plan")) {
             // The file `plan` lists the renames of an update. If it is damaged, treat the list as
             // empty. The file is written first, so if writing it was interrupted, no other
             // temporary file needs cleaning up.
@@ -132,7 +146,8 @@ impl<'a> Moves<'a> {
             tree.remove_all(hidden)
                 .map_err(|error| tree.failure(name, &error))?;
         }
-        Ok(intent.is_some())
+        let was_rolled_back = intent.is_some();
+        Ok(was_rolled_back)
     }
 
     /// Returns the error for a damaged `intent` file, which lists the renames that a rollback must
@@ -143,7 +158,7 @@ impl<'a> Moves<'a> {
             "cannot roll back an interrupted update of {}, so old and new files may be mixed: {} \
              is damaged. Check the files, and then delete it",
             self.folder.tree.path.display(),
-            self.list("intent")
+            self.list_path("intent")
         ))
     }
 
@@ -190,8 +205,8 @@ impl<'a> Moves<'a> {
     fn create_hidden_directory(&self, directory: &str, hidden: &str) -> io::Result<()> {
         let tree = &self.folder.tree;
         tree.hidden_directory(hidden)?;
-        if directory.is_empty() {
-            let mut list = tree.create(&self.list("plan"), Permissions::default())?;
+        if directory == ROOT {
+            let mut list = tree.create(&self.list_path("plan"), Permissions::default())?;
             list.write_all(&serde_json::to_vec(&self.all)?)?;
             sync_all(&list)?;
         }
@@ -224,6 +239,7 @@ impl<'a> Moves<'a> {
     fn keep_old(&self, name: &str, old: &str) -> io::Result<()> {
         let tree = &self.folder.tree;
         match tree.link(name, old) {
+            // Copy the file if it cannot be linked, unless it is on another file system.
             Err(error) if error.kind() != io::ErrorKind::CrossesDevices => {
                 let mut file = tree.file(name)?;
                 let mut copy = tree.create(old, Permissions::default())?;
@@ -245,18 +261,33 @@ impl<'a> Moves<'a> {
         };
         let tree = &self.folder.tree;
         let [new, old] = self.hidden_names(number, name);
-        let exists = |name: &str| tree.type_of(name).map(|found| found.is_some());
-        let rename = || match (action, is_back) {
-            (Action::Delete, false) => tree.rename(name, &old),
-            (_, false) => tree.rename(&new, name),
-            (_, true) if exists(&new)? => Ok(()),
-            (Action::Add, true) if exists(name)? && exists(split(&new).0)? => {
-                tree.rename(name, &new)
-            }
-            (_, true) if exists(&old)? => tree.rename(&old, name),
-            (_, true) => Ok(()),
+        let renamed = if is_back {
+            self.undo_move(*action, name, &new, &old)
+        } else if *action == Action::Delete {
+            tree.rename(name, &old)
+        } else {
+            tree.rename(&new, name)
         };
-        rename().map_err(|error| tree.failure(name, &error))
+        renamed.map_err(|error| tree.failure(name, &error))
+    }
+
+    /// Undoes the move of the path `name`, if it was made. `new` and `old` are the hidden paths of
+    /// its new and its old content. Which of them exist shows how far the move has got.
+    fn undo_move(&self, action: Action, name: &str, new: &str, old: &str) -> io::Result<()> {
+        let tree = &self.folder.tree;
+        let exists = |path: &str| tree.type_of(path).map(|found| found.is_some());
+        if exists(new)? {
+            // The new content is not in place, so there is nothing to undo.
+            return Ok(());
+        }
+        let (hidden_directory, _) = split(new);
+        if action == Action::Add && exists(name)? && exists(hidden_directory)? {
+            return tree.rename(name, new);
+        }
+        if exists(old)? {
+            return tree.rename(old, name);
+        }
+        Ok(())
     }
 
     /// Renames the file that lists the update's renames, from `plan` to `intent` or back. All
@@ -264,10 +295,10 @@ impl<'a> Moves<'a> {
     fn rename_list(&self, from: &str, to: &str) -> Result<(), FolderError> {
         self.sync_directories()?;
         let tree = &self.folder.tree;
-        let renamed = tree.rename(&self.list(from), &self.list(to));
+        let renamed = tree.rename(&self.list_path(from), &self.list_path(to));
         renamed
-            .and_then(|()| sync_all(&tree.directory(&self.hidden(""))?))
-            .map_err(|error| tree.failure("", &error))
+            .and_then(|()| sync_all(&tree.directory(&self.hidden_path(ROOT))?))
+            .map_err(|error| tree.failure(ROOT, &error))
     }
 
     fn sync_directories(&self) -> Result<(), FolderError> {
@@ -308,11 +339,11 @@ impl<'a> Moves<'a> {
     /// Returns the root of the synced tree and each directory in which this update renames files.
     /// Each comes with the path of the hidden subdirectory that holds its temporary files.
     fn directories(&self) -> Vec<(&str, String)> {
-        let names = self.all.iter().map(|(name, _)| split(name).0).chain([""]);
-        let names: SortedSet<&str> = names.collect();
+        let affected = self.all.iter().map(|(name, _)| split(name).0);
+        let names: SortedSet<&str> = affected.chain([ROOT]).collect();
         names
             .into_iter()
-            .map(|name| (name, self.hidden(name)))
+            .map(|name| (name, self.hidden_path(name)))
             .collect()
     }
 
@@ -320,10 +351,10 @@ impl<'a> Moves<'a> {
     ///
     /// Its name includes how deep `directory` lies below the root of the synced tree. If another
     /// `sync` block has `directory` as its own root, the two therefore use different names.
-    fn hidden(&self, directory: &str) -> String {
+    fn hidden_path(&self, directory: &str) -> String {
         let tag = &self.folder.tag;
         match directory {
-            "" => format!("{RESERVED}0{tag}"),
+            ROOT => format!("{RESERVED}0{tag}"),
             _ => format!(
                 "{directory}/{RESERVED}{}{tag}",
                 directory.split('/').count()
@@ -331,12 +362,14 @@ impl<'a> Moves<'a> {
         }
     }
 
+    /// Returns the hidden paths for the new and the old content of `name`, in move `number`.
     fn hidden_names(&self, number: usize, name: &str) -> [String; 2] {
-        ["new", "old"].map(|which| format!("{}/{number}.{which}", self.hidden(split(name).0)))
+        ["new", "old"].map(|which| format!("{}/{number}.{which}", self.hidden_path(split(name).0)))
     }
 
-    fn list(&self, name: &str) -> String {
-        format!("{}/{name}", self.hidden(""))
+    /// Returns the path of the file that lists the renames. `name` is `plan` or `intent`.
+    fn list_path(&self, name: &str) -> String {
+        format!("{}/{name}", self.hidden_path(ROOT))
     }
 }
 

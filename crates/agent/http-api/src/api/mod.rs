@@ -1,4 +1,5 @@
-//! What handlers share: the configuration, the cluster, caches and memory budgets.
+//! `Api`, the state that all HTTP handlers share: the configuration, the cluster, caches and memory
+//! budgets. Its methods send queries to the cluster, and build the common parts of responses.
 
 pub mod answer_memory;
 pub mod balancers;
@@ -54,6 +55,7 @@ use crate::route::{Route, UI_PATTERN};
 #[derive(Clone, SendSync)]
 pub struct Api {
     pub config: Arc<RuntimeConfig>,
+    /// The headers that are added to every response.
     pub response_headers: Vec<(HeaderName, HeaderValue)>,
     pub cluster: Arc<dyn Cluster>,
     pub events: Arc<EventRing>,
@@ -64,6 +66,7 @@ pub struct Api {
     pub security: Security,
     pub monitoring: Monitoring,
     pub lifecycle: Lifecycle,
+    /// The separate runtime for work that would delay other requests.
     pub long_work: LongWork,
     pub(crate) router: Arc<Router>,
     /// Tracks which version of the KV data has reached this node's files and programs, and which
@@ -71,12 +74,14 @@ pub struct Api {
     pub reports: Arc<crate::api::reports::Reports>,
     pub budgets: Budgets,
     pub caches: Arc<Caches>,
+    /// The state of the requests that are relayed to or from the agents of other nodes.
     pub relays: Arc<relays::Relays>,
 }
 
 /// The route table, and the other state that `dispatch` needs before and after a handler.
 pub(crate) struct Router {
     pub routes: &'static [Route],
+    /// Finds the route that matches a path.
     pub mux: Mux,
     pub requests: HttpMetrics,
     /// The tasks that read and discard the rest of the bodies of refused requests.
@@ -98,14 +103,15 @@ impl Api {
         config: Arc<RuntimeConfig>,
         cluster: Arc<dyn Cluster>,
         local: Option<Local>,
-        AgentParts {
+        parts: AgentParts,
+    ) -> Self {
+        let AgentParts {
             membership,
             security,
             monitoring,
             lifecycle,
             long_work,
-        }: AgentParts,
-    ) -> Self {
+        } = parts;
         let path = |route: &'static Route| match route.pattern {
             UI_PATTERN => config.ui.content_path.as_str(),
             pattern => pattern,
@@ -271,9 +277,10 @@ impl Api {
     ) -> impl Future<Output = Result<Arc<SharedAnswer>, HttpError>> + Send {
         async move {
             let Some(stale_max) = options.stale_max else {
-                return self.checked(self.cluster.ask(query, options.read.clone()).await?);
+                let answer = self.cluster.ask(query, options.read.clone()).await?;
+                return self.finish_answer(answer);
             };
-            let answer = self.checked(
+            let answer = self.finish_answer(
                 self.cluster
                     .ask(query.clone(), options.read.clone())
                     .await?,
@@ -283,18 +290,18 @@ impl Api {
             if age_ms <= stale_max.as_millis() {
                 return Ok(answer);
             }
-            let read = Read {
+            let from_leader = Read {
                 consistency: Consistency::Default,
                 is_cached: false,
                 ..options.read.clone()
             };
-            self.checked(self.cluster.ask(query, read).await?)
+            self.finish_answer(self.cluster.ask(query, from_leader).await?)
         }
     }
 
     /// Turns an answer whose filter was too costly into an error, and applies `translate_wan_addrs`
     /// to any other answer.
-    fn checked(&self, shared: Arc<SharedAnswer>) -> Result<Arc<SharedAnswer>, HttpError> {
+    fn finish_answer(&self, shared: Arc<SharedAnswer>) -> Result<Arc<SharedAnswer>, HttpError> {
         match &shared.answer().body {
             Body::Catalog(CatalogBody::TooCostly) => Err(FilterError::TooCostly.into()),
             _ if self.translates_addresses() => Ok(shared.with_wan_addresses()),
@@ -302,6 +309,7 @@ impl Api {
         }
     }
 
+    /// True if responses show WAN addresses, which applies only to those of another datacenter.
     pub fn translates_addresses(&self) -> bool {
         self.membership.is_remote && self.config.node.uses_wan_addresses
     }

@@ -32,6 +32,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const UNSUPPORTED_ROUTE: &str = "dc=* works only for the lists of nodes, services, instances and \
                                  checks in /v1/catalog/ and /v1/health/";
 
+/// The response of `catalog/services`.
+type TagsByService = BTreeMap<String, Vec<String>>;
+
 /// The form of a route's response, which determines how responses are merged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Shape {
@@ -45,6 +48,7 @@ enum Shape {
 
 /// A `dc=*` request, which is repeated for each datacenter.
 struct Request {
+    /// The API of this agent's own datacenter.
     home: Arc<Api>,
     route: &'static Route,
     action: &'static Action,
@@ -69,7 +73,7 @@ pub(super) async fn read(
     for name in ["dc", "datacenter", "index", "pretty"] {
         call.params.remove(name);
     }
-    let until = Instant::now() + wait.map_or(Duration::ZERO, |wait| wait.max);
+    let deadline = Instant::now() + wait.map_or(Duration::ZERO, |wait| wait.max);
     let request = Request {
         home: api.clone(),
         route,
@@ -78,12 +82,14 @@ pub(super) async fn read(
     };
 
     let mut replies = request.ask_all().await;
+    // A blocking query waits as long as the index is still the one that the client has sent.
     while wait.is_some_and(|wait| wait.index.0 == index_sum(&replies)) {
         let changes: Vec<_> = replies
             .iter()
             .map(|(name, reply)| Box::pin(request.wait_for_change(name, index(reply))))
             .collect();
-        let any_change = timeout_at(until, select_all(changes));
+        let any_change = timeout_at(deadline, select_all(changes));
+        // The wait also ends at the deadline, or when the agent shuts down.
         let has_changed = matches!(
             api.lifecycle.ending.run_until_cancelled(any_change).await,
             Some(Ok(_))
@@ -99,13 +105,14 @@ pub(super) async fn read(
         known_leader: true,
         ..Meta::default()
     };
+    let is_cached = request.call.params.has("cached");
     let has_any_answer = replies.iter().any(|(_, reply)| index(reply).is_some());
     let mut bodies = Vec::new();
     let mut missing = Vec::new();
     for (name, reply) in replies {
         match reply {
             Ok(reply) if reply.status == StatusCode::OK => {
-                merge_meta(&mut meta, &reply, request.call.params.has("cached"));
+                merge_meta(&mut meta, &reply, is_cached);
                 bodies.push((name, reply.body));
             }
             // If every datacenter has failed, the client gets the first failure.
@@ -120,14 +127,11 @@ pub(super) async fn read(
         merged.map_err(|error| HttpError::internal(error.to_string()))
     };
     let reply = meta.put(api.make_answer(&request.call.transfer, bytes, work).await?);
-    Ok(if missing.is_empty() {
-        reply
-    } else {
-        reply.with_text(
-            HeaderName::from_static(UNANSWERED_HEADER),
-            &missing.join(","),
-        )
-    })
+    if missing.is_empty() {
+        return Ok(reply);
+    }
+    let header = HeaderName::from_static(UNANSWERED_HEADER);
+    Ok(reply.with_text(header, &missing.join(",")))
 }
 
 impl Request {
@@ -146,11 +150,12 @@ impl Request {
     /// Waits until a datacenter's response may have changed. `known_index` is the index of its last
     /// response, or `None` if that was an error, in which case this waits for it to recover.
     async fn wait_for_change(&self, name: &str, known_index: Option<u64>) {
-        if known_index.is_some() && self.ask(name, known_index).await.is_ok() {
+        let has_failed = known_index.is_none();
+        if !has_failed && self.ask(name, known_index).await.is_ok() {
             return;
         }
         sleep(RETRY_PAUSE).await;
-        while known_index.is_none() && self.ask(name, None).await.is_err() {
+        while has_failed && self.ask(name, None).await.is_err() {
             sleep(2 * RETRY_PAUSE).await;
         }
     }
@@ -166,28 +171,7 @@ impl Request {
                 .ok_or(ClusterError::NoPathToDatacenter)?
                 .into()
         };
-        let Call {
-            method,
-            rest,
-            query,
-            params,
-            headers,
-            caller,
-            notes,
-            transfer,
-            ..
-        } = &self.call;
-        let mut call = Call {
-            method: method.clone(),
-            rest: rest.clone(),
-            query: query.clone(),
-            params: params.clone(),
-            headers: headers.clone(),
-            caller: caller.clone(),
-            body: RequestBody::Whole(Bytes::new()),
-            notes: notes.clone(),
-            transfer: transfer.clone(),
-        };
+        let mut call = copy_without_body(&self.call);
         if let Some(index) = index {
             call.params.push("index", index.to_string());
         }
@@ -195,6 +179,21 @@ impl Request {
     }
 }
 
+fn copy_without_body(call: &Call) -> Call {
+    Call {
+        method: call.method.clone(),
+        rest: call.rest.clone(),
+        query: call.query.clone(),
+        params: call.params.clone(),
+        headers: call.headers.clone(),
+        caller: call.caller.clone(),
+        body: RequestBody::Whole(Bytes::new()),
+        notes: call.notes.clone(),
+        transfer: call.transfer.clone(),
+    }
+}
+
+/// Returns the form of a route's response, or `None` if the route does not support `dc=*`.
 fn shape(route: &Route) -> Option<Shape> {
     match route.pattern.strip_prefix("/v1/")? {
         "catalog/nodes" | "catalog/service/" | "catalog/connect/" | "health/service/"
@@ -241,39 +240,53 @@ fn index(reply: &Result<Reply, HttpError>) -> Option<u64> {
 /// Merges the JSON bodies from several datacenters, each given with its datacenter's name.
 fn merge(shape: Shape, bodies: &[(String, Bytes)], layout: Layout) -> serde_json::Result<Reply> {
     if shape == Shape::Services {
-        let mut all = BTreeMap::<String, Vec<String>>::new();
-        for (_, body) in bodies {
-            for (name, tags) in serde_json::from_slice::<BTreeMap<String, Vec<String>>>(body)? {
-                all.entry(name).or_default().extend(tags);
-            }
-        }
-        for tags in all.values_mut() {
-            tags.order();
-            tags.dedup();
-        }
-        return Ok(Reply::json(&all, layout));
+        return Ok(Reply::json(&merge_services(bodies)?, layout));
     }
+    let list = join_lists(shape, bodies)?;
+    match layout {
+        Layout::Compact => Ok(Reply::encoded(list.into())),
+        Layout::Pretty => {
+            let parsed: serde_json::Value = serde_json::from_slice(list.as_bytes())?;
+            Ok(Reply::json(&parsed, layout))
+        }
+    }
+}
 
+/// Merges maps from service names to tags. Each service gets the tags from all datacenters.
+fn merge_services(bodies: &[(String, Bytes)]) -> serde_json::Result<TagsByService> {
+    let mut merged = TagsByService::new();
+    for (_, body) in bodies {
+        for (service, tags) in serde_json::from_slice::<TagsByService>(body)? {
+            merged.entry(service).or_default().extend(tags);
+        }
+    }
+    for tags in merged.values_mut() {
+        tags.order();
+        tags.dedup();
+    }
+    Ok(merged)
+}
+
+/// Joins JSON lists of objects into one list. The objects are copied as text, without decoding.
+fn join_lists(shape: Shape, bodies: &[(String, Bytes)]) -> serde_json::Result<String> {
     let mut list = String::from("[");
-    for (name, body) in bodies {
-        let start = match shape {
-            Shape::Checks => format!("{{\"Datacenter\":{},", serde_json::to_string(name)?),
+    for (datacenter, body) in bodies {
+        // This replaces the opening brace of each object, which adds a first field to checks.
+        let object_start = match shape {
+            Shape::Checks => format!("{{\"Datacenter\":{},", serde_json::to_string(datacenter)?),
             _ => "{".to_owned(),
         };
-        for row in serde_json::from_slice::<Option<Vec<&RawValue>>>(body)?.unwrap_or_default() {
-            if list.len() > 1 {
+        let rows: Option<Vec<&RawValue>> = serde_json::from_slice(body)?;
+        for row in rows.unwrap_or_default() {
+            let is_first_row = list == "[";
+            if !is_first_row {
                 list.push(',');
             }
-            list.push_str(&start);
-            list.push_str(row.get().strip_prefix('{').unwrap_or("}"));
+            let after_opening_brace = row.get().strip_prefix('{').unwrap_or("}");
+            list.push_str(&object_start);
+            list.push_str(after_opening_brace);
         }
     }
     list.push(']');
-    Ok(match layout {
-        Layout::Compact => Reply::encoded(list.into()),
-        Layout::Pretty => Reply::json(
-            &serde_json::from_slice::<serde_json::Value>(list.as_bytes())?,
-            layout,
-        ),
-    })
+    Ok(list)
 }

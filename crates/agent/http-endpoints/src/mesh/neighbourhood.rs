@@ -11,8 +11,10 @@ use tribune_ordering::CollectOrdered as _;
 use tribune_state::catalog::{Instance, Neighbourhood};
 use tribune_state::{ServiceName, query};
 
+/// Some or all of the catalog's service instances.
 pub(super) struct CatalogPart {
     pub instances: Rows<Vec<Instance>>,
+    /// True if `instances` has all instances of the catalog.
     is_whole: bool,
 }
 
@@ -31,8 +33,9 @@ impl CatalogPart {
             },
             ..*options
         };
-        if let Some(part) = wanted.map(query::neighbourhood) {
-            match api.read(part, &non_blocking).await {
+        if let Some(wanted) = wanted {
+            match api.read(query::neighbourhood(wanted), &non_blocking).await {
+                // Fall back to reading all instances.
                 Err(error) if may_be_earlier_server(&error) => {}
                 answer => {
                     return Ok(CatalogPart {

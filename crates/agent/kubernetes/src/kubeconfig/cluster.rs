@@ -17,8 +17,10 @@ use crate::error::ConfigError;
 const PLUGIN_EXTENSION: &str = "client.authentication.k8s.io/exec";
 const PROXY_SCHEMES: [&str; 3] = ["http", "https", "socks5"];
 
+/// The validated settings of a cluster.
 #[derive(Default)]
 pub(crate) struct Cluster {
+    /// The URL of the API server.
     pub server: String,
     /// The name to expect in the server's certificate. If it is empty, the server's host is used.
     pub tls_server_name: String,
@@ -67,6 +69,7 @@ impl Cluster {
     }
 }
 
+/// The settings of a cluster as the file has them.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub(super) struct ClusterSection {
@@ -92,8 +95,9 @@ impl ClusterSection {
         if self.server.is_empty() {
             return Err(ConfigError::NoServer);
         }
-        let is_proxy = scheme(&self.proxy_url).is_some_and(|name| PROXY_SCHEMES.contains(&&*name));
-        if !self.proxy_url.is_empty() && !is_proxy {
+        let has_proxy_scheme =
+            scheme(&self.proxy_url).is_some_and(|name| PROXY_SCHEMES.contains(&name.as_str()));
+        if !self.proxy_url.is_empty() && !has_proxy_scheme {
             return Err(ConfigError::ProxyUrl);
         }
 
@@ -103,7 +107,7 @@ impl ClusterSection {
         self.disable_compression
             .warn_if_invalid("disable-compression", warnings);
 
-        let for_plugin = self
+        let plugin_extension = self
             .extensions
             .into_iter()
             .find(|entry| entry.name == PLUGIN_EXTENSION);
@@ -119,7 +123,9 @@ impl ClusterSection {
             ),
             proxy_url: self.proxy_url,
             disables_compression: self.disable_compression.is_true(),
-            plugin_config: for_plugin.map(|entry| entry.extension).unwrap_or_default(),
+            plugin_config: plugin_extension
+                .map(|entry| entry.extension)
+                .unwrap_or_default(),
         };
         cluster.warn(warnings);
         Ok(cluster)

@@ -316,14 +316,8 @@ fn parse(mut block: Value, flags: &Parsed) -> Result<BalancerConfig, BalancerErr
 fn value_of(flag: &Flag, flags: &Parsed) -> Option<Value> {
     let text = flags.text(flag.name)?;
     Some(match (flag.kind, flag.name) {
-        (_, "allowed-host") => {
-            let mut by_service = SortedMap::<&str, Vec<&str>>::new();
-            for entry in flags.list(flag.name) {
-                let (service, host) = entry.split_once('=').unwrap_or(("*", entry));
-                by_service.entry(service).or_default().push(host);
-            }
-            by_service.into_iter().collect()
-        }
+        (_, "allowed-host") => hosts_by_service(flags.list(flag.name)),
+        // Text that is not a number is passed on, so that the block's parser reports it.
         (_, "trace-sample") => text
             .parse::<f64>()
             .map_or_else(|_| text.into(), Value::from),
@@ -334,26 +328,44 @@ fn value_of(flag: &Flag, flags: &Parsed) -> Option<Value> {
     })
 }
 
+/// Groups entries of the form `SERVICE=HOST` by service. A bare `HOST` applies to all services.
+fn hosts_by_service(entries: &[String]) -> Value {
+    let mut by_service = SortedMap::<&str, Vec<&str>>::new();
+    for entry in entries {
+        let (service, host) = entry.split_once('=').unwrap_or(("*", entry));
+        by_service.entry(service).or_default().push(host);
+    }
+    by_service.into_iter().collect()
+}
+
+/// Returns where a flag's value belongs in a `load_balancer` block: the nested block, if any, and
+/// the key. `name` is the flag's name with underscores in place of hyphens.
+fn place_of(name: &str) -> (Option<&'static str>, &str) {
+    if let Some(key) = name.strip_prefix("acme_") {
+        return (Some("acme"), key);
+    }
+    match name {
+        "access_log" => (Some("access_log"), "path"),
+        "access_log_format" => (Some("access_log"), "format"),
+        "otlp_endpoint" => (Some("tracing"), "otlp_endpoint"),
+        "trace_sample" => (Some("tracing"), "sample"),
+        "trusted_proxy" => (None, "trusted_proxies"),
+        "tag" => (None, "tags"),
+        "allowed_auth_url" => (None, "allowed_auth_urls"),
+        "allowed_host" => (None, "allowed_hosts"),
+        "allowed_user_file" => (None, "allowed_user_files"),
+        key => (None, key),
+    }
+}
+
 /// Sets the key that corresponds to `flag`, which may be in a nested block such as `acme`.
 fn set(block: &mut Map<String, Value>, flag: &str, value: Value) {
     let name = flag.replace('-', "_");
-    let (nested_block, key) = match (name.as_str(), name.strip_prefix("acme_")) {
-        (_, Some(key)) => ("acme", key),
-        ("access_log", _) => ("access_log", "path"),
-        ("access_log_format", _) => ("access_log", "format"),
-        ("otlp_endpoint", _) => ("tracing", "otlp_endpoint"),
-        ("trace_sample", _) => ("tracing", "sample"),
-        ("trusted_proxy", _) => ("", "trusted_proxies"),
-        ("tag", _) => ("", "tags"),
-        ("allowed_auth_url", _) => ("", "allowed_auth_urls"),
-        ("allowed_host", _) => ("", "allowed_hosts"),
-        ("allowed_user_file", _) => ("", "allowed_user_files"),
-        (key, _) => ("", key),
-    };
-    if nested_block.is_empty() {
+    let (nested_block, key) = place_of(&name);
+    let Some(nested_block) = nested_block else {
         block.insert(key.to_owned(), value);
         return;
-    }
+    };
     // A file may split a nested block into several parts, but a key may appear in only one of them.
     let mut parts = match block.remove(nested_block) {
         Some(Value::Array(parts)) => parts,

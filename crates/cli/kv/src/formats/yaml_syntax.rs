@@ -2,6 +2,9 @@
 //! that YAML 1.2 forbids. The parser allows the loose indentation in those. For other harmless
 //! deviations, this module rewrites the text into a form with the same values.
 //!
+//! Each rewrite is called a *repair*, and parsing starts over after it. Some repairs *mask* a
+//! character: they replace it with a placeholder, which is turned back after parsing.
+//!
 //! Invariant: a repair never changes line numbers, so errors point to the right line.
 
 use std::borrow::Cow;
@@ -34,8 +37,8 @@ pub(super) struct ValidYaml<'a> {
 
 impl ValidYaml<'_> {
     pub fn new(original: &str) -> Result<ValidYaml<'_>, ScanError> {
-        let affordable = PARSED_BYTES_MAX / original.len().max(1);
-        let mut repairs_left = original.lines().count().min(affordable).max(REPAIRS_MIN);
+        let parses_max = PARSED_BYTES_MAX / original.len().max(1);
+        let mut repairs_left = original.lines().count().min(parses_max).max(REPAIRS_MIN);
         let mut text = Cow::Borrowed(original);
         while let Some(error) = parser(&text).find_map(Result::err) {
             if repairs_left == 0 {
@@ -44,26 +47,32 @@ impl ValidYaml<'_> {
             text = Cow::Owned(repair(&text, &error).ok_or(error)?);
             repairs_left -= 1;
         }
+        // The masks are the private-use characters that the original did not have.
         let masks = &private_characters(&text) - &private_characters(original);
         Ok(ValidYaml { text, masks })
     }
 
     pub fn events(&self) -> impl Iterator<Item = Event<'_>> {
-        let restore = |found| {
-            if self.masks.contains(&found) {
-                unmask(found)
-            } else {
-                found
-            }
-        };
         parser(&self.text).flatten().map(move |(mut event, _span)| {
             if let Event::Scalar { value, .. } = &mut event
                 && !self.masks.is_empty()
             {
-                *value = value.chars().map(restore).collect();
+                *value = value
+                    .chars()
+                    .map(|character| self.restore(character))
+                    .collect();
             }
             event
         })
+    }
+
+    /// Returns the original of `character` if it is a placeholder, and otherwise `character`.
+    fn restore(&self, character: char) -> char {
+        if self.masks.contains(&character) {
+            unmask(character)
+        } else {
+            character
+        }
     }
 }
 
@@ -117,7 +126,8 @@ fn repair(text: &str, error: &ScanError) -> Option<String> {
         // An alias is used as a key, as in `*name: 1`. YAML 1.2 reads the colon as part of the
         // alias's name, so insert a space before the colon.
         _ if after.starts_with('*') => {
-            let (name, rest) = after.split_at(after.find([':', ' ', '\t', '\r', '\n'])?);
+            let name_end = after.find([':', ' ', '\t', '\r', '\n'])?;
+            let (name, rest) = after.split_at(name_end);
             rest.starts_with(':')
                 .then(|| format!("{before}{name} {rest}"))
         }
@@ -141,12 +151,15 @@ fn unmask(character: char) -> char {
         .unwrap_or(character)
 }
 
-/// Within brackets, the white space at the start of a line has no meaning.
+/// Replaces the tabs that indent lines within brackets with spaces. There, the white space at the
+/// start of a line has no meaning. Returns `None` if `text` has no tabs, or has other errors.
 fn without_tabs_in_brackets(text: &str) -> Option<String> {
     if !text.contains('\t') {
         return None;
     }
-    let in_brackets = lines_in_brackets(&ValidYaml::new(&text.replace('\t', " ")).ok()?);
+    // To find the brackets, parse a copy in which every tab is a space.
+    let without_any_tabs = text.replace('\t', " ");
+    let in_brackets = lines_in_brackets(&ValidYaml::new(&without_any_tabs).ok()?);
     let mut changed = String::new();
     for (number, line) in (1..).zip(text.split_inclusive('\n')) {
         if in_brackets.contains(&number) {
@@ -163,8 +176,9 @@ fn without_tabs_in_brackets(text: &str) -> Option<String> {
 /// The numbers of the lines that start within `[...]` or `{...}`.
 fn lines_in_brackets(yaml: &ValidYaml<'_>) -> BTreeSet<usize> {
     let mut lines = BTreeSet::new();
+    // The number of open brackets, and the line of the outermost one.
     let mut depth = 0_usize;
-    let mut first_line = 0;
+    let mut opening_line = 0;
     for (event, span) in parser(&yaml.text).flatten() {
         match event {
             Event::SequenceStart { style, .. } | Event::MappingStart { style, .. } => {
@@ -172,13 +186,13 @@ fn lines_in_brackets(yaml: &ValidYaml<'_>) -> BTreeSet<usize> {
                     depth += 1;
                 } else if style == StructureStyle::Flow {
                     depth = 1;
-                    first_line = span.start.line();
+                    opening_line = span.start.line();
                 }
             }
             Event::SequenceEnd { .. } | Event::MappingEnd { .. } if depth > 0 => {
                 depth -= 1;
                 if depth == 0 {
-                    lines.extend(first_line + 1..=span.start.line());
+                    lines.extend(opening_line + 1..=span.start.line());
                 }
             }
             _ => {}

@@ -1,8 +1,9 @@
-//! Checks that agents can reach the new gossip port of Consul's servers. The servers' own joins
-//! prove nothing, since outgoing connections pass a firewall that keeps agents out.
+//! When a fleet moves back from Tribune to Consul, checks that agents can reach the new gossip port
+//! of Consul's servers. The servers' own joins prove nothing, since outgoing connections pass a
+//! firewall that keeps agents out.
 //!
-//! An agent cannot try the port without joining the servers to the pool, so the full check runs
-//! only after the migration has joined them.
+//! An agent cannot try the port without joining the servers to the pool (the agents that gossip
+//! with each other), so the full check runs only after the migration has joined them.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -38,7 +39,8 @@ pub(super) async fn check_from_here(consul: &Client, port: u16) -> Result<(), Fa
     for address in addresses.values_mut() {
         address.set_port(port);
     }
-    let mut closed = servers::probe(&addresses, &[]).await;
+    let switched_off: &[String] = &[];
+    let mut closed = servers::probe(&addresses, switched_off).await;
     closed.retain(|_, liveness| *liveness != Liveness::Running);
     if closed.is_empty() {
         return Ok(());
@@ -55,10 +57,10 @@ pub(super) async fn check_from_here(consul: &Client, port: u16) -> Result<(), Fa
 /// the new servers to another, or to itself, which changes nothing.
 pub(super) async fn rehearse_join(consul: &Client, port: u16) -> Result<(), Failure> {
     let members = consul::members(consul).await?;
-    let mut new = members
+    let mut new_servers = members
         .iter()
         .filter(|member| member.is_alive() && member.port == port);
-    let Some(address) = new.find_map(Member::gossip_address) else {
+    let Some(address) = new_servers.find_map(Member::gossip_address) else {
         return Ok(());
     };
     let joined = consul
@@ -83,6 +85,7 @@ pub(super) struct JoinedServers<'a> {
     /// the gossip pool.
     pub observer: &'a Client,
     pub servers: &'a Servers,
+    /// The gossip port of Consul's servers.
     pub port: u16,
 }
 
@@ -93,19 +96,21 @@ impl JoinedServers<'_> {
         self.check_udp(console, &members).await
     }
 
+    /// Has the Tribune server `self.observer` join each of Consul's servers, which uses TCP.
     async fn check_tcp(&self) -> Result<(), Failure> {
         let joins = self.servers.iter().map(async |(name, raft_address)| {
             let address = SocketAddr::new(raft_address.ip(), self.port);
             let join = self.observer.put(&format!("/v1/agent/join/{address}"), "");
-            join.timeout(JOIN_TIME_MAX).await.err().map(|_| name)
+            let has_failed = join.timeout(JOIN_TIME_MAX).await.is_err();
+            has_failed.then_some(name)
         });
-        let closed = join_some(joins).await;
-        if closed.is_empty() {
+        let failed_names = join_some(joins).await;
+        if failed_names.is_empty() {
             return Ok(());
         }
         Err(self.unreachable(&format!(
             "Tribune's server cannot join {} by TCP",
-            listed(closed)
+            listed(failed_names)
         )))
     }
 
@@ -138,6 +143,8 @@ impl JoinedServers<'_> {
         ))
     }
 
+    /// Has a Consul server call on all `members`, and counts their replies, which come by UDP.
+    /// Fails if at least as many stay silent as there are Consul client agents.
     async fn check_udp(&self, console: &mut Console, members: &[Member]) -> Result<(), Failure> {
         let is_client = |member: &&Member| !member.is_server() && !member.has_tribune_tag();
         let total = members.len();
@@ -175,7 +182,7 @@ fn are_all_alive(servers: &Servers, members: &[Member]) -> bool {
     let is_alive = |name: &String| {
         members
             .iter()
-            .any(|known| known.name == *name && known.is_alive())
+            .any(|member| member.name == *name && member.is_alive())
     };
     servers.keys().all(is_alive)
 }

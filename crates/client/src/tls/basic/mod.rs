@@ -1,7 +1,7 @@
-//! A minimal crypto provider for processors that cannot run Graviola. It offers the one cipher
-//! suite that every TLS 1.3 server must support. ring does the encryption, while rustls derives the
-//! keys and runs the protocol. rustls has an equivalent provider behind its `ring` feature, but
-//! enabling that feature would affect the whole program.
+//! A minimal crypto provider for processors that cannot run Graviola, the usual crypto library. It
+//! offers the one cipher suite that every TLS 1.3 server must support. ring does the encryption,
+//! while rustls derives the keys and runs the protocol. rustls has an equivalent provider behind
+//! its `ring` feature, but enabling that feature would affect the whole program.
 //!
 //! Source: RFC 8446, sections 5.2 and 9.1; rustls 0.23 documentation, `CryptoProvider`.
 
@@ -151,6 +151,7 @@ impl Hmac for Sha256 {
     }
 }
 
+/// A key for HMAC with SHA-256.
 struct MacKey(hmac::Key);
 
 impl Key for MacKey {
@@ -213,8 +214,9 @@ impl Cipher {
         }
     }
 
-    fn nonce(&self, record: u64) -> aead::Nonce {
-        aead::Nonce::assume_unique_for_key(Nonce::new(&self.iv, record).0)
+    fn nonce(&self, record_number: u64) -> aead::Nonce {
+        let nonce_bytes = Nonce::new(&self.iv, record_number).0;
+        aead::Nonce::assume_unique_for_key(nonce_bytes)
     }
 }
 
@@ -222,17 +224,19 @@ impl MessageEncrypter for Cipher {
     fn encrypt(
         &mut self,
         message: OutboundPlainMessage<'_>,
-        record: u64,
+        record_number: u64,
     ) -> Result<OutboundOpaqueMessage, Error> {
         let length = self.encrypted_payload_len(message.payload.len());
         let mut payload = PrefixedPayload::with_capacity(length);
         payload.extend_from_chunks(&message.payload);
         // TLS 1.3 encrypts the real content type with the payload, and sends a fixed outer type.
         payload.extend_from_slice(&[message.typ.into()]);
-        let head = aead::Aad::from(make_tls13_aad(length));
-        let sealed = self
-            .key
-            .seal_in_place_append_tag(self.nonce(record), head, &mut payload);
+        let record_header = aead::Aad::from(make_tls13_aad(length));
+        let sealed = self.key.seal_in_place_append_tag(
+            self.nonce(record_number),
+            record_header,
+            &mut payload,
+        );
         sealed.map_err(|_| Error::EncryptError)?;
         let outer_type = ContentType::ApplicationData;
         let version = ProtocolVersion::TLSv1_2;
@@ -240,7 +244,8 @@ impl MessageEncrypter for Cipher {
     }
 
     fn encrypted_payload_len(&self, payload_len: usize) -> usize {
-        payload_len + 1 + aead::AES_128_GCM.tag_len()
+        let content_type_len = 1;
+        payload_len + content_type_len + aead::AES_128_GCM.tag_len()
     }
 }
 
@@ -248,18 +253,21 @@ impl MessageDecrypter for Cipher {
     fn decrypt<'a>(
         &mut self,
         mut message: InboundOpaqueMessage<'a>,
-        record: u64,
+        record_number: u64,
     ) -> Result<InboundPlainMessage<'a>, Error> {
-        let head = aead::Aad::from(make_tls13_aad(message.payload.len()));
-        let opened = self
-            .key
-            .open_in_place(self.nonce(record), head, &mut message.payload);
+        let record_header = aead::Aad::from(make_tls13_aad(message.payload.len()));
+        let opened = self.key.open_in_place(
+            self.nonce(record_number),
+            record_header,
+            &mut message.payload,
+        );
         let length = opened.map_err(|_| Error::DecryptError)?.len();
         message.payload.truncate(length);
         message.into_tls13_unpadded_message()
     }
 }
 
+/// An elliptic curve for the key exchange.
 #[derive(Debug)]
 struct Group {
     name: NamedGroup,
@@ -302,10 +310,10 @@ struct Exchange {
 }
 
 impl ActiveKeyExchange for Exchange {
-    fn complete(self: Box<Self>, server: &[u8]) -> Result<SharedSecret, Error> {
-        let server = agreement::UnparsedPublicKey::new(self.private.algorithm(), server);
-        let secret = |bytes: &[u8]| SharedSecret::from(bytes);
-        agreement::agree_ephemeral(self.private, &server, secret)
+    fn complete(self: Box<Self>, server_share: &[u8]) -> Result<SharedSecret, Error> {
+        let server_key = agreement::UnparsedPublicKey::new(self.private.algorithm(), server_share);
+        let to_secret = |bytes: &[u8]| SharedSecret::from(bytes);
+        agreement::agree_ephemeral(self.private, &server_key, to_secret)
             .map_err(|_| PeerMisbehaved::InvalidKeyShare.into())
     }
 

@@ -146,29 +146,31 @@ impl CheckKind {
 pub(crate) fn plan(
     check: &CheckDefinition,
     scope: CheckScope<'_>,
-    allowed: CheckLimits,
+    limits: CheckLimits,
 ) -> Result<CheckPlan, RequestError> {
-    let kind = CheckKind::of(check);
-    let probes_its_service = kind.is_none() && check.interval > GoDuration::ZERO;
-    let target = if probes_its_service {
+    let declared_kind = CheckKind::of(check);
+    let probes_its_service = declared_kind.is_none() && check.interval > GoDuration::ZERO;
+    let service_address = if probes_its_service {
         scope.target
     } else {
         None
     };
-    refuse_contradictions(check, kind.is_some() || target.is_some())?;
-    let (kind, run) = match (kind, target) {
-        (None, Some(target)) => {
+    let has_kind = declared_kind.is_some() || service_address.is_some();
+    refuse_contradictions(check, has_kind)?;
+    let (kind, run) = match (declared_kind, service_address) {
+        (None, Some(address)) => {
             let spec = ProbeSpec::Tcp(TcpProbe {
-                address: target.to_owned(),
+                address: address.to_owned(),
                 tls: None,
             });
-            ("tcp", probe(check, spec, true))
+            let eager = true;
+            ("tcp", probe(check, spec, eager))
         }
-        (Some((kind, name)), _) => (name, run(check, kind, allowed)?),
+        (Some((kind, api_name)), _) => (api_name, run_of_kind(check, kind, limits)?),
         (None, None) => return Err(invalid(messages::CHECK_NEEDS_TTL)),
     };
 
-    let text = |span: GoDuration| match span {
+    let duration_text = |span: GoDuration| match span {
         GoDuration::ZERO if scope.within_service => String::new(),
         other => other.to_string(),
     };
@@ -177,19 +179,19 @@ pub(crate) fn plan(
         notes: check.notes.clone(),
         kind,
         run,
-        interval: text(check.interval),
-        timeout: text(check.timeout),
+        interval: duration_text(check.interval),
+        timeout: duration_text(check.timeout),
         thresholds: Thresholds {
-            success_before_passing: count(check.success_before_passing),
-            failures_before_warning: count(check.failures_before_warning),
-            failures_before_critical: count(check.failures_before_critical),
+            success_before_passing: threshold_count(check.success_before_passing),
+            failures_before_warning: threshold_count(check.failures_before_warning),
+            failures_before_critical: threshold_count(check.failures_before_critical),
         },
         output_bytes_max: match usize::try_from(check.output_max_size) {
-            Ok(0) | Err(_) => allowed.output_bytes_max,
-            Ok(bytes) => bytes.min(allowed.output_bytes_max),
+            Ok(0) | Err(_) => limits.output_bytes_max,
+            Ok(bytes) => bytes.min(limits.output_bytes_max),
         },
         remove_after: positive(check.deregister_critical_service_after)
-            .map(|after| after.max(allowed.remove_after_min)),
+            .map(|after| after.max(limits.remove_after_min)),
     })
 }
 
@@ -236,6 +238,7 @@ pub(crate) fn adjustments(id: &CheckId, given: &CheckDefinition, plan: &CheckPla
 fn refuse_contradictions(check: &CheckDefinition, has_kind: bool) -> Result<(), RequestError> {
     let has_interval = check.interval > GoDuration::ZERO;
     let has_ttl = check.ttl > GoDuration::ZERO;
+    // A TTL would hide the kinds that `CheckKind::of` tests after it, so look at the rest alone.
     let without_ttl = CheckDefinition {
         ttl: GoDuration::ZERO,
         ..check.clone()
@@ -244,7 +247,7 @@ fn refuse_contradictions(check: &CheckDefinition, has_kind: bool) -> Result<(), 
         CheckKind::of(&without_ttl),
         None | Some((CheckKind::Alias, _))
     );
-    let text = if has_interval && has_ttl {
+    let message = if has_interval && has_ttl {
         messages::CHECK_INTERVAL_AND_TTL
     } else if needs_interval && !has_interval {
         messages::CHECK_NEEDS_INTERVAL
@@ -257,16 +260,17 @@ fn refuse_contradictions(check: &CheckDefinition, has_kind: bool) -> Result<(), 
     } else {
         return Ok(());
     };
-    Err(invalid(text))
+    Err(invalid(message))
 }
 
-fn run(
+/// Works out how a check of this kind gets its status. Fails if the agent cannot or may not run it.
+fn run_of_kind(
     check: &CheckDefinition,
     kind: CheckKind,
-    allowed: CheckLimits,
+    limits: CheckLimits,
 ) -> Result<Run, RequestError> {
     let is_program = matches!(kind, CheckKind::Docker | CheckKind::Script);
-    if is_program && let Some(message) = allowed.scripts_refused {
+    if is_program && let Some(message) = limits.scripts_refused {
         return Err(RequestError::Refused(message.to_owned()));
     }
     let spec = match kind {
@@ -303,7 +307,8 @@ fn run(
             args: args(check),
         }),
     };
-    Ok(probe(check, spec, false))
+    let eager = false;
+    Ok(probe(check, spec, eager))
 }
 
 fn alias(check: &CheckDefinition) -> Run {
@@ -316,8 +321,8 @@ fn alias(check: &CheckDefinition) -> Run {
 
 /// The command of a script: `args`, or else the older `script_args`.
 fn args(check: &CheckDefinition) -> Vec<String> {
-    let named = check.args.as_ref().filter(|args| !args.is_empty());
-    named
+    let current_args = check.args.as_ref().filter(|args| !args.is_empty());
+    current_args
         .or(check.script_args.as_ref())
         .cloned()
         .unwrap_or_default()
@@ -333,7 +338,7 @@ fn grpc(check: &CheckDefinition) -> GrpcProbe {
 }
 
 fn probe(check: &CheckDefinition, spec: ProbeSpec, eager: bool) -> Run {
-    let timeout = if spec.is_program() {
+    let default_timeout = if spec.is_program() {
         PROGRAM_TIMEOUT
     } else {
         TIMEOUT
@@ -341,7 +346,7 @@ fn probe(check: &CheckDefinition, spec: ProbeSpec, eager: bool) -> Run {
     Run::Probe(ProbePlan {
         spec: Arc::new(spec),
         every: check.interval.to_std().max(INTERVAL_MIN),
-        timeout: positive(check.timeout).unwrap_or(timeout),
+        timeout: positive(check.timeout).unwrap_or(default_timeout),
         eager,
     })
 }
@@ -372,7 +377,7 @@ fn positive(span: GoDuration) -> Option<Duration> {
 }
 
 /// Converts a threshold to `u32`. Negative values become 0, and larger ones saturate.
-fn count(threshold: i64) -> u32 {
+fn threshold_count(threshold: i64) -> u32 {
     u32::try_from(threshold.max(0)).unwrap_or(u32::MAX)
 }
 

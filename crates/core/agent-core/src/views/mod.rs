@@ -1,10 +1,12 @@
-//! The views of a client agent: its copies of the services, nodes and keys that programs ask for.
+//! A client agent's local copies of the services, nodes and keys that programs ask for.
 //!
-//! A view belongs to a scope, that is to a cluster and a set of permissions. One stream of the feed
-//! keeps it current. Each token also has a stream without topics, on which the server reports the
-//! token's scope. A token reads those views of its scope whose topic a server has let it read.
+//! A *view* is the copy of one *topic* (such as a service or a key prefix) for one *scope* (a
+//! cluster and a set of permissions). A stream of changes from a server keeps it current. Each ACL
+//! token also has a stream, on which the server reports the token's scope. A token reads those
+//! views of its scope whose topic a server has let it read.
 //!
-//! The driver runs the streams that the effects request, and reports the batches that arrive.
+//! This module does no IO. Its owner runs the streams that each `ViewEffect` asks for, and passes
+//! in the batches of changes that arrive.
 //! Invariant: a token never reads rows that arrived after a server last confirmed its scope.
 
 pub mod keepers;
@@ -48,9 +50,12 @@ const PAUSE_TIME: Duration = Duration::from_secs(60);
 /// The hash of a token.
 pub type TokenId = [u8; 32];
 
+/// Identifies a stream of changes from a server.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum StreamId {
+    /// The stream that reports a token's permissions.
     Token(TokenId),
+    /// The stream that keeps one local copy current.
     View(FeedTopic, Scope),
 }
 
@@ -82,6 +87,7 @@ pub struct Found {
     pub is_followed: bool,
 }
 
+/// All local copies of a client agent, and the tokens that read them.
 #[derive(Debug, Default)]
 pub struct Views {
     tokens: SortedMap<TokenId, Token>,
@@ -89,7 +95,9 @@ pub struct Views {
     /// The data of which the agent keeps no local copy for now, because it was too large or a
     /// server refused to stream it. Each value is the time at which the agent may try again.
     paused: SortedMap<FeedTopic, Duration>,
+    /// The memory that all of `views` use.
     bytes: usize,
+    /// The version number that was given to the most recently changed copy.
     last_version: u64,
     /// A counter that increases when a token gains or loses access to one of the local copies in
     /// `views`.
@@ -146,8 +154,8 @@ impl Views {
 
         let token = self.tokens.entry(id).or_default();
         token.caller.get_or_insert_with(|| caller.clone());
-        let last_use = token.topics.insert(topic.clone(), now);
-        if last_use.is_none() {
+        let is_new_topic = token.topics.insert(topic.clone(), now).is_none();
+        if is_new_topic {
             self.grants += 1;
         }
         if !token.stream.is_started {
@@ -155,7 +163,7 @@ impl Views {
             self.effects.push(ViewEffect::Start(StreamId::Token(id)));
         }
         if let Some(scope) = token.scope() {
-            self.start(now, topic, scope);
+            self.start_view(now, topic, scope);
         }
     }
 
@@ -170,7 +178,8 @@ impl Views {
     ) -> Option<Found> {
         let token = self.tokens.get_mut(id)?;
         let view = self.views.get_mut(&(topic.clone(), token.scope()?))?;
-        *token.topics.get_mut(topic)? = now;
+        let token_used_at = token.topics.get_mut(topic)?;
+        *token_used_at = now;
         view.used_at = now;
 
         if !token.is_valid_for(view, wall_ms) {
@@ -233,11 +242,12 @@ impl Views {
             return None;
         }
         let topic = FeedTopic::Service(service.folded());
-        let views = self
+        // The copies are sorted by topic, and the default scope is the first within a topic.
+        let from_topic_on = self
             .views
             .iter_from(Included(&(topic.clone(), Scope::default())));
-        let views = views.take_while(|((other, _), _)| *other == topic);
-        views
+        let views_of_topic = from_topic_on.take_while(|((other, _), _)| *other == topic);
+        views_of_topic
             .filter_map(|(_, view)| view.sealed.as_ref())
             .max_by_key(|sealed| sealed.recency())
     }
@@ -310,7 +320,7 @@ impl Views {
         batch: &Batch,
         at: LogIndex,
     ) {
-        let (Some(topic), Some(from)) = (query.topics.first(), query.after) else {
+        let (Some(topic), Some(query_start)) = (query.topics.first(), query.after) else {
             return;
         };
         if let Some(token_stream) = self.set_scope(confirmed.at, caller, batch) {
@@ -325,7 +335,7 @@ impl Views {
         // than the point at which the query began, applying `batch` would skip the changes in
         // between.
         let position = view.and_then(TopicView::position);
-        if position.is_none_or(|position| position.index < from.index) {
+        if position.is_none_or(|position| position.index < query_start.index) {
             return;
         }
         if let Some(view_stream) =
@@ -360,13 +370,13 @@ impl Views {
         let Some(token) = self.tokens.get_mut(&caller.digest()) else {
             return;
         };
-        let lost = token
+        let removed = token
             .topics
             .remove_if(|other, _| topic.is_none_or(|revoked| revoked == other));
-        let lost: Vec<_> = lost.map(|(topic, _)| topic).collect();
+        let revoked_topics: Vec<_> = removed.map(|(topic, _)| topic).collect();
         let scope = token.scope();
-        for topic in lost {
-            self.leave(topic, scope);
+        for topic in revoked_topics {
+            self.release_view(topic, scope);
         }
         self.remove_unused_tokens();
     }
@@ -401,6 +411,7 @@ impl Views {
         }
     }
 
+    /// Lists the topics whose local copies depend on the stream `id`.
     fn topics_of(&self, id: &StreamId) -> Vec<FeedTopic> {
         match id {
             StreamId::View(topic, _) => vec![topic.clone()],
@@ -411,6 +422,7 @@ impl Views {
         }
     }
 
+    /// Drops the local copies of `topic`, and makes no new ones for `PAUSE_TIME`.
     fn pause(&mut self, now: Duration, topic: &FeedTopic) {
         self.paused.insert(topic.clone(), now + PAUSE_TIME);
         self.remove_topic(topic);
@@ -429,7 +441,7 @@ impl Views {
             idle.extend(topics.map(|(topic, _)| (topic, scope)));
         }
         for (topic, scope) in idle {
-            self.leave(topic, scope);
+            self.release_view(topic, scope);
         }
         self.remove_unused_tokens();
     }
@@ -444,7 +456,8 @@ impl Views {
         saved::restore(saved, wall_ms, age_max)
     }
 
-    fn start(&mut self, now: Duration, topic: FeedTopic, scope: Scope) {
+    /// Creates the local copy of `topic` for `scope` if it is missing, and has its stream started.
+    fn start_view(&mut self, now: Duration, topic: FeedTopic, scope: Scope) {
         let view = self.views.entry((topic.clone(), scope)).or_insert_with(|| {
             let view = TopicView::default();
             self.bytes += view.bytes();
@@ -467,26 +480,30 @@ impl Views {
         let id = caller.digest();
         let scope = batch.end.scope?;
         let token = self.tokens.get_mut(&id)?;
-        let before = token.scope();
+        let old_scope = token.scope();
         // Compare indexes only within one epoch (a stretch of the log without an election, a
         // restore or a recovery). Between epochs, the index may have gone backwards.
-        let is_older = token.position.is_some_and(|known| {
-            batch.end.epoch == known.epoch && batch.end.index < known.index && !batch.rewinds(known)
+        let is_outdated_batch = token.position.is_some_and(|current| {
+            let is_same_epoch = batch.end.epoch == current.epoch;
+            is_same_epoch && batch.end.index < current.index && !batch.rewinds(current)
         });
-        if !is_older || before.is_none_or(|before| before.cluster != scope.cluster) {
+        let is_other_cluster = old_scope.is_none_or(|old| old.cluster != scope.cluster);
+        if !is_outdated_batch || is_other_cluster {
             token.position = Some(batch.end);
             token.expires_ms = batch.expires_ms;
         }
-        if token.scope() != before {
+        if token.scope() != old_scope {
             let topics: Vec<_> = token.topics.keys().cloned().collect();
             for topic in topics {
-                self.leave(topic.clone(), before);
-                self.start(now, topic, scope);
+                self.release_view(topic.clone(), old_scope);
+                self.start_view(now, topic, scope);
             }
         }
         self.tokens.get_mut(&id).map(|token| &mut token.stream)
     }
 
+    /// Applies `batch` to the local copy of `topic`, and drops the copy if it no longer fits into
+    /// memory. Returns the state of the copy's stream, or `None` if there is no such copy.
     fn apply(
         &mut self,
         now: Duration,
@@ -498,11 +515,11 @@ impl Views {
         let key = (topic.clone(), batch.end.scope?);
         let view = self.views.get_mut(&key)?;
         let bytes_before = view.bytes();
-        let is_first = view.content.is_none();
+        let is_first_content = view.content.is_none();
         let has_changed = view.apply(batch, at, sender);
         if has_changed {
             self.last_version += 1;
-            if is_first {
+            if is_first_content {
                 self.grants += 1;
             }
             view.version = self.last_version;
@@ -528,10 +545,11 @@ impl Views {
     /// one. Returns false if that is impossible, because all remaining copies were read within
     /// `BUSY_TIME`.
     fn make_room(&mut self, now: Duration) -> bool {
-        while self.bytes > VIEWS_BYTES_MAX - TopicView::default().bytes() {
+        let empty_view_bytes = TopicView::default().bytes();
+        while self.bytes > VIEWS_BYTES_MAX - empty_view_bytes {
             let oldest = self.views.iter().min_by_key(|(_, view)| view.used_at);
-            let oldest = oldest.filter(|(_, view)| view.used_at + BUSY_TIME < now);
-            let Some(((topic, scope), _)) = oldest else {
+            let evictable = oldest.filter(|(_, view)| view.used_at + BUSY_TIME < now);
+            let Some(((topic, scope), _)) = evictable else {
                 return false;
             };
             let topic = topic.clone();
@@ -543,11 +561,12 @@ impl Views {
             {
                 token.topics.remove(&topic);
             }
-            self.leave(topic, Some(scope));
+            self.release_view(topic, Some(scope));
         }
         true
     }
 
+    /// Takes `topic` away from every token, which drops all of its local copies.
     fn remove_topic(&mut self, topic: &FeedTopic) {
         let mut scopes = Vec::new();
         for token in self.tokens.values_mut() {
@@ -557,12 +576,12 @@ impl Views {
             }
         }
         for scope in scopes {
-            self.leave(topic.clone(), scope);
+            self.release_view(topic.clone(), scope);
         }
     }
 
     /// Notes that a token no longer reads a view, and drops the view if no other token reads it.
-    fn leave(&mut self, topic: FeedTopic, scope: Option<Scope>) {
+    fn release_view(&mut self, topic: FeedTopic, scope: Option<Scope>) {
         self.grants += 1;
         self.effects.push(ViewEffect::Changed(topic.clone()));
         if let Some(scope) = scope

@@ -1,4 +1,5 @@
-//! Configuration entries. Each kind has a struct, whose fields have the same order as in responses.
+//! The configuration entries of the service mesh, such as `service-defaults`, and their decoding
+//! from JSON. Each kind has a struct, whose fields have the same order as in responses.
 //!
 //! Source: the documentation of Consul's Go client 1.35; recordings config_entry/.
 
@@ -44,6 +45,7 @@ const ERRORS_MAX: usize = 20;
 pub enum DecodeError {
     #[error("{0}")]
     NotJson(String),
+    /// The document is a list instead of an object.
     #[error(
         "'' expected type 'map[string]interface {{}}', got unconvertible type '[]interface {{}}'"
     )]
@@ -52,7 +54,8 @@ pub enum DecodeError {
     NoKind,
     #[error("invalid config entry kind: {0}")]
     UnknownKind(String),
-    #[error("decoding failed due to the following error(s):\n\n{}", lines(.0))]
+    /// Some values are invalid, for example because they have the wrong type.
+    #[error("decoding failed due to the following error(s):\n\n{}", mistake_lines(.0))]
     Mistakes(Vec<Mistake>),
     #[error("{}", error_list(.0))]
     UnknownKeys(Vec<UnknownKey>),
@@ -159,7 +162,7 @@ fn default_to_tcp(protocol: &mut Keyword<Protocol>) {
     *protocol = protocol.or(Protocol::Tcp.into()).to_lowercase();
 }
 
-fn lines(mistakes: &[Mistake]) -> String {
+fn mistake_lines(mistakes: &[Mistake]) -> String {
     mistakes
         .iter()
         .take(ERRORS_MAX)

@@ -1,5 +1,10 @@
-//! The role of this server. Requests run on other threads and cannot look into the replica, so it
-//! publishes the few facts that they need: who leads, and how far this state can be trusted.
+//! Tracks this server's role in the cluster, and starts and stops the leader's tasks.
+//!
+//! Requests run on other threads and cannot look into the replica, so it publishes the few facts
+//! that they need as a `Role`: who leads, and how far this server's state can be trusted.
+//!
+//! A server is *elected* once it has won a Raft election. It *leads* only after it has also started
+//! the leader's tasks.
 
 use std::time::Duration;
 
@@ -13,31 +18,33 @@ use crate::forwarding::OwnRequest;
 use crate::leader::LeaderContext;
 use crate::leader::disk_space::DiskSpace;
 
+/// The value of `Role::leader` while no leader accepts requests.
+const NO_LEADER: u64 = 0;
+
 /// Recomputes this server's `Role` (who leads, and how current the state is). If it has changed,
 /// passes it on to the threads that serve requests.
 pub(super) fn publish(replica: &mut ReplicaState, effects: &mut Vec<Effect>) {
-    let ReplicaState {
-        log: ReplicatedLog {
-            apply, consensus, ..
-        },
-        leadership,
-        role: previous,
-        ..
-    } = &*replica;
+    let consensus = &replica.log.consensus;
+    let previous = &replica.role;
+    let leadership = &replica.leadership;
     let last_index = consensus.last_index();
-    let is_registered = apply.at() >= registered_through(replica);
+    let has_own_catalog_entry = replica.log.apply.at() >= registered_through(replica);
     let caught_up = previous.caught_up || is_state_current(replica);
     // An elected server is not announced as the leader until it has started the leader's tasks.
-    let is_pending = consensus.is_elected() && !previous.is_leader;
+    let is_about_to_lead = consensus.is_elected() && !previous.is_leader;
     let snapshot = consensus.tail().snapshot.as_ref();
     let role = Role {
-        leader: if is_pending { 0 } else { consensus.leader() },
+        leader: if is_about_to_lead {
+            NO_LEADER
+        } else {
+            consensus.leader()
+        },
         heard_at: previous.heard_at,
         is_leader: previous.is_leader,
         is_member: consensus.members().contains(replica.config.id),
         caught_up,
         term: consensus.term(),
-        lease_until: if is_registered {
+        lease_until: if has_own_catalog_entry {
             leadership.lease.until()
         } else {
             Duration::ZERO
@@ -92,6 +99,7 @@ pub(super) fn holds_reads(replica: &ReplicaState) -> bool {
     if replica.leads() {
         return consensus.committed() < registered_through(replica);
     }
+    // A cluster without an id is new, so its first entries are still to come.
     consensus.is_elected() && replica.log.view().system().cluster_id.is_nil()
 }
 
@@ -113,21 +121,22 @@ pub(super) fn update_leadership(
         leader_work::lose_writes(replica, effects);
         return true;
     }
-    if is_elected
-        && is_idle
-        && !replica.role.is_leader
-        && replica.log.applied_own_term()
-        && replica
-            .membership
-            .is_formed(replica.log.view(), replica.log.members())
-    {
+    if is_elected && is_idle && !replica.role.is_leader && is_ready_to_lead(replica) {
         start_leading(replica, effects);
         return true;
     }
+    // Requests that have arrived early wait only as long as this server may still begin to lead.
     if !is_elected && !replica.requests.early.is_empty() {
         replica.requests.early = EarlyRequests::default();
     }
     false
+}
+
+/// True once this server has applied an entry of its own term, and the cluster has reached its
+/// expected number of voters.
+fn is_ready_to_lead(replica: &ReplicaState) -> bool {
+    let log = &replica.log;
+    log.applied_own_term() && replica.membership.is_formed(log.view(), log.members())
 }
 
 /// Starts the leader's tasks, and carries out the requests that have been waiting for a leader.

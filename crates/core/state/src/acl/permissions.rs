@@ -21,6 +21,7 @@ pub enum Permissions {
     /// Everything is allowed, because access control is off or a server is doing its own work.
     #[default]
     All,
+    /// Only what the caller's token allows.
     Of(Arc<TokenPermissions>),
 }
 
@@ -53,7 +54,10 @@ impl Permissions {
     /// Records a use of this permission in the token's usage counts.
     pub fn count(&self, need: Need<'_>) {
         if let Some(token) = self.token() {
-            token.usage.count(&token.rules.accessor, None, need);
+            let client_address = None;
+            token
+                .usage
+                .count(&token.rules.accessor, client_address, need);
         }
     }
 
@@ -98,6 +102,7 @@ impl Permissions {
 
     /// True if the caller may read every service and every node.
     pub fn reads_catalog(&self) -> bool {
+        // The empty prefix covers all names.
         self.allows(Resource::Service.read("").and_below())
             && self.allows(Resource::Node.read("").and_below())
     }
@@ -114,11 +119,19 @@ impl Permissions {
     /// Returns a 64-bit hash that is equal for equal permissions. It is 0 only for
     /// `Permissions::All`.
     pub fn fingerprint(&self) -> u64 {
-        self.token().map_or(0, |token| {
-            let hash = u64::from_be_bytes(token.digest.first_chunk().copied().unwrap_or_default());
-            // Bit 0 tells whether the caller is anonymous. Bit 1 is set so the result is never 0.
-            (hash & !1) | 2 | u64::from(token.caller.is_anonymous())
-        })
+        const ANONYMOUS_BIT: u64 = 0b01;
+        const NEVER_ZERO_BIT: u64 = 0b10;
+
+        let Some(token) = self.token() else {
+            return 0;
+        };
+        let digest_start = token.digest.first_chunk::<8>().copied().unwrap_or_default();
+        let hash = u64::from_be_bytes(digest_start) | NEVER_ZERO_BIT;
+        if token.caller.is_anonymous() {
+            hash | ANONYMOUS_BIT
+        } else {
+            hash & !ANONYMOUS_BIT
+        }
     }
 
     pub(super) fn token(&self) -> Option<&TokenPermissions> {
@@ -131,15 +144,20 @@ impl Permissions {
 }
 
 /// A small value that identifies a set of permissions. [`Permissions::id`] returns it.
+///
+/// It holds the digest of the token's rules and whether the caller is anonymous, or `None` for
+/// `Permissions::All`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PermissionsId(Option<([u8; 32], bool)>);
 
 /// All rules of a token. An agent fetches them from a server to authorise access to its local data.
 #[derive(Clone, Debug, Serialize, DeserializePositional)]
 pub struct TokenRules {
+    /// The token's public id, which is not its secret.
     pub accessor: String,
     pub expires_ms: Option<u64>,
     pub policies: Vec<NamedRules>,
+    /// True if a request that no rule covers is allowed.
     pub allows_by_default: bool,
 }
 
@@ -150,9 +168,10 @@ impl TokenRules {
     /// Rules that deny everything. An agent with `down_policy = "deny"` uses them for a token that
     /// no server can confirm.
     pub fn unchecked() -> TokenRules {
+        let allows_by_default = false;
         TokenRules {
             accessor: UNCHECKED.to_owned(),
-            ..TokenRules::none(false)
+            ..TokenRules::none(allows_by_default)
         }
     }
 

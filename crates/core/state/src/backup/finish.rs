@@ -1,5 +1,8 @@
 //! Applies the last entry of a restore. The data goes back in time, but the world around the
 //! cluster does not: clients wait on indexes, agents run, and programs believe they hold locks.
+//!
+//! Earlier log entries have loaded the backup into separate, *staged* tables. The functions here
+//! put those tables into use: all of them, only the ACL tables, or only the keys under a prefix.
 
 use std::mem::replace;
 use std::sync::Arc;
@@ -9,10 +12,13 @@ use tribune_ordering::CollectOrdered;
 use crate::acl::{AclKind, AclTables};
 use crate::catalog::{self, CatalogTables, CheckStatus, SERF_HEALTH, SERVER_SERVICE, TableIndexes};
 use crate::config_entry::EntryIndexes;
+use crate::connect::ConnectTables;
 use crate::event::Event;
+use crate::history::HistoryTables;
 use crate::ids::{Index, Key};
 use crate::kv::{self, KvTables};
 use crate::level::{LEVEL_EXPIRY, LEVEL_MESH};
+use crate::session::SessionTables;
 use crate::store::{Tables, Writer};
 use crate::{push, session};
 
@@ -30,61 +36,18 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
     }
 
     push::stop_all(writer);
-    let Writer {
-        tables,
-        index,
-        events,
-        ..
-    } = writer;
-    let index = *index;
-    tables.backup.history.restored = index;
+    let index = writer.index;
+    writer.tables.backup.history.restored = index;
+    report_session_changes(writer, &staged.sessions, &staged.kv);
 
-    // The restore ends every existing session. Each of its locks counts as released, so that the
-    // lock delay applies, unless the same session also holds that lock in the backup.
-    for row in tables.sessions.iter() {
-        let is_lost = |key: &&Key| staged.kv.lock(key).session != Some(row.id);
-        let released = tables
-            .kv
-            .held
-            .seconds_of(row.id)
-            .filter(is_lost)
-            .cloned()
-            .collect();
-        events.push(session::ended(row, released));
-    }
-    events.extend(staged.sessions.iter().map(|row| session::begun(row.id)));
-
+    let tables = &mut *writer.tables;
     let previous_catalog = replace(&mut tables.catalog, staged.catalog);
     tables.kv = staged.kv;
     let previous_sessions = replace(&mut tables.sessions, staged.sessions);
     tables.sessions.lock_delays = previous_sessions.lock_delays;
 
-    if staged.history.has_begun() {
-        let previous_history = replace(&mut tables.history, staged.history);
-        if tables.has_safety_rules() {
-            tables.history.keep_off(index, &previous_history);
-        }
-        tables.history.add_restore(highest, index);
-    } else if tables.history.has_begun() {
-        tables.history = tables.history.emptied(index);
-    }
-
-    let mesh = Arc::make_mut(&mut tables.connect.mesh);
-    if tables.system.level >= LEVEL_MESH {
-        mesh.entries = staged.connect.mesh.entries.clone();
-        mesh.entries.indexes = EntryIndexes {
-            all: index,
-            gateways: index,
-        };
-    }
-    if !staged.connect.roots.is_empty() {
-        mesh.ca = staged.connect.mesh.ca.clone();
-        let replaced = replace(&mut tables.connect.roots, staged.connect.roots);
-        tables.connect.index = index;
-        if tables.system.level >= LEVEL_EXPIRY {
-            tables.connect.reconcile_after_restore(&replaced, index);
-        }
-    }
+    replace_history(tables, staged.history, highest, index);
+    replace_mesh(tables, staged.connect, index);
 
     tables.coordinates = staged.coordinates;
     tables.prepared = staged.prepared;
@@ -95,6 +58,71 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
         tables.settings.feature_gates = staged.settings.feature_gates;
     }
 
+    mark_changed(tables, index);
+    keep_running_agents(writer, &previous_catalog);
+    writer.events.extend([Event::Restored, Event::Reset]);
+}
+
+/// Adds the events that end every existing session, and begin those of the backup.
+///
+/// Each lock of an existing session counts as released, so that the lock delay applies, unless the
+/// same session also holds that lock in the backup.
+fn report_session_changes(
+    writer: &mut Writer<'_>,
+    staged_sessions: &SessionTables,
+    staged_kv: &KvTables,
+) {
+    let tables = &*writer.tables;
+    for row in tables.sessions.iter() {
+        let held_keys = tables.kv.held.seconds_of(row.id);
+        let is_lost = |key: &&Key| staged_kv.lock(key).session != Some(row.id);
+        let released = held_keys.filter(is_lost).cloned().collect();
+        writer.events.push(session::ended(row, released));
+    }
+    let begun = staged_sessions.iter().map(|row| session::begun(row.id));
+    writer.events.extend(begun);
+}
+
+/// Replaces the history of KV changes with that of the backup, or empties it if the backup has
+/// none. `highest` is the highest index in the backup, and `index` that of the restore.
+fn replace_history(tables: &mut Tables, staged: HistoryTables, highest: Index, index: Index) {
+    if staged.has_begun() {
+        let previous_history = replace(&mut tables.history, staged);
+        if tables.has_safety_rules() {
+            // Keys whose history an operator has turned off stay without one.
+            tables.history.keep_off(index, &previous_history);
+        }
+        tables.history.add_restore(highest, index);
+    } else if tables.history.has_begun() {
+        tables.history = tables.history.emptied(index);
+    }
+}
+
+/// Replaces the configuration entries, if the cluster's data format has them, and the CA, if the
+/// backup has one.
+fn replace_mesh(tables: &mut Tables, staged: ConnectTables, index: Index) {
+    let mesh = Arc::make_mut(&mut tables.connect.mesh);
+    if tables.system.level >= LEVEL_MESH {
+        mesh.entries = staged.mesh.entries.clone();
+        mesh.entries.indexes = EntryIndexes {
+            all: index,
+            gateways: index,
+        };
+    }
+    if !staged.roots.is_empty() {
+        mesh.ca = staged.mesh.ca.clone();
+        let previous_roots = replace(&mut tables.connect.roots, staged.roots);
+        tables.connect.index = index;
+        if tables.system.level >= LEVEL_EXPIRY {
+            tables
+                .connect
+                .reconcile_after_restore(&previous_roots, index);
+        }
+    }
+}
+
+/// Marks the restored tables as changed at `index`, so that blocking queries on them return.
+fn mark_changed(tables: &mut Tables, index: Index) {
     tables.kv.index = index;
     tables.sessions.index = index;
     tables.coordinates.index = index;
@@ -104,9 +132,6 @@ pub(super) fn all(writer: &mut Writer<'_>, staged: Tables, highest: Index) {
         checks: index,
         ..TableIndexes::default()
     };
-
-    keep_running_agents(writer, &previous_catalog);
-    writer.events.extend([Event::Restored, Event::Reset]);
 }
 
 /// Replaces only the ACL tables, such as tokens and policies, with the staged ones.
@@ -139,7 +164,8 @@ fn replace_acl(writer: &mut Writer<'_>, mut staged: AclTables) {
     if !has_tokens(&staged) {
         return;
     }
-    if staged.indexes.bootstrap.0 == 0 {
+    let is_from_before_bootstrap = staged.indexes.bootstrap.0 == 0;
+    if is_from_before_bootstrap {
         staged.indexes.bootstrap = writer.tables.acl.indexes.bootstrap;
     }
     staged.indexes.changed = AclKind::ALL
@@ -169,12 +195,12 @@ fn keep_running_agents(writer: &mut Writer<'_>, previous: &CatalogTables) {
             continue;
         }
 
-        let tables = &mut writer.tables.catalog;
-        if tables
+        let restored = &mut writer.tables.catalog;
+        let is_name_taken = restored
             .node(&node.node)
-            .is_some_and(|restored| restored.id != node.id)
-        {
-            tables.unload_node(&node.node);
+            .is_some_and(|namesake| namesake.id != node.id);
+        if is_name_taken {
+            restored.unload_node(&node.node);
         }
         // No node with another id has this name now, so these writes cannot be refused.
         let _ = catalog::put_node(writer, node);
@@ -189,12 +215,14 @@ fn keep_running_agents(writer: &mut Writer<'_>, previous: &CatalogTables) {
 /// is currently locked by a session is left unchanged.
 pub(super) fn keys(writer: &mut Writer<'_>, staged: &KvTables, prefix: &Key) {
     let previous = writer.tables.kv.clone();
+    // Delete the keys that the backup does not have.
     for row in previous.under(prefix) {
         let key = row.key_owned();
         if staged.get(&key).is_none() && !push::locks::is_held(writer.tables, row.key()) {
             kv::replace(writer, &key, None);
         }
     }
+    // Write the keys that are missing or differ from the backup.
     for row in staged.under(prefix) {
         let key = row.key_owned();
         let flags = row.flags();

@@ -1,4 +1,4 @@
-//! The bootstrap file of a gRPC program.
+//! Builds the bootstrap file that tells a gRPC program how to reach its agent, the xDS server.
 //!
 //! Source: gRPC proposals A27 and A65.
 
@@ -35,20 +35,20 @@ enum Credentials {
 }
 
 pub fn for_grpc(link: &AgentLink, node: DirectNode<'_>) -> GrpcBootstrap {
-    let credentials = link
-        .tls
-        .clone()
-        .map_or(Credentials::Insecure, |tls| Credentials::Tls {
+    let credentials = match link.tls.clone() {
+        Some(tls) => Credentials::Tls {
             ca_certificate_file: tls.ca_file,
             certificate_file: tls.cert_file,
             private_key_file: tls.key_file,
-        });
+        },
+        None => Credentials::Insecure,
+    };
     let server = Server {
         server_uri: link.address.replacen("unix://", "unix:", 1),
         channel_creds: [credentials],
         server_features: ["xds_v3"],
     };
-    let token = if link.token.is_empty() {
+    let metadata = if link.token.is_empty() {
         None
     } else {
         Some(NodeMetadata::Grpc {
@@ -57,6 +57,6 @@ pub fn for_grpc(link: &AgentLink, node: DirectNode<'_>) -> GrpcBootstrap {
     };
     GrpcBootstrap {
         xds_servers: [server],
-        node: node.with_metadata(token),
+        node: node.with_metadata(metadata),
     }
 }

@@ -1,4 +1,7 @@
-//! The instances that get a cluster's traffic, by priority, zone and weight.
+//! Builds the xDS resource that lists the instances (endpoints) of an Envoy cluster.
+//!
+//! Each instance gets a `Rank`, and the instances of equal rank form one priority level. Within a
+//! level, they are grouped into localities by region, zone and weight.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -19,7 +22,9 @@ const WEIGHT_MAX: u32 = 65_535;
 
 /// The instances of an Envoy cluster, sorted so that those which should get traffic first come
 /// first.
-pub(super) struct Endpoints(Vec<(Rank, Instance)>);
+pub(super) struct Endpoints {
+    ranked: Vec<(Rank, Instance)>,
+}
 
 /// The sort key that decides an instance's priority in Envoy. Traffic goes only to the instances
 /// with the lowest `Rank`. The fields are compared in order.
@@ -28,7 +33,10 @@ struct Rank {
     /// True if the instance is reported to Envoy as degraded. Envoy then avoids it as long as any
     /// failover target has a healthy instance.
     is_degraded: bool,
+    /// True if the instance is unhealthy in the catalog, and only kept because its agent may be
+    /// restarting.
     is_agent_away: bool,
+    /// The position of the instance's target in the failover order, starting at 0.
     failover: usize,
     is_drained: bool,
     has_no_weight: bool,
@@ -36,31 +44,36 @@ struct Rank {
 }
 
 impl Endpoints {
+    /// A single instance at `address`, or none if the address has no port.
     pub fn fixed(address: &str) -> Endpoints {
         let address = address.replace("localhost:", "127.0.0.1:");
-        let has_port = split_address(&address).1 > 0;
+        let (_host, port) = split_address(&address);
+        let has_port = port > 0;
         if !has_port {
-            return Endpoints(Vec::new());
+            return Endpoints { ranked: Vec::new() };
         }
         let instance = Instance {
             address,
             ..Instance::default()
         };
-        Endpoints(vec![(Rank::default(), instance)])
+        Endpoints {
+            ranked: vec![(Rank::default(), instance)],
+        }
     }
 
+    /// Ranks the instances of one pool for an Envoy proxy, without regard to zones.
     pub fn of_proxy(pool: Option<&Pool>) -> Endpoints {
-        let mut all = Endpoints::of_direct(pool.as_slice(), "");
-        for (rank, _) in &mut all.0 {
+        let no_zone = "";
+        let mut endpoints = Endpoints::of_direct(pool.as_slice(), no_zone);
+        for (rank, _) in &mut endpoints.ranked {
             rank.is_degraded = rank.is_agent_away;
         }
-        all
+        endpoints
     }
 
     /// Ranks the instances of `pools`, which must be in failover order, for a client in `zone`.
     pub fn of_direct(pools: &[&Pool], zone: &str) -> Endpoints {
-        let mut all = Vec::new();
-        let mut addresses = BTreeSet::new();
+        let mut ranked = Vec::new();
         for (failover, Pool { selection, .. }) in pools.iter().enumerate() {
             for instance in selection.targets().map(|target| &target.instance) {
                 let rank = Rank {
@@ -71,26 +84,26 @@ impl Endpoints {
                     has_no_weight: instance.weight == 0,
                     is_in_other_zone: !zone.is_empty() && instance.zone != zone,
                 };
-                all.push((rank, instance.clone()));
+                ranked.push((rank, instance.clone()));
             }
         }
-        all.order_by_key(|(rank, _)| *rank);
+        ranked.order_by_key(|(rank, _)| *rank);
         // Clients reject the whole list if an address is incomplete, or is in it twice.
-        all.retain(|(_, endpoint)| {
-            let (host, port) = split_address(&endpoint.address);
-            !host.is_empty() && port > 0 && addresses.insert(endpoint.address.clone())
+        let mut seen_addresses = BTreeSet::new();
+        ranked.retain(|(_, instance)| {
+            let (host, port) = split_address(&instance.address);
+            let is_complete = !host.is_empty() && port > 0;
+            is_complete && seen_addresses.insert(instance.address.clone())
         });
-        Endpoints(all)
+        Endpoints { ranked }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.ranked.is_empty()
     }
 
     pub fn hosts(&self) -> impl Iterator<Item = &str> {
-        self.0
-            .iter()
-            .map(|(_, instance)| split_address(&instance.address).0)
+        self.ranked.iter().map(|(_, instance)| host_of(instance))
     }
 
     pub fn has_host_names(&self) -> bool {
@@ -98,21 +111,24 @@ impl Endpoints {
     }
 
     pub fn drop_host_names(&mut self) {
-        self.0
-            .retain(|(_, instance)| is_ip(split_address(&instance.address).0));
+        self.ranked.retain(|(_, instance)| is_ip(host_of(instance)));
     }
 
     pub fn only_first(&self) -> Endpoints {
-        Endpoints(self.0.iter().take(1).cloned().collect())
+        let ranked = self.ranked.iter().take(1).cloned().collect();
+        Endpoints { ranked }
     }
 
     /// Builds the endpoints resource. gRPC obeys the weights of localities but not those of
     /// endpoints, so each distinct weight gets its own locality.
     pub fn assignment(&self, cluster_name: &str) -> Assignment {
         let mut endpoints = Vec::new();
-        for (priority, equals) in (0_u32..).zip(self.0.chunk_by(|one, next| one.0 == next.0)) {
-            let mut groups = SortedMap::<_, Vec<_>>::new();
-            for (rank, instance) in equals {
+        let levels = self
+            .ranked
+            .chunk_by(|(rank, _), (next_rank, _)| rank == next_rank);
+        for (priority, level) in (0_u32..).zip(levels) {
+            let mut localities = SortedMap::<_, Vec<_>>::new();
+            for (rank, instance) in level {
                 let weight = instance.weight.clamp(1, WEIGHT_MAX);
                 let health_status = if rank.is_degraded {
                     HealthStatus::Degraded
@@ -122,16 +138,16 @@ impl Endpoints {
                 let endpoint = message!(Endpoint {
                     address: address(&instance.address)
                 });
-                let group = groups
+                let locality = localities
                     .entry((&instance.region, &instance.zone, weight))
                     .or_default();
-                group.push(message!(LbEndpoint {
+                locality.push(message!(LbEndpoint {
                     endpoint,
                     health_status,
                     load_balancing_weight: weight
                 }));
             }
-            for ((region, zone, weight), lb_endpoints) in groups {
+            for ((region, zone, weight), lb_endpoints) in localities {
                 let total_weight = u64::from(weight) * lb_endpoints.len() as u64;
                 endpoints.push(message!(EndpointGroup {
                     locality: message!(Locality {
@@ -159,12 +175,13 @@ impl Endpoints {
 /// Merges the localities of each priority level into one. For a hash ring, gRPC multiplies the
 /// weight of an endpoint by that of its locality, so the weights would otherwise count twice.
 pub(super) fn join_localities(assignment: &mut Assignment) {
+    // `dedup_by` removes `next` if the closure returns true, so its endpoints are moved first.
     assignment.endpoints.dedup_by(|next, first| {
-        let is_equal = next.priority == first.priority;
-        if is_equal {
+        let has_same_priority = next.priority == first.priority;
+        if has_same_priority {
             first.lb_endpoints.append(&mut next.lb_endpoints);
         }
-        is_equal
+        has_same_priority
     });
     for group in &mut assignment.endpoints {
         group.locality = Some(message!(Locality {
@@ -172,6 +189,11 @@ pub(super) fn join_localities(assignment: &mut Assignment) {
         }));
         group.load_balancing_weight = count(1);
     }
+}
+
+fn host_of(instance: &Instance) -> &str {
+    let (host, _port) = split_address(&instance.address);
+    host
 }
 
 pub(super) fn is_ip(host: &str) -> bool {

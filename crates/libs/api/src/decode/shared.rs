@@ -1,8 +1,8 @@
 //! Decoders and encoders of the large types that several crates read or write.
 //!
-//! A generic function is compiled in the crate that first uses it, and only crates above that one
-//! can reuse the result. These functions are not generic, so the code for their types, and for all
-//! types inside them, is compiled here once.
+//! A generic function is compiled in the crate that first uses it, and only crates that depend on
+//! that one can reuse the result. These functions are not generic, so the code for their types, and
+//! for all types inside them, is compiled here once.
 
 use serde_json::Value;
 

@@ -4,17 +4,21 @@
 
 use std::borrow::Cow;
 
+const UTF8_BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
 /// Decodes the contents of a text file, and removes any byte-order mark.
 ///
 /// # Errors
 /// Fails if the bytes are neither valid UTF-8 nor valid UTF-16.
 pub fn read(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
-    if let Some(rest) = bytes.strip_prefix(b"\xef\xbb\xbf") {
+    if let Some(rest) = bytes.strip_prefix(UTF8_BYTE_ORDER_MARK) {
         return utf8(rest);
     }
     match bytes {
+        // UTF-32 in either byte order: with a byte-order mark, and then without one.
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err(NotText::Utf32),
         [first, 0, 0, 0, ..] | [0, 0, 0, first, ..] if *first != 0 => Err(NotText::Utf32),
+        // UTF-16 with a byte-order mark.
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
         // Without a byte-order mark, a zero in the first two bytes indicates UTF-16. The files that
@@ -52,20 +56,19 @@ fn utf8(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
         })
 }
 
-fn utf16(bytes: &[u8], unit: impl Fn([u8; 2]) -> u16) -> Result<Cow<'static, str>, NotText> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
+/// Decodes UTF-16. `code_unit` combines two bytes in the file's byte order.
+fn utf16(bytes: &[u8], code_unit: impl Fn([u8; 2]) -> u16) -> Result<Cow<'static, str>, NotText> {
+    let error_after = |valid: &str| NotText::Utf16(1 + valid.matches('\n').count());
+    let (pairs, odd_byte) = bytes.as_chunks::<2>();
     let mut text = String::with_capacity(bytes.len());
-    let mut is_valid = true;
-    for decoded in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
+    for decoded in char::decode_utf16(pairs.iter().map(|pair| code_unit(*pair))) {
         let Ok(symbol) = decoded else {
-            is_valid = false;
-            break;
+            return Err(error_after(&text));
         };
         text.push(symbol);
     }
-
-    if is_valid && rest.is_empty() {
-        return Ok(Cow::Owned(text));
+    if !odd_byte.is_empty() {
+        return Err(error_after(&text));
     }
-    Err(NotText::Utf16(1 + text.matches('\n').count()))
+    Ok(Cow::Owned(text))
 }

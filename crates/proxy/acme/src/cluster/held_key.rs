@@ -1,7 +1,10 @@
-//! A key that exists only while this balancer runs and has a value for it.
+//! A KV key that exists only while this balancer runs and has a value for it.
 //!
 //! The key is named after its session. When the session expires or is destroyed, the servers delete
 //! the key and every lock that was taken with the same session.
+//!
+//! `HeldKey` is the handle, and `Holder` the background task that renews the session and writes the
+//! key. One watch channel passes the wanted value to the task, and another returns the status.
 
 use std::time::Duration;
 
@@ -30,6 +33,7 @@ const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct HeldKey {
     cluster: Cluster,
+    /// The value that the key should have, or `None` if the key should not exist.
     value: watch::Sender<Option<Vec<u8>>>,
     status: watch::Sender<KeyStatus>,
     task: JoinHandle<()>,
@@ -40,6 +44,7 @@ pub(crate) struct HeldKey {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyStatus {
     session: Option<String>,
+    /// True if the last attempt has succeeded.
     is_current: bool,
     /// Why the KV key may be missing or outdated. This is set only after several failures in a row,
     /// or at once if an operator must fix the error.
@@ -85,6 +90,7 @@ impl HeldKey {
         }
     }
 
+    /// Sets the value that the background task writes. `None` ends the session and deletes the key.
     pub fn set(&self, new: Option<Vec<u8>>) {
         if *self.value.borrow() != new {
             self.value.send_replace(new);
@@ -95,9 +101,11 @@ impl HeldKey {
         self.status.subscribe()
     }
 
+    /// Stops the background task and destroys the session, which deletes the key.
     pub async fn release(&self) {
         self.task.abort();
-        if let Some(session) = self.status.send_replace(KeyStatus::default()).session {
+        let last_session = self.status.send_replace(KeyStatus::default()).session;
+        if let Some(session) = last_session {
             destroy(self.cluster.clone(), session).await;
         }
     }
@@ -125,13 +133,14 @@ struct Holder {
 impl Holder {
     async fn run(self, mut values: watch::Receiver<Option<Vec<u8>>>) {
         let mut session = None;
-        let mut written = None;
+        let mut written_value = None;
         let mut failures = 0_u32;
         loop {
             let value = values.borrow_and_update().clone();
             let Some(value) = value else {
-                if let Some(session) = session.take() {
-                    destroy(self.cluster.clone(), session).await;
+                // No key is wanted, so give up the session and wait for a value.
+                if let Some(id) = session.take() {
+                    destroy(self.cluster.clone(), id).await;
                 }
                 self.publish(KeyStatus::default());
                 failures = 0;
@@ -141,32 +150,31 @@ impl Holder {
                 continue;
             };
 
-            let is_written = session.is_some() && written.as_ref() == Some(&value);
+            let is_written = session.is_some() && written_value.as_ref() == Some(&value);
             let error = self.hold(&mut session, &value, is_written).await.err();
             let is_current = error.is_none();
             if is_current {
-                written = Some(value);
+                written_value = Some(value);
                 failures = 0;
             } else {
-                written = None;
+                written_value = None;
                 failures = failures.saturating_add(1);
             }
-            let error = error.filter(|error| {
+            let reported_error = error.filter(|error| {
                 failures > QUIET_FAILURES_MAX || matches!(error, AcmeError::Denied(_))
             });
             self.publish(KeyStatus {
                 session: session.clone(),
                 is_current,
-                error,
+                error: reported_error,
             });
 
-            let factor = 2_u32.saturating_pow(failures.saturating_sub(QUIET_FAILURES_MAX));
-            let retry_pause = RETRY_PAUSE.saturating_mul(factor).min(self.retry_pause_max);
             let pause = if is_current {
                 RENEWAL_PAUSE
             } else {
-                retry_pause
+                self.retry_pause(failures)
             };
+            // A new value ends the pause early.
             tokio::select! {
                 () = sleep(pause) => {}
                 Ok(()) = values.changed() => {}
@@ -174,7 +182,16 @@ impl Holder {
         }
     }
 
-    /// Renews or creates the session, and makes sure that the key holds `value`.
+    /// Returns the pause after this many failures in a row. It doubles with each failure beyond
+    /// `QUIET_FAILURES_MAX`.
+    fn retry_pause(&self, failures: u32) -> Duration {
+        let doublings = failures.saturating_sub(QUIET_FAILURES_MAX);
+        let factor = 2_u32.saturating_pow(doublings);
+        RETRY_PAUSE.saturating_mul(factor).min(self.retry_pause_max)
+    }
+
+    /// Renews or creates the session, and makes sure that the key holds `value`. `is_written` is
+    /// true if `value` has already been written with the current session.
     async fn hold(
         &self,
         session: &mut Option<String>,
@@ -203,6 +220,7 @@ impl Holder {
             .await
     }
 
+    /// Creates a session, and returns its id. If the servers require a longer TTL, it uses theirs.
     async fn create(&self) -> Result<String, AcmeError> {
         let mut answer = self.request_session(SESSION_TTL).await?;
         if let Some(ttl) = shortest_ttl(&answer) {
@@ -278,7 +296,9 @@ fn shortest_ttl(answer: &Fetched) -> Option<Duration> {
     let (_, refusal) = str::from_utf8(&answer.body)
         .ok()?
         .split_once("Invalid Session TTL")?;
-    let (shortest, _) = refusal.split_once('[')?.1.split_once('=')?;
+    // The message gives the allowed range in the form `[10s=24h0m0s]`.
+    let (_, range) = refusal.split_once('[')?;
+    let (shortest, _) = range.split_once('=')?;
     shortest.parse().ok().map(GoDuration::to_std)
 }
 

@@ -10,8 +10,12 @@ use percent_encoding::percent_decode_str;
 use super::{Collector, Sampling, TraceSettings};
 use crate::SetupError;
 
-struct Environment<'a>(&'a dyn Fn(&str) -> Option<String>);
+struct Environment<'a> {
+    /// Returns the value of the environment variable with the given name.
+    lookup: &'a dyn Fn(&str) -> Option<String>,
+}
 
+/// An environment variable that is set and not empty.
 struct Variable {
     name: String,
     value: String,
@@ -27,7 +31,7 @@ pub fn traces_of_environment(
     lookup: &dyn Fn(&str) -> Option<String>,
     collector: Option<Collector>,
 ) -> Result<Option<TraceSettings>, SetupError> {
-    let environment = Environment(lookup);
+    let environment = Environment { lookup };
     let collector = match collector {
         Some(given) => Some(given),
         None => environment.collector()?,
@@ -35,35 +39,23 @@ pub fn traces_of_environment(
     let Some(mut collector) = collector else {
         return Ok(None);
     };
-    if let Some(headers) = environment.of_exporter("HEADERS") {
-        for (name, value) in headers.pairs()? {
-            // If the variable uses a wrong separator, a secret value can end up in a header's name.
-            // The error message therefore does not quote the name.
-            collector
-                .set_header(&name, &value)
-                .map_err(|_| headers.invalid(PAIRS))?;
-        }
-    }
-    let file = |name| {
-        environment
-            .of_exporter(name)
-            .map(|file| PathBuf::from(file.value))
-    };
-    collector.tls.ca_file = file("CERTIFICATE");
-    collector.tls.cert_file = file("CLIENT_CERTIFICATE");
-    collector.tls.key_file = file("CLIENT_KEY");
+    environment.set_headers(&mut collector)?;
+    collector.tls.ca_file = environment.exporter_file("CERTIFICATE");
+    collector.tls.cert_file = environment.exporter_file("CLIENT_CERTIFICATE");
+    collector.tls.key_file = environment.exporter_file("CLIENT_KEY");
 
-    let resource = environment
-        .variable("OTEL_RESOURCE_ATTRIBUTES")
-        .map(|list| list.pairs());
-    let mut resource = resource.transpose()?.unwrap_or_default();
-    let listed_name = resource
+    let mut resource = match environment.variable("OTEL_RESOURCE_ATTRIBUTES") {
+        Some(attributes) => attributes.pairs()?,
+        None => Vec::new(),
+    };
+    // `service.name` is taken out of the attributes. `OTEL_SERVICE_NAME` has precedence over it.
+    let name_attribute = resource
         .extract_if(.., |(key, _)| key == "service.name")
         .last();
-    let service_name = environment
-        .variable("OTEL_SERVICE_NAME")
-        .map(|name| name.value);
-    let service_name = service_name.or(listed_name.map(|(_, name)| name));
+    let service_name = match environment.variable("OTEL_SERVICE_NAME") {
+        Some(variable) => Some(variable.value),
+        None => name_attribute.map(|(_, name)| name),
+    };
     let sampling = environment.sampling()?;
     Ok(Some(TraceSettings {
         collector,
@@ -76,7 +68,7 @@ pub fn traces_of_environment(
 impl Environment<'_> {
     /// Reads an environment variable. A variable with an empty value counts as missing.
     fn variable(&self, name: &str) -> Option<Variable> {
-        let value = self.0(name)?.trim().to_owned();
+        let value = (self.lookup)(name)?.trim().to_owned();
         if value.is_empty() {
             return None;
         }
@@ -92,24 +84,46 @@ impl Environment<'_> {
             .or_else(|| self.variable(&format!("OTEL_EXPORTER_OTLP_{name}")))
     }
 
-    fn collector(&self) -> Result<Option<Collector>, SetupError> {
-        let is_off = self
-            .variable("OTEL_SDK_DISABLED")
+    /// Reads a setting of the OTLP exporter that names a file.
+    fn exporter_file(&self, name: &str) -> Option<PathBuf> {
+        self.of_exporter(name).map(|file| PathBuf::from(file.value))
+    }
+
+    /// Adds the configured HTTP headers to `collector`.
+    fn set_headers(&self, collector: &mut Collector) -> Result<(), SetupError> {
+        let Some(headers) = self.of_exporter("HEADERS") else {
+            return Ok(());
+        };
+        for (name, value) in headers.pairs()? {
+            // If the variable uses a wrong separator, a secret value can end up in a header's name.
+            // The error message therefore does not quote the name.
+            collector
+                .set_header(&name, &value)
+                .map_err(|_| headers.invalid(EXPECTED_PAIRS))?;
+        }
+        Ok(())
+    }
+
+    /// True if OpenTelemetry is disabled, or if traces are to be exported only by other protocols.
+    fn turns_tracing_off(&self) -> bool {
+        self.variable("OTEL_SDK_DISABLED")
             .is_some_and(|flag| flag.has("true"))
             || self
                 .variable("OTEL_TRACES_EXPORTER")
-                .is_some_and(|names| !names.has("otlp"));
-        if is_off {
+                .is_some_and(|names| !names.has("otlp"))
+    }
+
+    fn collector(&self) -> Result<Option<Collector>, SetupError> {
+        if self.turns_tracing_off() {
             return Ok(None);
         }
         let Some(endpoint) = self.of_exporter("ENDPOINT") else {
             return Ok(None);
         };
-        if let Some(other) = self
-            .of_exporter("PROTOCOL")
-            .filter(|name| !name.has("http/protobuf"))
+        if let Some(protocol) = self.of_exporter("PROTOCOL")
+            && !protocol.has("http/protobuf")
         {
-            return Err(other.invalid("http/protobuf"));
+            return Err(protocol.invalid("http/protobuf"));
         }
         // The variable for traces is a complete URL, while the general one is a base URL.
         let collector = if endpoint.name.contains("TRACES") {
@@ -130,38 +144,43 @@ impl Environment<'_> {
             });
         };
         let name = sampler.value.to_ascii_lowercase();
-        let root_sampler = name.strip_prefix("parentbased_");
-        let ratio = match (
-            root_sampler.unwrap_or(&name),
-            self.variable("OTEL_TRACES_SAMPLER_ARG"),
-        ) {
+        let (root_sampler, follows_parent) = match name.strip_prefix("parentbased_") {
+            Some(root_sampler) => (root_sampler, true),
+            None => (name.as_str(), false),
+        };
+        let argument = self.variable("OTEL_TRACES_SAMPLER_ARG");
+        let ratio = match (root_sampler, argument) {
             ("always_on", _) | ("traceidratio", None) => 1.0,
             ("always_off", _) => 0.0,
             ("traceidratio", Some(ratio)) => Sampling::parse_ratio(&ratio.value)
                 .ok_or_else(|| ratio.invalid("a number from 0 to 1"))?,
-            _ => return Err(sampler.invalid(SAMPLERS)),
+            _ => return Err(sampler.invalid(EXPECTED_SAMPLERS)),
         };
         Ok(Sampling {
             ratio,
-            follows_parent: root_sampler.is_some(),
+            follows_parent,
         })
     }
 }
 
 impl Variable {
+    /// True if the value, read as a comma-separated list, contains `word` in any case.
     fn has(&self, word: &str) -> bool {
         self.value
             .split(',')
             .any(|item| item.trim().eq_ignore_ascii_case(word))
     }
 
+    /// Parses the value as a comma-separated list of percent-encoded `key=value` pairs.
     fn pairs(&self) -> Result<Vec<(String, String)>, SetupError> {
         let mut pairs = Vec::new();
         for item in self.value.split(',') {
             if item.trim().is_empty() {
                 continue;
             }
-            let (key, value) = item.split_once('=').ok_or_else(|| self.invalid(PAIRS))?;
+            let (key, value) = item
+                .split_once('=')
+                .ok_or_else(|| self.invalid(EXPECTED_PAIRS))?;
             pairs.push((percent_decode(key), percent_decode(value)));
         }
         Ok(pairs)
@@ -181,5 +200,6 @@ fn percent_decode(text: &str) -> String {
         .into_owned()
 }
 
-const PAIRS: &str = "a list such as name=value,other=value";
-const SAMPLERS: &str = "always_on, always_off or traceidratio, with or without parentbased_";
+const EXPECTED_PAIRS: &str = "a list such as name=value,other=value";
+const EXPECTED_SAMPLERS: &str =
+    "always_on, always_off or traceidratio, with or without parentbased_";

@@ -1,4 +1,6 @@
-//! Reads and writes tokens, policies, roles, auth methods and binding rules, through their routes.
+//! The RPC methods that read and write ACL objects: tokens, policies, roles, auth methods and
+//! binding rules. Each method passes the call on to a route of this server's HTTP API. The trait
+//! `Noun` holds what differs between the kinds of objects.
 
 use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;
@@ -21,61 +23,74 @@ pub(super) trait Noun: Default + Serialize + DeserializeOwned + Send + Sync {
 
     fn id(&self) -> &str;
 
-    /// Builds the reply to a deletion. The agent ignores the value, but its type must be right.
-    fn deletion_reply(id: &str) -> Result<Reply, RpcError>;
+    /// Builds the reply to a deletion. The agent ignores the value, but its type must be right:
+    /// a string for some kinds of objects, and a boolean for others.
+    fn deletion_reply(id: &str) -> Result<Reply, RpcError> {
+        Reply::of(id)
+    }
 }
 
-macro_rules! noun {
-    ($row:ident.$id:ident, $path:literal, $list_path:literal, $list:literal, $deleted:expr) => {
-        impl Noun for $row {
-            const PATH: &'static str = $path;
-            const LIST_PATH: &'static str = $list_path;
-            const FIELD: &'static str = stringify!($row);
-            const LIST_FIELD: &'static str = $list;
+impl Noun for Token {
+    const PATH: &'static str = "/v1/acl/token";
+    const LIST_PATH: &'static str = "/v1/acl/tokens";
+    const FIELD: &'static str = "Token";
+    const LIST_FIELD: &'static str = "Tokens";
 
-            fn id(&self) -> &str {
-                &self.$id
-            }
-
-            fn deletion_reply(id: &str) -> Result<Reply, RpcError> {
-                $deleted(id)
-            }
-        }
-    };
+    fn id(&self) -> &str {
+        &self.accessor_id
+    }
 }
 
-noun!(
-    Token.accessor_id,
-    "/v1/acl/token",
-    "/v1/acl/tokens",
-    "Tokens",
-    Reply::of
-);
-noun!(
-    Policy.id,
-    "/v1/acl/policy",
-    "/v1/acl/policies",
-    "Policies",
-    Reply::of
-);
-noun!(Role.id, "/v1/acl/role", "/v1/acl/roles", "Roles", Reply::of);
-noun!(
-    AuthMethod.name,
-    "/v1/acl/auth-method",
-    "/v1/acl/auth-methods",
-    "AuthMethods",
-    reply_true
-);
-noun!(
-    BindingRule.id,
-    "/v1/acl/binding-rule",
-    "/v1/acl/binding-rules",
-    "BindingRules",
-    reply_true
-);
+impl Noun for Policy {
+    const PATH: &'static str = "/v1/acl/policy";
+    const LIST_PATH: &'static str = "/v1/acl/policies";
+    const FIELD: &'static str = "Policy";
+    const LIST_FIELD: &'static str = "Policies";
 
-fn reply_true(_id: &str) -> Result<Reply, RpcError> {
-    Reply::of(&true)
+    fn id(&self) -> &str {
+        &self.id
+    }
+}
+
+impl Noun for Role {
+    const PATH: &'static str = "/v1/acl/role";
+    const LIST_PATH: &'static str = "/v1/acl/roles";
+    const FIELD: &'static str = "Role";
+    const LIST_FIELD: &'static str = "Roles";
+
+    fn id(&self) -> &str {
+        &self.id
+    }
+}
+
+impl Noun for AuthMethod {
+    const PATH: &'static str = "/v1/acl/auth-method";
+    const LIST_PATH: &'static str = "/v1/acl/auth-methods";
+    const FIELD: &'static str = "AuthMethod";
+    const LIST_FIELD: &'static str = "AuthMethods";
+
+    fn id(&self) -> &str {
+        &self.name
+    }
+
+    fn deletion_reply(_id: &str) -> Result<Reply, RpcError> {
+        Reply::of(&true)
+    }
+}
+
+impl Noun for BindingRule {
+    const PATH: &'static str = "/v1/acl/binding-rule";
+    const LIST_PATH: &'static str = "/v1/acl/binding-rules";
+    const FIELD: &'static str = "BindingRule";
+    const LIST_FIELD: &'static str = "BindingRules";
+
+    fn id(&self) -> &str {
+        &self.id
+    }
+
+    fn deletion_reply(_id: &str) -> Result<Reply, RpcError> {
+        Reply::of(&true)
+    }
 }
 
 /// Selects one ACL object. A read uses the name if one is given, and otherwise the id.
@@ -93,6 +108,7 @@ pub(super) async fn read<N: Noun>(context: Context, row: RowName) -> Result<Repl
     let request = RouteRequest::get(&context, N::PATH);
     let request = match row.name.as_str() {
         "" => request.name(&row.id),
+        // `name` appends a segment to the path, so this gives `<PATH>/name/<name>`.
         name => request.name("name").name(name),
     };
     let response = request.send().await;
@@ -135,6 +151,7 @@ pub(super) async fn list<N: Noun>(context: Context, filter: ListFilter) -> Resul
     Reply::with_meta(response.meta(), &Field(N::LIST_FIELD, rows))
 }
 
+/// The arguments of a call that writes an ACL object.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct SentRow<N> {

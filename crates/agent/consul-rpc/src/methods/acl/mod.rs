@@ -1,11 +1,12 @@
-//! The methods `ACL.*`.
+//! The RPC methods `ACL.*`, which Consul's client agents call on a server. Most of them pass the
+//! call on to the matching route of this server's HTTP API, with a `RouteRequest`.
 //!
 //! Source: recordings of a Consul 1.8.7 client agent and its server, for each route of `acl/`.
 
 mod manage;
 mod resolve;
 
-use hyper::{Method as Verb, StatusCode};
+use hyper::{Method as HttpMethod, StatusCode};
 use serde::{Deserialize, Serialize};
 use tribune_api::acl::{
     AuthMethod, BindingRule, Bootstrap, Credential, Login, Policy, Role, Token,
@@ -62,6 +63,7 @@ struct TokenSecret {
     secret: Credential,
 }
 
+/// Returns a token's rules in the form of Consul's legacy ACL system.
 async fn rules_of_token(context: Context, token: TokenSecret) -> Result<Reply, RpcError> {
     let caller = token.secret.expose().into();
     let permissions = context
@@ -73,7 +75,8 @@ async fn rules_of_token(context: Context, token: TokenSecret) -> Result<Reply, R
 }
 
 async fn bootstrap(context: Context, arguments: Bootstrap) -> Result<Reply, RpcError> {
-    let request = RouteRequest::new(&context, Verb::PUT, "/v1/acl/bootstrap").json(&arguments)?;
+    let request =
+        RouteRequest::new(&context, HttpMethod::PUT, "/v1/acl/bootstrap").json(&arguments)?;
     let response = request.send().await;
     match response.json::<Token>() {
         // The agent adds the prefix "Permission denied" itself, so it would appear twice.
@@ -81,7 +84,7 @@ async fn bootstrap(context: Context, arguments: Bootstrap) -> Result<Reply, RpcE
             let prefix = format!("{PERMISSION_DENIED}: ");
             Err(RpcError::failed(message.trim_start_matches(&prefix)))
         }
-        token => Reply::of(&token?),
+        result => Reply::of(&result?),
     }
 }
 
@@ -92,7 +95,8 @@ struct LoginArguments {
 }
 
 async fn login(context: Context, arguments: LoginArguments) -> Result<Reply, RpcError> {
-    let request = RouteRequest::new(&context, Verb::POST, "/v1/acl/login").json(&arguments.auth)?;
+    let request =
+        RouteRequest::new(&context, HttpMethod::POST, "/v1/acl/login").json(&arguments.auth)?;
     Reply::of(&request.send().await.json::<Token>()?)
 }
 
@@ -100,7 +104,7 @@ async fn logout(context: Context, (): ()) -> Result<Reply, RpcError> {
     if context.caller.is_anonymous() {
         return Err(Denial::UnknownToken.into());
     }
-    RouteRequest::new(&context, Verb::POST, "/v1/acl/logout")
+    RouteRequest::new(&context, HttpMethod::POST, "/v1/acl/logout")
         .send()
         .await
         .check()?;
@@ -123,7 +127,7 @@ struct ReplicationStatus {
 }
 
 async fn replication(context: Context, (): ()) -> Result<Reply, RpcError> {
-    let response = RouteRequest::new(&context, Verb::GET, "/v1/acl/replication")
+    let response = RouteRequest::new(&context, HttpMethod::GET, "/v1/acl/replication")
         .send()
         .await;
     Reply::of(&response.json::<ReplicationStatus>()?)

@@ -1,4 +1,8 @@
-//! The methods `Intention.*`. Agents authorise connections with the reply to `Intention.Match`.
+//! The RPC methods `Intention.*`, which Consul's client agents call on a server. An intention
+//! allows or denies connections from a source service to a destination service.
+//!
+//! Agents authorise connections with the reply to `Intention.Match`, which is built here from the
+//! configuration entries. The other methods pass the call on to this server's HTTP API.
 //!
 //! Invariant: if an agent ignores a field of an intention that it does not know, that never makes
 //! it allow a connection.
@@ -49,11 +53,13 @@ struct ReadArguments {
     id: String,
     #[serde(rename = "Match")]
     matcher: Matcher,
+    /// The source and destination about which `Intention.Check` asks.
     check: IntentionRow,
     /// Selects an intention by its source and destination names, instead of by its id.
     exact: Option<IntentionRow>,
 }
 
+/// The services whose intentions `Intention.Match` returns, and on which side they must appear.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Matcher {
@@ -102,10 +108,12 @@ async fn match_sources(context: &Context, services: Vec<String>) -> Result<Reply
     };
     let rows = context.read(query::entries(entry_query)).await?;
     let encode = move |rows: &Vec<Arc<EntryRow>>| {
-        let all = without_peers(Intention::all(rows));
+        let intentions = without_peers(Intention::all(rows));
         let mut lists = Vec::with_capacity(services.len());
         for name in &services {
-            let from_service = all.iter().filter(|intention| intention.is_from(name));
+            let from_service = intentions
+                .iter()
+                .filter(|intention| intention.is_from(name));
             lists.push(from_service.cloned().collect());
         }
         encode_matches(&lists)
@@ -119,18 +127,19 @@ async fn match_destinations(context: &Context, services: Vec<String>) -> Result<
     let entry_query = destination_query(context, &services).await?;
     let rows = context.read(query::entries(entry_query)).await?;
     // Calls that read the same rows for the same services share one encoded reply.
-    let variant = format!("{services:?}");
+    let cache_key = format!("{services:?}");
     let encode = move |rows: &Vec<Arc<EntryRow>>| {
         let entries = EntryTables::of(rows);
         let mut lists = Vec::with_capacity(services.len());
         for name in &services {
+            // If all connections to the service must be denied, that replaces its intentions.
             let intentions = restriction::denial(&entries, name)
                 .unwrap_or_else(|| without_peers(Intention::to(&entries, name)));
             lists.push(intentions);
         }
         Ok(encode_matches(&lists)?)
     };
-    context.variant_reply(&rows, &variant, encode).await
+    context.variant_reply(&rows, &cache_key, encode).await
 }
 
 /// Builds the query for the intentions that have these services as their destination.
@@ -146,11 +155,11 @@ async fn destination_query(context: &Context, services: &[String]) -> Result<Ent
         .is_ok_and(|permissions| may_read_all(&permissions, services));
     if !may_read_defaults {
         // The token or its permissions may come from a write that this server has not applied yet.
-        let newest = context
+        let newest_permissions = context
             .api
             .cluster
             .permissions(context.caller.clone(), Consistency::Default);
-        may_read_defaults = may_read_all(&newest.await?, services);
+        may_read_defaults = may_read_all(&newest_permissions.await?, services);
     }
 
     if may_read_defaults {
@@ -174,11 +183,12 @@ fn may_read_all(permissions: &Permissions, services: &[String]) -> bool {
 
 /// Removes the intentions whose source is in a cluster peer. An agent of Consul 1.8 would apply
 /// them to the local services of the same name.
-fn without_peers(mut all: Vec<Intention>) -> Vec<Intention> {
-    all.retain(|intention| intention.source.peer.is_empty());
-    all
+fn without_peers(mut intentions: Vec<Intention>) -> Vec<Intention> {
+    intentions.retain(|intention| intention.source.peer.is_empty());
+    intentions
 }
 
+/// Encodes the reply to `Intention.Match`, which has one list for each requested service.
 fn encode_matches(lists: &[Vec<Intention>]) -> Result<Bytes, CodecError> {
     #[derive(Serialize)]
     #[serde(rename_all = "PascalCase")]
@@ -310,6 +320,7 @@ fn with_id<'a>(request: RouteRequest<'a>, id: &str) -> Result<RouteRequest<'a>, 
     }
 }
 
+/// Adds the source and the destination in `names` to `request`. `default` is the namespace.
 fn with_names<'a>(request: RouteRequest<'a>, names: &IntentionRow) -> RouteRequest<'a> {
     let source = match names.source_peer.as_str() {
         "" => format!("default/{}", names.source_name),

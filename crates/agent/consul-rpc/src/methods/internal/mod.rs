@@ -38,6 +38,7 @@ pub(super) static METHODS: &[Method] = &[
 const MESH_GATEWAY: &str = "mesh-gateway";
 
 async fn all_nodes(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
+    // Of the request's arguments, only the peer's name applies to this method.
     let request = CatalogRequest {
         peer_name: request.peer_name,
         ..CatalogRequest::default()
@@ -82,6 +83,7 @@ struct DumpedNode {
     checks: Vec<HealthCheck>,
 }
 
+/// Encodes the reply that lists nodes with their services and checks. An empty list is sent as nil.
 fn node_dump(found: &[NodeInfo]) -> Result<Bytes, CodecError> {
     let dump = if found.is_empty() {
         None
@@ -156,7 +158,8 @@ async fn all_instances(context: Context, selection: InstanceSelection) -> Result
     };
 
     let wanted_kind = use_service_kind.then_some(service_kind);
-    let variant = format!("{wanted_kind:?}");
+    // Calls that read the same rows for the same kind share one encoded reply.
+    let cache_key = format!("{wanted_kind:?}");
     let encode = move |found: &Vec<Instance>| {
         let instances = found.iter().filter(|instance| match &wanted_kind {
             Some(kind) => instance.service.kind == *kind,
@@ -164,7 +167,7 @@ async fn all_instances(context: Context, selection: InstanceSelection) -> Result
         });
         Ok(service_dump(instances)?)
     };
-    context.variant_reply(&found, &variant, encode).await
+    context.variant_reply(&found, &cache_key, encode).await
 }
 
 fn service_dump<'a>(found: impl Iterator<Item = &'a Instance>) -> Result<Bytes, CodecError> {
@@ -201,7 +204,9 @@ async fn federation_gateways(context: Context, (): ()) -> Result<Reply, RpcError
         .await
 }
 
-fn carries_federation(Instance { service, .. }: &Instance) -> bool {
+/// True for a mesh gateway whose metadata marks it for WAN federation.
+fn carries_federation(instance: &Instance) -> bool {
+    let service = &instance.service;
     let flag = service
         .meta
         .as_ref()

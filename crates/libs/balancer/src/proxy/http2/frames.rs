@@ -3,6 +3,9 @@
 //!
 //! h2 reads everything that has arrived before any stream gets a turn, and stores 250 bytes for
 //! each frame. It also closes a connection at the 101st empty DATA frame.
+//!
+//! Incoming bytes are therefore buffered here, and passed to h2 only after their frame's header has
+//! been inspected. A *turn* ends after `FRAMES_PER_TURN` frames, when the task yields to others.
 //! Source: RFC 9113, sections 4.1 and 5.5.
 
 use std::io::{self, IoSlice};
@@ -22,12 +25,14 @@ pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// A connection whose reader gets a limited number of frames before other tasks run.
 pub struct PacedFrames<S> {
     stream: S,
+    /// The bytes that have arrived from `stream`, and have not been passed to h2 yet.
     unread: BytesMut,
     /// How many bytes at the start of `unread` have been inspected and may be passed to h2.
     checked_bytes: usize,
     /// How many bytes of the current frame come after `checked_bytes`. The header of the next frame
     /// follows them.
     payload_bytes: usize,
+    /// How many frames have been inspected since the task last yielded.
     frames_in_turn: usize,
     peer: Arc<Peer>,
 }
@@ -38,7 +43,9 @@ pub struct Peer {
     /// The peer's `SETTINGS_MAX_HEADER_LIST_SIZE`, or 0 if it has announced no limit.
     header_list_bytes_max: AtomicU32,
     has_refused_all: AtomicBool,
+    /// True if the socket did not accept the last write.
     is_blocked: AtomicBool,
+    /// Notified when `is_blocked` becomes false.
     unblocked: Notify,
 }
 
@@ -67,6 +74,7 @@ impl Peer {
         }
     }
 
+    /// Records whether a write to the socket is blocked, and passes its result on.
     fn after_write<T>(&self, written: Poll<T>) -> Poll<T> {
         let was_blocked = self.is_blocked.swap(written.is_pending(), Relaxed);
         if was_blocked && written.is_ready() {
@@ -75,8 +83,11 @@ impl Peer {
         written
     }
 
+    /// Reads the limit on header sizes from the payload of a SETTINGS frame.
     fn take_settings(&self, payload: &[u8]) {
-        for setting in payload.as_chunks::<6>().0 {
+        // Each setting has an id of two bytes, and a value of four bytes.
+        let (settings, _) = payload.as_chunks::<6>();
+        for setting in settings {
             if let [0, MAX_HEADER_LIST_SIZE, value @ ..] = *setting {
                 self.header_list_bytes_max
                     .store(u32::from_be_bytes(value), Relaxed);
@@ -89,6 +100,7 @@ impl<S> PacedFrames<S> {
     /// Wraps a connection from a client. `prefix` contains the bytes that have already been read.
     pub fn of_client(stream: S, prefix: &[u8]) -> PacedFrames<S> {
         let unread = prefix.into();
+        // The preface is not a frame, so it is passed on like the payload of one.
         let payload_bytes = PREFACE.len();
         PacedFrames {
             unread,
@@ -118,29 +130,31 @@ impl<S> PacedFrames<S> {
     /// `FRAMES_PER_TURN` frames have been inspected since this task last yielded to other tasks.
     fn check(&mut self) {
         while self.frames_in_turn < FRAMES_PER_TURN {
-            let payload_bytes = self
-                .payload_bytes
-                .min(self.unread.len() - self.checked_bytes);
-            self.checked_bytes += payload_bytes;
-            self.payload_bytes -= payload_bytes;
-            let rest = self
+            self.skip_payload();
+            let unchecked = self
                 .unread
                 .get_mut(self.checked_bytes..)
                 .unwrap_or_default();
-            let Some((head, rest)) = rest.split_first_chunk_mut::<HEAD_BYTES>() else {
+            let Some((head, after_head)) = unchecked.split_first_chunk_mut::<HEAD_BYTES>() else {
                 return;
             };
+            // A frame's header has the payload's length (3 bytes), the frame's type (1), its flags
+            // (1) and its stream id (4). Each `return` below waits for more of the payload.
             let length = (&head[..]).get_uint(3).try_into().unwrap_or(usize::MAX);
             match head {
                 // An empty DATA frame without flags has no effect, so it is hidden from h2.
                 [0, 0, 0, kind @ DATA, 0, ..] => *kind = IGNORED,
-                [0, 0, _, SETTINGS, ..] => match rest.get(..length) {
+                // SETTINGS frames are read only if they are shorter than 256 bytes.
+                [0, 0, _, SETTINGS, ..] => match after_head.get(..length) {
                     Some(payload) => self.peer.take_settings(payload),
                     None => return,
                 },
                 // The payload of GOAWAY starts with the id of the last stream that was accepted.
-                [_, _, _, GOAWAY, ..] if length >= 4 => match rest.first_chunk() {
-                    Some(last) => self.peer.has_refused_all.store(*last == [0; 4], Relaxed),
+                [_, _, _, GOAWAY, ..] if length >= 4 => match after_head.first_chunk() {
+                    Some(last_stream_id) => {
+                        let has_refused_all = *last_stream_id == [0; 4];
+                        self.peer.has_refused_all.store(has_refused_all, Relaxed);
+                    }
                     None => return,
                 },
                 _ => {}
@@ -149,6 +163,14 @@ impl<S> PacedFrames<S> {
             self.checked_bytes += HEAD_BYTES;
             self.frames_in_turn += 1;
         }
+    }
+
+    /// Advances `checked_bytes` past as much of the current frame's payload as has arrived.
+    fn skip_payload(&mut self) {
+        let unchecked_bytes = self.unread.len() - self.checked_bytes;
+        let skipped_bytes = self.payload_bytes.min(unchecked_bytes);
+        self.checked_bytes += skipped_bytes;
+        self.payload_bytes -= skipped_bytes;
     }
 }
 
@@ -162,6 +184,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for PacedFrames<S> {
         this.check();
         while this.checked_bytes == 0 {
             if this.frames_in_turn == FRAMES_PER_TURN {
+                // Let other tasks run, and ask to be polled again right after them.
                 this.frames_in_turn = 0;
                 context.waker().wake_by_ref();
                 return Poll::Pending;
@@ -174,7 +197,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for PacedFrames<S> {
             this.check();
         }
         let length = this.checked_bytes.min(buffer.remaining());
-        buffer.put_slice(this.unread.split_at(length).0);
+        let (passed_on, _) = this.unread.split_at(length);
+        buffer.put_slice(passed_on);
         this.unread.advance(length);
         this.checked_bytes -= length;
         Poll::Ready(Ok(()))
@@ -213,10 +237,13 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for PacedFrames<S> {
     }
 }
 
+/// The size of a frame's header.
 const HEAD_BYTES: usize = 9;
+// The frame types that are inspected.
 const DATA: u8 = 0;
 const SETTINGS: u8 = 4;
 const GOAWAY: u8 = 7;
+/// The id of the setting that limits the size of headers.
 const MAX_HEADER_LIST_SIZE: u8 = 6;
 /// An unassigned frame type. h2 skips frames of this type.
 const IGNORED: u8 = 0xee;

@@ -1,5 +1,6 @@
 //! Combines the leader's counts of calls between services with what the mesh's configuration says
-//! about each pair of services.
+//! about each pair of services. The diagnosis uses the result to explain *troubled* calls, which
+//! are those that fail or are denied.
 
 use std::collections::BTreeMap;
 
@@ -15,22 +16,22 @@ use tribune_state::connect::PairCalls;
 pub(super) fn troubled(view: &View, pairs: &[PairCalls]) -> TroubledCalls {
     let mut failing_calls = Vec::new();
     for callers in pairs.chunk_by(|one, next| one.destination == next.destination) {
-        failing_calls.append(&mut failing(view, callers));
+        failing_calls.append(&mut failing_calls_to_service(view, callers));
     }
     TroubledCalls {
         failing: failing_calls,
-        denied: pairs.iter().filter_map(denied).collect(),
+        denied: pairs.iter().filter_map(denied_calls).collect(),
     }
 }
 
 /// Picks out the failing calls to one service. All `callers` must have the same destination.
-fn failing(view: &View, callers: &[PairCalls]) -> Vec<FailingCalls> {
-    let Some(first) = callers.iter().find(|pair| pair.failing.is_some()) else {
+fn failing_calls_to_service(view: &View, callers: &[PairCalls]) -> Vec<FailingCalls> {
+    let Some(first_failing) = callers.iter().find(|pair| pair.failing.is_some()) else {
         return Vec::new();
     };
-    let service = first.destination.as_str().into();
+    let service = first_failing.destination.as_str().into();
     let proxies = view.catalog().endpoints(&service).map(|row| &**row);
-    let is_tcp = speaks_tcp(view.entries(), &first.destination, proxies);
+    let is_tcp = speaks_tcp(view.entries(), &first_failing.destination, proxies);
     let mut failing_calls = Vec::new();
     for pair in callers {
         let Some(failing) = pair.failing else {
@@ -50,7 +51,8 @@ fn failing(view: &View, callers: &[PairCalls]) -> Vec<FailingCalls> {
     failing_calls
 }
 
-fn denied(pair: &PairCalls) -> Option<DeniedCalls> {
+/// Describes the calls of one pair in the last minute, if any of them were denied.
+fn denied_calls(pair: &PairCalls) -> Option<DeniedCalls> {
     if pair.minute.denied == 0 {
         return None;
     }
@@ -63,7 +65,7 @@ fn denied(pair: &PairCalls) -> Option<DeniedCalls> {
 }
 
 /// Looks up what the current intentions decide for each pair of services in `calls`. The calls may
-/// have been counted by an earlier leader.
+/// have been counted by an earlier leader. `default` applies to the pairs without an intention.
 pub(super) fn decisions(
     view: &View,
     calls: &TroubledCalls,
