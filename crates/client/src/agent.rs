@@ -1,4 +1,8 @@
 //! The API of the agent that the client is connected to, including its services and checks.
+//!
+//! Most methods only build a request, which is sent when it is awaited. A request is made of a
+//! `Call` (the HTTP method, the route, and a name to append, which may be empty) and the function
+//! that decodes the response: `json`, `list`, `optional` or `nothing`.
 
 use std::collections::BTreeMap;
 
@@ -205,7 +209,7 @@ impl Agent<'_> {
     /// ```
     pub fn maintenance(&self, reason: Option<&str>) -> Write<()> {
         let call = Call::new("PUT", "/v1/agent/maintenance", "");
-        Write::new(self.0, maintenance(call, reason), nothing)
+        Write::new(self.0, with_maintenance_params(call, reason), nothing)
     }
 
     /// Puts one service into maintenance mode with the given reason, or ends the mode if `reason`
@@ -218,7 +222,7 @@ impl Agent<'_> {
     /// ```
     pub fn service_maintenance(&self, id: &str, reason: Option<&str>) -> Write<()> {
         let call = Call::new("PUT", "/v1/agent/service/maintenance/", id);
-        Write::new(self.0, maintenance(call, reason), nothing)
+        Write::new(self.0, with_maintenance_params(call, reason), nothing)
     }
 
     /// Makes the agent join the cluster of the agent at `address`.
@@ -297,8 +301,10 @@ impl Agent<'_> {
     }
 }
 
-fn maintenance(call: Call, reason: Option<&str>) -> Call {
-    let call = call.with("enable", reason.is_some());
+/// Adds the parameters that begin maintenance mode with `reason`, or end it if that is `None`.
+fn with_maintenance_params(call: Call, reason: Option<&str>) -> Call {
+    let is_enabled = reason.is_some();
+    let call = call.with("enable", is_enabled);
     match reason {
         Some(reason) if !reason.is_empty() => call.with("reason", reason),
         _ => call,

@@ -1,4 +1,5 @@
-//! Finds what would stop an agent's start, for `validate`. It changes nothing on the machine.
+//! Finds the problems that would keep an agent from starting, for the `validate` command. It
+//! changes nothing on the machine.
 //!
 //! The configuration may be meant for another machine or user. Something that is only missing on
 //! this machine is therefore at most a warning, while a problem that would stop the agent on any
@@ -70,7 +71,9 @@ fn check_consul_files(config: &RuntimeConfig) -> Result<Vec<String>, TakeoverErr
 fn check_gossip_names(config: &RuntimeConfig) -> Result<(), Failure> {
     let network = &config.network;
     let node = &config.node;
-    let identity = Identity::fresh(None);
+    // The tags contain the node id, but only its length matters here, so a random one will do.
+    let node_id = None;
+    let identity = Identity::fresh(node_id);
     let mut tags = self_registration::tags(config, &identity);
     let mut name = node.name.clone();
     if config.role.server && network.serf_wan.is_some() {
@@ -101,20 +104,21 @@ fn check_balancer_ports(config: &RuntimeConfig) -> Result<(), Failure> {
     let mut taken: Vec<_> = agent_addresses.map(PortClaim::of_agent).collect();
 
     let mut balancers = config.balancers();
-    balancers.retain(|config| !config.balancer().is_optional);
+    balancers.retain(|balancer_config| !balancer_config.balancer().is_optional);
     for address in balancers.iter().flat_map(BalancerConfig::addresses) {
         let has_both_families = load_balancers::ports::serves_both_families(address, config);
-        let new = PortClaim {
+        let claim = PortClaim {
             address,
             has_both_families,
         };
-        if let Some(other) = taken.iter().find(|old| old.collides_with(new)) {
-            let other = other.address;
-            return Err(
-                format!("load_balancer: {address} collides with the agent's {other}").into(),
-            );
+        if let Some(other) = taken.iter().find(|other| other.collides_with(claim)) {
+            let taken_address = other.address;
+            return Err(format!(
+                "load_balancer: {address} collides with the agent's {taken_address}"
+            )
+            .into());
         }
-        taken.push(new);
+        taken.push(claim);
     }
     Ok(())
 }
@@ -205,17 +209,22 @@ fn obstacle(path: &Path, kind: Created) -> Option<String> {
     if kind == Created::Socket && std::os::unix::net::SocketAddr::from_pathname(path).is_err() {
         return Some("the path is too long for a unix socket".to_owned());
     }
-    let existing = |ancestor| Some((ancestor, Path::metadata(ancestor).ok()?.file_type()));
-    let (nearest, found) = path.ancestors().find_map(existing)?;
-    let expected = if nearest == path {
+    // Look at `path` itself if it exists, and otherwise at its nearest ancestor that does.
+    let with_file_type = |ancestor| Some((ancestor, Path::metadata(ancestor).ok()?.file_type()));
+    let (nearest_existing, file_type) = path.ancestors().find_map(with_file_type)?;
+    let expected = if nearest_existing == path {
         kind
     } else {
         Created::Directory
     };
     match expected {
-        Created::Directory if !found.is_dir() => Some(format!("{nearest:?} is not a directory")),
-        Created::File if found.is_dir() => Some("it is a directory".to_owned()),
-        Created::Socket if !found.is_socket() => Some("it exists, and is not a socket".to_owned()),
+        Created::Directory if !file_type.is_dir() => {
+            Some(format!("{nearest_existing:?} is not a directory"))
+        }
+        Created::File if file_type.is_dir() => Some("it is a directory".to_owned()),
+        Created::Socket if !file_type.is_socket() => {
+            Some("it exists, and is not a socket".to_owned())
+        }
         _ => None,
     }
 }
@@ -258,7 +267,9 @@ fn missing_addresses(config: &RuntimeConfig) -> Vec<String> {
     );
     addresses.order();
     addresses.dedup();
-    addresses.retain(|address| UdpSocket::bind((*address, 0)).is_err());
+    // Binding a socket fails if the machine does not have the address.
+    let any_port = 0;
+    addresses.retain(|address| UdpSocket::bind((*address, any_port)).is_err());
     addresses
         .iter()
         .map(|address| format!("it has no address {address}"))

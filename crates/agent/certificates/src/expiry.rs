@@ -62,23 +62,24 @@ impl UsedCertificate {
             not_after_s,
             ..
         } = self.info;
-        let warning_s = match self.usage {
+        let warning_period_s = match self.usage {
             // The agent renews this certificate itself, so warn only if that has long been failing.
             AUTOMATIC => (not_after_s - built_in::renew_at_s(not_before_s, not_after_s)) / 2,
             _ => WARNING_DAYS * DAY_S,
         };
-        let left_s = not_after_s.saturating_sub(now_s).max(0);
-        (left_s <= warning_s).then_some((left_s + DAY_S - 1) / DAY_S)
+        let remaining_s = not_after_s.saturating_sub(now_s).max(0);
+        let days_rounded_up = (remaining_s + DAY_S - 1) / DAY_S;
+        (remaining_s <= warning_period_s).then_some(days_rounded_up)
     }
 }
 
 /// Lists the certificates in the files of a configuration. An unreadable file is skipped here, and
 /// reported by the code that uses it.
 pub(super) fn of_files(config: &RuntimeConfig) -> Vec<UsedCertificate> {
-    let mut all = of_block(INTERNAL_RPC, &(&config.rpc_tls.files).into());
+    let mut certificates = of_block(INTERNAL_RPC, &(&config.rpc_tls.files).into());
     if !config.network.https.is_empty() {
         let https = of_block("https", &(&config.https).into());
-        all.extend(
+        certificates.extend(
             https
                 .into_iter()
                 .filter(|used| !used.is_ca || config.https.verify_incoming),
@@ -86,14 +87,14 @@ pub(super) fn of_files(config: &RuntimeConfig) -> Vec<UsedCertificate> {
     }
     if !config.network.grpc_tls.is_empty() && config.grpc.tls.cert_file != config.https.cert_file {
         let grpc = of_block("grpc", &(&config.grpc.tls).into());
-        all.extend(grpc.into_iter().filter(|used| !used.is_ca));
+        certificates.extend(grpc.into_iter().filter(|used| !used.is_ca));
     }
     for used in config.balancers().iter().flat_map(of_balancer) {
-        if !all.contains(&used) {
-            all.push(used);
+        if !certificates.contains(&used) {
+            certificates.push(used);
         }
     }
-    all
+    certificates
 }
 
 /// Lists the certificates that a load balancer reads at startup and on reload. For a front door (a
@@ -131,6 +132,7 @@ fn optional_path(file: &str) -> Option<PathBuf> {
     }
 }
 
+/// Lists the certificates in one PEM file. Returns none if the file cannot be read.
 fn of_file(usage: &'static str, file: &Path, is_ca: bool) -> Vec<UsedCertificate> {
     // Skip anything but a regular file: a pipe from the shell can be read only once.
     if !file.is_file() {
@@ -150,11 +152,21 @@ fn of_file(usage: &'static str, file: &Path, is_ca: bool) -> Vec<UsedCertificate
         .collect()
 }
 
+/// Lists the certificates of one block of TLS settings: those that it presents, then its CAs.
 fn of_block(usage: &'static str, files: &TlsFiles) -> Vec<UsedCertificate> {
+    let presented_in = |file: &Path| {
+        let is_ca = false;
+        of_file(usage, file, is_ca)
+    };
+    let cas_in = |file: &Path| {
+        let is_ca = true;
+        of_file(usage, file, is_ca)
+    };
+
     let presented: Vec<_> = files
         .cert_file
         .iter()
-        .flat_map(|file| of_file(usage, file, false))
+        .flat_map(|file| presented_in(file))
         .collect();
     let mut ca_files: Vec<PathBuf> = files.ca_file.iter().cloned().collect();
     if let Some(Ok(entries)) = files.ca_path.as_ref().map(fs::read_dir) {
@@ -162,10 +174,7 @@ fn of_block(usage: &'static str, files: &TlsFiles) -> Vec<UsedCertificate> {
     }
     ca_files.order();
     ca_files.dedup();
-    let mut cas: Vec<_> = ca_files
-        .iter()
-        .flat_map(|file| of_file(usage, file, true))
-        .collect();
+    let mut cas: Vec<_> = ca_files.iter().flat_map(|file| cas_in(file)).collect();
     if cas.len() > LISTED_CAS_MAX {
         cas.retain(|ca| {
             presented
@@ -177,7 +186,8 @@ fn of_block(usage: &'static str, files: &TlsFiles) -> Vec<UsedCertificate> {
 }
 
 pub(super) fn of_auto_encrypt(own: &OwnCertificate) -> Option<UsedCertificate> {
-    let info = CertificateInfo::parse(own.0.borrow().as_ref()?.cert.first()?)?;
+    let OwnCertificate(current) = own;
+    let info = CertificateInfo::parse(current.borrow().as_ref()?.cert.first()?)?;
     Some(UsedCertificate {
         usage: AUTOMATIC,
         is_ca: false,
@@ -186,14 +196,23 @@ pub(super) fn of_auto_encrypt(own: &OwnCertificate) -> Option<UsedCertificate> {
     })
 }
 
-/// The warnings that have been logged, as a serial number, the days left, and the days overdue.
-type Warned = HashSet<(String, i64, i64)>;
+/// Identifies a logged warning. One of the day counts changes each day, which makes it a new
+/// warning that is logged again.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Warning {
+    serial: String,
+    days_left: i64,
+    days_overdue: i64,
+}
+
+/// The warnings that applied at the latest check, all of which have been logged.
+type Warned = HashSet<Warning>;
 
 /// Logs one warning per day for each certificate that expires soon or has expired. Returns the
 /// earliest expiry among those certificates, in Unix seconds.
-fn check(certificates: &[UsedCertificate], warned: &mut Warned) -> Option<i64> {
+fn log_new_warnings(certificates: &[UsedCertificate], warned: &mut Warned) -> Option<i64> {
     let now_s = now_s();
-    let earlier = std::mem::take(warned);
+    let previously_warned = std::mem::take(warned);
     let mut first_expiry_s: Option<i64> = None;
     for used in certificates {
         let Some(days_left) = used.warning_days(now_s) else {
@@ -201,9 +220,13 @@ fn check(certificates: &[UsedCertificate], warned: &mut Warned) -> Option<i64> {
         };
         let expiry_s = used.info.not_after_s;
         let days_overdue = (now_s - expiry_s).max(0) / DAY_S;
-        let warning = (used.info.serial.clone(), days_left, days_overdue);
+        let warning = Warning {
+            serial: used.info.serial.clone(),
+            days_left,
+            days_overdue,
+        };
         let is_first_in_check = warned.insert(warning.clone());
-        if is_first_in_check && !earlier.contains(&warning) {
+        if is_first_in_check && !previously_warned.contains(&warning) {
             log(used, days_left);
         }
         first_expiry_s = Some(first_expiry_s.map_or(expiry_s, |first_s| first_s.min(expiry_s)));
@@ -219,6 +242,7 @@ pub fn first_warned_day(certificates: &[UsedCertificate]) -> Option<String> {
     expiring.map(|used| used.info.not_after_s).min().map(day_of)
 }
 
+/// Formats a Unix time as a date, such as `2030-01-31`.
 fn day_of(time_s: i64) -> String {
     GoTime::from_unix_secs(time_s)
         .to_string()
@@ -232,7 +256,7 @@ fn day_of(time_s: i64) -> String {
 pub async fn warn_in_log(certificates: Vec<UsedCertificate>) {
     let mut warned = Warned::new();
     loop {
-        check(&certificates, &mut warned);
+        log_new_warnings(&certificates, &mut warned);
         sleep(CHECK_INTERVAL).await;
     }
 }
@@ -260,7 +284,7 @@ pub async fn warn_of_store(store: Arc<CertificateStore>, usage: &'static str) {
                 });
             }
         }
-        check(&expiring, &mut warned);
+        log_new_warnings(&expiring, &mut warned);
         // The store owns the sender, so the channel stays open.
         let _ = timeout(CHECK_INTERVAL, changes.changed()).await;
     }
@@ -270,15 +294,16 @@ pub async fn warn_of_store(store: Arc<CertificateStore>, usage: &'static str) {
 /// the earliest expiry date that deserves a warning, if there is one. Never returns.
 pub async fn warn(tls: Arc<AgentTls>, announce: impl Fn(Option<String>) -> Task) {
     let mut warned = Warned::new();
-    let mut changes = tls.of_files.subscribe();
-    let mut automatic = tls.automatic.0.subscribe();
+    let mut file_changes = tls.of_files.subscribe();
+    let mut auto_encrypt_changes = tls.automatic.0.subscribe();
     loop {
-        let first_expiry_s = check(&tls.certificates(), &mut warned);
+        let first_expiry_s = log_new_warnings(&tls.certificates(), &mut warned);
         announce(first_expiry_s.map(day_of)).await;
+        // An agent without certificates needs no timer, and only waits until it gets one.
         tokio::select! {
             () = sleep(CHECK_INTERVAL), if !tls.certificates().is_empty() => {}
-            _ = automatic.changed() => {}
-            Ok(()) = changes.changed() => {}
+            _ = auto_encrypt_changes.changed() => {}
+            Ok(()) = file_changes.changed() => {}
         }
     }
 }

@@ -45,16 +45,19 @@ pub struct Findings {
 }
 
 impl Findings {
+    /// Records that a file or argument cannot be read or parsed.
     pub fn source(&mut self, text: impl Into<String>) {
         self.errors
             .push(ConfigError::Source(shortened(text.into(), TEXT_CHARS_MAX)));
     }
 
+    /// Records a value that is invalid by itself.
     pub fn value(&mut self, text: impl Into<String>) {
         self.errors
             .push(ConfigError::Value(shortened(text.into(), TEXT_CHARS_MAX)));
     }
 
+    /// Records a value, or a combination of values, that a rule forbids.
     pub fn rule(&mut self, text: impl Into<String>) {
         self.errors
             .push(ConfigError::Rule(shortened(text.into(), TEXT_CHARS_MAX)));
@@ -83,6 +86,7 @@ pub const TEXT_CHARS_MAX: usize = 2_000;
 /// Cuts out the middle of a string that is longer than `chars_max`. The end is kept because it
 /// often says what to do.
 pub fn shortened(text: String, chars_max: usize) -> String {
+    // A string has no more characters than bytes, so a short one need not be counted.
     if text.len() <= chars_max {
         return text;
     }
@@ -105,18 +109,18 @@ impl fmt::Display for ConfigErrors {
             return rule.fmt(out);
         }
 
-        let mut parts = Vec::new();
-        let mut listed = Vec::new();
+        let mut paragraphs = Vec::new();
+        let mut list_items = Vec::new();
         for error in &self.0 {
             match error {
-                ConfigError::Source(_) | ConfigError::Keys(_) => parts.push(error.to_string()),
-                _ => listed.push(error.to_string()),
+                ConfigError::Source(_) | ConfigError::Keys(_) => paragraphs.push(error.to_string()),
+                _ => list_items.push(error.to_string()),
             }
         }
-        if !listed.is_empty() {
-            parts.push(error_list(&listed));
+        if !list_items.is_empty() {
+            paragraphs.push(error_list(&list_items));
         }
-        out.write_str(&parts.join("\n"))
+        out.write_str(&paragraphs.join("\n"))
     }
 }
 

@@ -1,5 +1,5 @@
-//! The TLS settings of listeners and checks, and their rules. It does not read the certificates.
-//! A key that a block such as `tls.https` does not set falls back to `tls.defaults`.
+//! Reads and validates the TLS settings of listeners and checks, without opening the certificate
+//! files. A key that a block such as `tls.https` does not set falls back to `tls.defaults`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -24,6 +24,7 @@ pub struct TlsListener {
     pub cipher_suites: Vec<String>,
     /// The allowed key exchange groups, such as `P-256`.
     pub curves: Vec<String>,
+    /// Whether clients must present a certificate.
     pub verify_incoming: bool,
 }
 
@@ -121,11 +122,12 @@ pub struct RpcTls {
 impl RpcTls {
     pub fn read(settings: &Settings, findings: &mut Findings) -> RpcTls {
         let verify_server_hostname = settings.get("tls.internal_rpc.verify_server_hostname");
-        let gets_certificate = settings.get("auto_encrypt.tls") && !settings.get::<bool>("server");
+        let is_auto_encrypt_client =
+            settings.get("auto_encrypt.tls") && !settings.get::<bool>("server");
         let verify_outgoing = settings.get(&rpc_key(settings, "verify_outgoing"));
         RpcTls {
             files: TlsListener::read(settings, "internal_rpc", findings),
-            verify_outgoing: verify_outgoing || verify_server_hostname || gets_certificate,
+            verify_outgoing: verify_outgoing || verify_server_hostname || is_auto_encrypt_client,
             verify_server_hostname,
         }
     }
@@ -177,10 +179,11 @@ pub fn for_checks(settings: &Settings, rpc: &RpcTls) -> Option<TlsFiles> {
     if !settings.get::<bool>("enable_agent_tls_for_checks") {
         return None;
     }
-    let server_name = Some(settings.get("server_name")).filter(|name: &String| !name.is_empty());
+    let name: String = settings.get("server_name");
+    let server_name = if name.is_empty() { None } else { Some(name) };
     Some(TlsFiles {
         server_name,
-        ..(&rpc.files).into()
+        ..TlsFiles::from(&rpc.files)
     })
 }
 
@@ -193,7 +196,7 @@ pub enum TlsSettingsError {
     /// Clients need a certificate, but there is no CA to verify it.
     #[error("verify_incoming of tls.{0} needs ca_file or ca_path, in tls.{0} or in tls.defaults")]
     NoRoots(&'static str),
-    /// An unknown cipher suite.
+    /// An unknown cipher suite, and the list of the supported ones.
     #[error("tls_cipher_suites: unsupported suite {0:?}; choose from: {1}")]
     Suite(String, String),
     /// The list contains an unknown key exchange group, or no group that this agent supports.
@@ -214,7 +217,8 @@ pub fn provider(
     listener: &TlsListener,
     name: &'static str,
 ) -> Result<CryptoProvider, TlsSettingsError> {
-    if listener.cert_file.is_some() != listener.key_file.is_some() {
+    let has_only_cert_or_only_key = listener.cert_file.is_some() != listener.key_file.is_some();
+    if has_only_cert_or_only_key {
         return Err(TlsSettingsError::NoCertificate(name));
     }
     // `internal_rpc` is exempt here, because its rules depend on whether the agent is a server.
@@ -270,19 +274,22 @@ fn with_suites(names: &[String]) -> Result<CryptoProvider, TlsSettingsError> {
     if names.is_empty() {
         return Ok(provider);
     }
-    let all = provider.cipher_suites.clone();
-    let name = |suite: &rustls::SupportedCipherSuite| format!("{:?}", suite.suite());
-    let known: Vec<String> = all
+    let suite_name = |suite: &rustls::SupportedCipherSuite| format!("{:?}", suite.suite());
+    let tls12_names: Vec<String> = provider
+        .cipher_suites
         .iter()
         .filter(|suite| suite.tls13().is_none())
-        .map(name)
+        .map(suite_name)
         .collect();
-    if let Some(unknown) = names.iter().find(|name| !known.contains(name)) {
-        return Err(TlsSettingsError::Suite(unknown.clone(), known.join(", ")));
+    if let Some(unknown) = names.iter().find(|name| !tls12_names.contains(name)) {
+        return Err(TlsSettingsError::Suite(
+            unknown.clone(),
+            tls12_names.join(", "),
+        ));
     }
     provider
         .cipher_suites
-        .retain(|suite| suite.tls13().is_some() || names.contains(&name(suite)));
+        .retain(|suite| suite.tls13().is_some() || names.contains(&suite_name(suite)));
     Ok(provider)
 }
 

@@ -1,4 +1,7 @@
 //! Converts the addresses of nodes and service instances to the data of DNS records.
+//!
+//! Besides its main address, a node or an instance can have *tagged addresses*, such as `lan_ipv6`
+//! or `wan_ipv4`. They answer questions for the address family that the main address lacks.
 
 use std::net::IpAddr;
 
@@ -51,50 +54,53 @@ impl<'a> Host<'a> {
     /// Returns the host's address, or a tagged address of the family that the question asks for.
     /// If `is_wan` returns true, the `wan_` tags, which are for other datacenters, are preferred.
     pub fn data(self, qtype: u16, is_wan: impl FnOnce() -> bool) -> Option<Data> {
-        let service_address = self
+        let own_address = self
             .service
             .map(|service| &*service.address)
             .filter(|address| !address.is_empty());
-        let data = address_data(service_address.unwrap_or(&self.node.address))?;
-        let service_tags = self
+        let data = address_data(own_address.unwrap_or(&self.node.address))?;
+        let service_tagged_addresses = self
             .service
             .and_then(|service| service.tagged_addresses.as_ref());
-        let (ip, tags) = match (&data, qtype) {
+        let (main_ip, [wan_tag, lan_tag]) = match (&data, qtype) {
             (Data::Ip(ip), TYPE_A) => (*ip, ["wan_ipv4", "lan_ipv4"]),
             (Data::Ip(ip), TYPE_AAAA) => (*ip, ["wan_ipv6", "lan_ipv6"]),
             _ => return Some(data),
         };
-        let has_right_family = has_address(qtype, ip);
+        let has_right_family = has_address(qtype, main_ip);
         // A service's tagged address can also override an address that it inherits from its node.
-        let may_override = service_address.is_none() && service_tags.is_some();
+        let may_override = own_address.is_none() && service_tagged_addresses.is_some();
         if has_right_family && !may_override {
             return Some(data);
         }
 
-        let tags: &[&str] = match (is_wan(), &tags) {
-            // `ip` may already be the WAN address, so the tagged addresses `lan_ipv4` and
+        let tags: &[&str] = if !is_wan() {
+            &[lan_tag]
+        } else if has_right_family {
+            // `main_ip` may already be the WAN address, so the tagged addresses `lan_ipv4` and
             // `lan_ipv6` must not replace it.
-            (true, [wan, _]) if has_right_family => std::slice::from_ref(wan),
-            (true, both) => both,
-            (false, [_, lan]) => std::slice::from_ref(lan),
+            &[wan_tag]
+        } else {
+            &[wan_tag, lan_tag]
         };
-        let parse = |address: &str| address.parse().ok().filter(|ip| has_address(qtype, *ip));
-        let tagged = tags
+        let parse_if_right_family =
+            |address: &str| address.parse().ok().filter(|ip| has_address(qtype, *ip));
+        let service_ip = tags
             .iter()
-            .find_map(|tag| parse(&service_tags?.get(tag)?.address));
-        if let Some(tagged) = tagged {
-            return Some(Data::Ip(tagged));
+            .find_map(|tag| parse_if_right_family(&service_tagged_addresses?.get(tag)?.address));
+        if let Some(service_ip) = service_ip {
+            return Some(Data::Ip(service_ip));
         }
         if has_right_family {
-            return Some(Data::Ip(ip));
+            return Some(Data::Ip(main_ip));
         }
         // An instance that has its own address may not be reachable at its node's addresses.
-        if service_address.is_some() {
+        if own_address.is_some() {
             return None;
         }
-        let node_tags = self.node.tagged_addresses.as_ref()?;
+        let node_tagged_addresses = self.node.tagged_addresses.as_ref()?;
         tags.iter()
-            .find_map(|tag| parse(node_tags.get(tag)?))
+            .find_map(|tag| parse_if_right_family(node_tagged_addresses.get(tag)?))
             .map(Data::Ip)
     }
 }

@@ -1,4 +1,6 @@
-//! Reports the state of a running front door, for the HTTP API, the status page and the metrics.
+//! Reports the state of a running *front door*, a load balancer that takes its routes from settings
+//! and from the tags of services. The HTTP API, the status page and the metrics use these reports.
+//! `Observer::explain` also simulates a request, to tell an operator what would happen to it.
 
 use std::net::SocketAddr;
 
@@ -21,10 +23,12 @@ use crate::health::{HealthInspector, Problems};
 /// it is created, but everything else reflects the current state.
 #[derive(Clone)]
 pub struct Observer {
+    /// The proxy, which has the routing table, the instances and the certificate files.
     pub(crate) edge: Edge,
     /// The name and address of each listener.
     pub(crate) listeners: Vec<(String, SocketAddr)>,
     pub(crate) inspector: HealthInspector,
+    /// The client that orders certificates from a CA.
     pub(crate) acme: SharedAcme,
 }
 
@@ -109,12 +113,9 @@ impl Observer {
         untrusted.join(", ")
     }
 
-    /// Explains what the load balancer would do with a request, for `tribune why url`.
-    ///
-    /// # Errors
-    /// If the URL is not valid, or no listener matches it.
-    pub fn explain(&self, question: &Question) -> Result<UrlReport, QuestionError> {
-        let table = self.edge.table();
+    /// Returns a copy of `question` with its forwarding headers as the load balancer would use
+    /// them. `X-Forwarded-Proto` counts only if a trusted proxy has sent it.
+    fn with_effective_headers(&self, question: &Question) -> Question {
         let mut question = question.clone();
         let is_trusted_client = question
             .client
@@ -129,6 +130,16 @@ impl Observer {
                 *value = self.without_trusted_hops(value);
             }
         }
+        question
+    }
+
+    /// Explains what the load balancer would do with a request, for `tribune why url`.
+    ///
+    /// # Errors
+    /// If the URL is not valid, or no listener matches it.
+    pub fn explain(&self, question: &Question) -> Result<UrlReport, QuestionError> {
+        let table = self.edge.table();
+        let question = self.with_effective_headers(question);
 
         let explanation = explain::explain(&table, &self.edge.left_out_instances(), &question)?;
         let listener = self
@@ -144,22 +155,19 @@ impl Observer {
             ..UrlReport::default()
         };
 
-        let route = explanation.route.as_ref();
-        let matched = route.and_then(|row| route_of(&table, row));
+        let route_row = explanation.route.as_ref();
+        let matched_route = route_row.and_then(|row| route_of(&table, row));
         if explanation.outcome == Outcome::Forward
-            && let Some(route) = matched
+            && let Some(route) = matched_route
         {
             self.add_backends(&mut report, route, question.split_url().host);
             report.obstacle = self.missing_auth_server(route).unwrap_or_default();
         }
-        let needs_tags = match matched {
+        let depends_on_tags = match matched_route {
             Some(route) => !matches!(route.origin, Origin::Settings { .. }),
             None => explanation.outcome == Outcome::NoRoute,
         };
-        if needs_tags
-            && table.settings().routes_from_tags
-            && !*self.inspector.progress.is_complete.borrow()
-        {
+        if depends_on_tags && table.settings().routes_from_tags && !self.has_read_catalog() {
             report.obstacle = "503, because the catalog has not been read yet".to_owned();
         }
 
@@ -168,7 +176,8 @@ impl Observer {
             .listener(&explanation.listener)
             .is_some_and(|listener| listener.has_tls);
         let passthrough = Transport::TlsPassthrough.to_string();
-        if has_tls && route.is_none_or(|route| route.protocol != passthrough) {
+        let is_passthrough = route_row.is_some_and(|row| row.protocol == passthrough);
+        if has_tls && !is_passthrough {
             let name = host::name(question.split_url().host).to_ascii_lowercase();
             self.add_certificate(&mut report, &name);
         }
@@ -176,6 +185,10 @@ impl Observer {
             explanation,
             ..report
         })
+    }
+
+    fn has_read_catalog(&self) -> bool {
+        *self.inspector.progress.is_complete.borrow()
     }
 
     /// Stores the certificate for the host `name` in `report`, choosing the one that expires last.
@@ -196,6 +209,7 @@ impl Observer {
         }
     }
 
+    /// Returns a message if the route asks an authentication service that has no usable instance.
     fn missing_auth_server(&self, route: &Route) -> Option<String> {
         let mut servers = route.steps.iter().filter_map(Step::backend);
         let missing = servers.find(|key| !self.edge.instances(key).iter().any(may_get_requests))?;
@@ -204,6 +218,7 @@ impl Observer {
         ))
     }
 
+    /// Adds the services that `route` forwards to, with their instances, to `report`.
     fn add_backends(&self, report: &mut UrlReport, route: &Route, host: &str) {
         let backend = |service, instances| BalancedService {
             service,
@@ -230,6 +245,7 @@ impl Observer {
         if let (Action::ForwardByHost(_), Some(service)) =
             (&route.action, host::named_service(host))
         {
+            // The instances are `None` while they are still being loaded.
             let instances = self.edge.named_instances(&service);
             report.is_pending = instances.is_none();
             report
@@ -244,7 +260,7 @@ impl Observer {
     }
 
     fn certificates(&self) -> Vec<CertificateRow> {
-        let files = self
+        let from_files = self
             .edge
             .certificates()
             .files()
@@ -257,16 +273,17 @@ impl Observer {
                     .map(|info| GoTime::from_unix_secs(info.not_after_s)),
                 problem: file.error.unwrap_or_default(),
             });
-        let ordered = self.acme.status().into_iter().map(|status| CertificateRow {
+        let from_acme = self.acme.status().into_iter().map(|status| CertificateRow {
             names: vec![status.name],
             file: String::new(),
             expires: status.expires,
             problem: status.problem.unwrap_or_default(),
         });
-        files.chain(ordered).collect()
+        from_files.chain(from_acme).collect()
     }
 }
 
+/// Finds the route in `table` that `row` describes.
 fn route_of<'a>(table: &'a Table, row: &RouteRow) -> Option<&'a Route> {
     table.entries().map(|entry| &entry.route).find(|route| {
         route.origin.service().unwrap_or_default() == row.service
@@ -275,8 +292,10 @@ fn route_of<'a>(table: &'a Table, row: &RouteRow) -> Option<&'a Route> {
     })
 }
 
+/// True if the instance is in use, or is only paused for a while after it has failed.
 fn may_get_requests(instance: &BalancedInstance) -> bool {
-    instance.out.is_empty() || is_ejected(instance)
+    let is_in_use = instance.out.is_empty();
+    is_in_use || is_ejected(instance)
 }
 
 fn is_valid(certificate: Option<&CertificateRow>, now: GoTime) -> bool {
@@ -288,11 +307,11 @@ fn is_valid(certificate: Option<&CertificateRow>, now: GoTime) -> bool {
 /// Returns true if the certificate is for `host`. A wildcard matches exactly one DNS label.
 fn covers(certificate: &CertificateRow, host: &str) -> bool {
     let parent = host.split_once('.').map(|(_, parent)| parent);
-    let is_wildcard = |name: &str| parent.is_some() && name.strip_prefix("*.") == parent;
+    let matches_as_wildcard = |name: &str| parent.is_some() && name.strip_prefix("*.") == parent;
     certificate
         .names
         .iter()
-        .any(|name| name == host || is_wildcard(name))
+        .any(|name| name == host || matches_as_wildcard(name))
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! `/v1/coordinate/`: the network coordinates of nodes.
+//! Serves `/v1/coordinate/`, which reads and updates the network coordinates of nodes. The distance
+//! between two coordinates estimates the round-trip time between their nodes.
 
 use std::sync::Arc;
 
@@ -22,17 +23,22 @@ pub async fn datacenters(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
     ))
 }
 
+/// Lists the coordinates of all nodes in the datacenter.
 pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let query = CoordinateQuery::Nodes(segment(&call));
-    read(&api, &call, query, false).await
+    let missing_is_404 = false;
+    read(&api, &call, query, missing_is_404).await
 }
 
+/// Lists the coordinates of the node that the rest of the path names.
 pub async fn node(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let node = NodeName::from(call.rest_text());
     let query = CoordinateQuery::Node(node, segment(&call));
-    read(&api, &call, query, true).await
+    let missing_is_404 = true;
+    read(&api, &call, query, missing_is_404).await
 }
 
+/// Returns the network segment that the request asks for, if it names one.
 fn segment(call: &Call) -> Option<String> {
     call.params
         .find("segment")
@@ -52,16 +58,17 @@ async fn read(
     if missing_is_404 && rows.is_empty() {
         return Ok(Reply::status(StatusCode::NOT_FOUND));
     }
-    let listed: Vec<wire::CoordinateEntry> = rows.iter().map(|row| entry(row)).collect();
-    let reply = Reply::json(&listed, api.layout(&call.params));
+    let entries: Vec<wire::CoordinateEntry> = rows.iter().map(|row| entry(row)).collect();
+    let reply = Reply::json(&entries, api.layout(&call.params));
     Ok(api.meta(rows.shared(), &options).put(reply))
 }
 
+/// Stores the coordinate of one node.
 pub async fn update(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     enabled(&api)?;
     options::refuse_tenancy(&call)?;
     options::own_datacenter(&call.params, &api.config)?;
-    let entry: wire::CoordinateEntry = json_body(call.body, BODY_BYTES_MAX).await?;
-    store(&api, entry, call.caller).await?;
+    let sent_entry: wire::CoordinateEntry = json_body(call.body, BODY_BYTES_MAX).await?;
+    store(&api, sent_entry, call.caller).await?;
     Ok(Reply::done())
 }

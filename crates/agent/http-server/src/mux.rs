@@ -1,5 +1,8 @@
-//! Finds the pattern of a path with the rules of Go's ServeMux: cleaned paths, redirects to a
-//! missing slash, the longest pattern. One difference: the pattern `/` matches only that path.
+//! Finds the route for the path of a request, by the rules of Go's `ServeMux`. A path with empty,
+//! `.` or `..` segments is redirected to its clean form. Otherwise the longest matching pattern
+//! wins, and a path that lacks only a pattern's trailing slash is redirected to that pattern.
+//! Unlike in Go, the pattern `/` matches only that path.
+//!
 //! Invariant: every path has a result, and redirects do not loop.
 
 use std::borrow::Cow;
@@ -47,14 +50,14 @@ impl Mux {
     /// Matches a percent-encoded path. The caller must already have refused malformed escapes.
     pub fn find(&self, path: &str) -> Matched {
         if !path.starts_with('/') {
-            return Matched::Redirect(cleaned(&format!("/{path}")).into_owned());
+            return Matched::Redirect(clean_str(&format!("/{path}")).into_owned());
         }
-        if let Cow::Owned(cleaned) = cleaned(path) {
-            return Matched::Redirect(cleaned);
+        // The result is owned only if cleaning has changed the path.
+        if let Cow::Owned(clean_path) = clean_str(path) {
+            return Matched::Redirect(clean_path);
         }
 
-        let route_of_prefix = |end: usize| self.patterns.get(&*decoded_prefix(path, end)?).copied();
-        if let Some(route) = route_of_prefix(path.len()) {
+        if let Some(route) = self.route_of_prefix(path, path.len()) {
             return Matched::Found {
                 route,
                 rest: Vec::new(),
@@ -64,9 +67,10 @@ impl Mux {
         // Try each prefix that ends in a slash, longest first. Skip the prefix `/`, because the
         // pattern `/` matches only that exact path.
         let bytes = path.as_bytes();
-        for slash in (1..bytes.len().min(self.prefix_bytes_max)).rev() {
+        let search_end = bytes.len().min(self.prefix_bytes_max);
+        for slash in (1..search_end).rev() {
             if bytes.get(slash) == Some(&b'/')
-                && let Some(route) = route_of_prefix(slash + 1)
+                && let Some(route) = self.route_of_prefix(path, slash + 1)
             {
                 let rest = bytes
                     .get(slash + 1..)
@@ -87,6 +91,12 @@ impl Mux {
             _ => Matched::Unknown,
         }
     }
+
+    /// Returns the route whose pattern equals the first `end` bytes of `path`, once decoded.
+    fn route_of_prefix(&self, path: &str, end: usize) -> Option<usize> {
+        let prefix = decoded_prefix(path, end)?;
+        self.patterns.get(&*prefix).copied()
+    }
 }
 
 /// Decodes the first `end` bytes of a path. Returns `None` if they contain an escaped slash or are
@@ -104,7 +114,8 @@ fn decoded_prefix(path: &str, end: usize) -> Option<Cow<'_, str>> {
     Some(decoded.into())
 }
 
-fn cleaned(path: &str) -> Cow<'_, str> {
+/// Applies `clean` to a string.
+fn clean_str(path: &str) -> Cow<'_, str> {
     match clean(path.as_bytes()) {
         Cow::Borrowed(_) => Cow::Borrowed(path),
         Cow::Owned(cleaned) => Cow::Owned(String::from_utf8_lossy(&cleaned).into_owned()),
@@ -112,11 +123,10 @@ fn cleaned(path: &str) -> Cow<'_, str> {
 }
 
 /// Resolves the empty, `.` and `..` segments of a path. A leading or trailing slash is kept.
+/// The result is borrowed if and only if the path is already clean.
 pub fn clean(path: &[u8]) -> Cow<'_, [u8]> {
-    let (rooted, body) = match path.strip_prefix(b"/") {
-        Some(body) => (true, body),
-        None => (false, path),
-    };
+    let has_leading_slash = path.starts_with(b"/");
+    let body = path.strip_prefix(b"/").unwrap_or(path);
     let inner = body.strip_suffix(b"/").unwrap_or(body);
     let segments = || inner.split(|byte| *byte == b'/');
     if body.is_empty() || segments().all(|segment| !matches!(segment, b"" | b"." | b"..")) {
@@ -133,7 +143,11 @@ pub fn clean(path: &[u8]) -> Cow<'_, [u8]> {
             name => kept.push(name),
         }
     }
-    let mut cleaned = if rooted { b"/".to_vec() } else { Vec::new() };
+    let mut cleaned = if has_leading_slash {
+        b"/".to_vec()
+    } else {
+        Vec::new()
+    };
     cleaned.extend(kept.join(&b'/'));
     if body.ends_with(b"/") && !kept.is_empty() {
         cleaned.push(b'/');

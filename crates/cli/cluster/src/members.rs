@@ -1,4 +1,5 @@
-//! `members`: the members of the cluster, as this agent sees them.
+//! The `members` command: prints a table of the cluster's members, as the agent sees them. Most
+//! columns come from the tags that each member announces by gossip.
 
 use regex_lite::Regex;
 use tribune_api::address::host_and_port;
@@ -54,46 +55,45 @@ const PARTITION_TAG: &str = "ap";
 const SEGMENT_TAG: &str = "segment";
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let pattern = flags.text_or("status", "");
-    let refuse = |why: String| Failure::text(format!("Failed to compile status regexp: {why}"));
-    if let Some(why) = unclosed_group_error(pattern) {
-        return Err(refuse(why));
-    }
-    let pattern = Regex::new(pattern).map_err(|error| refuse(error.to_string()))?;
+    let status_pattern = compile_status_pattern(flags.text_or("status", ""))?;
     let client = console.client(flags)?;
-    let mut read = client.agent().members();
+    let mut request = client.agent().members();
     if flags.bool("wan") {
-        read = read.option("wan", 1);
+        request = request.option("wan", 1);
     }
     if let Some(segment) = flags.text("segment") {
-        read = read.option("segment", segment);
+        request = request.option("segment", segment);
     } else if !flags.bool("wan") {
         // Without `-segment`, ask for all segments. Do so only for the LAN pool, because servers
         // refuse the `segment` parameter for the WAN pool.
-        read = read.option("segment", SEGMENT_ALL);
+        request = request.option("segment", SEGMENT_ALL);
     }
     if let Some(expression) = flags.given("filter") {
-        read = read.filter(expression);
+        request = request.filter(expression);
     }
-    let mut members = console.wait(read, "Error retrieving members")?;
-    members.retain(|member| pattern.is_match(status(member)));
+    let mut members = console.wait(request, "Error retrieving members")?;
+    members.retain(|member| status_pattern.is_match(status(member)));
     if members.is_empty() {
         return Err(Failure::code(EXIT_NO_MATCH));
     }
     members.iter_mut().for_each(fill_in_segment_and_partition);
     // Servers are listed before client agents, and each group is sorted by name.
-    members.order_by(|a, b| (agent_type(b), &a.name).cmp(&(agent_type(a), &b.name)));
+    members.order_by(|a, b| {
+        let servers_first = agent_type(a).cmp(agent_type(b)).reverse();
+        servers_first.then_with(|| a.name.cmp(&b.name))
+    });
     let rows = if flags.bool("detailed") {
         detailed_rows(&members)
     } else {
-        summary_rows(&members, !console.is_consul())
+        let shows_commit = !console.is_consul();
+        summary_rows(&members, shows_commit)
     };
     console.print(&table(&rows));
     // The warning about a missing leader appears only on a terminal, so that scripts get Consul's
     // output.
     if console.is_terminal()
-        && let Ok(itself) = console.wait(client.agent().itself(), "")
-        && let Some(cause) = itself
+        && let Ok(agent_info) = console.wait(client.agent().itself(), "")
+        && let Some(cause) = agent_info
             .stats
             .get("consul")
             .and_then(|stats| stats.get("no_leader"))
@@ -101,6 +101,14 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         console.error(&messages::no_leader(cause));
     }
     Ok(())
+}
+
+fn compile_status_pattern(pattern: &str) -> Result<Regex, Failure> {
+    let refuse = |why: String| Failure::text(format!("Failed to compile status regexp: {why}"));
+    if let Some(why) = unclosed_group_error(pattern) {
+        return Err(refuse(why));
+    }
+    Regex::new(pattern).map_err(|error| refuse(error.to_string()))
 }
 
 /// Sets the segment and partition tags to the values that Consul's command shows for them.

@@ -1,4 +1,4 @@
-//! The commands of the service mesh.
+//! The command-line commands for the service mesh, and a helper with which they read input files.
 
 #![forbid(unsafe_code)]
 
@@ -52,6 +52,7 @@ impl ReadError {
 
 /// Reads the text of a file, or of standard input if `path` is `-`.
 fn read_text(console: &mut Console, path: &str) -> Result<String, ReadError> {
+    // `load` takes `-` for standard input, and `@PATH` for a file.
     let argument = if path == "-" {
         path.to_owned()
     } else {

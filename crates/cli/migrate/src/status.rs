@@ -60,7 +60,7 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         None => Tribune::new(console.client(flags)?),
     };
     let status = runtime()?.block_on(observe(&tribune))?;
-    output::show(console, as_json, &status, text);
+    output::show(console, as_json, &status, render_text);
     Ok(())
 }
 
@@ -72,14 +72,16 @@ async fn observe(tribune: &Tribune) -> Result<Status, Failure> {
         // The cluster has not formed yet, so any server in the pool may still become part of it.
         foreign.clear();
     }
-    Ok(status(
+    Ok(group_members(
         &report,
         &foreign,
         &consul::members(&tribune.client).await?,
     ))
 }
 
-fn status(report: &ModeReport, foreign: &[ModeServer], members: &[Member]) -> Status {
+/// Builds the status by sorting the members of the gossip pool by the program that they run and by
+/// their role. `foreign` lists the Tribune servers that belong to another cluster.
+fn group_members(report: &ModeReport, foreign: &[ModeServer], members: &[Member]) -> Status {
     let mut status = Status {
         mode: report.mode,
         accepts_writes: report.accepts_writes,
@@ -118,16 +120,36 @@ fn status(report: &ModeReport, foreign: &[ModeServer], members: &[Member]) -> St
     status
 }
 
-fn text(status: &Status) -> String {
-    let mode = match (status.mode, status.accepts_writes) {
-        (Mode::Serving, true) if !status.foreign_servers.is_empty() => {
-            "This cluster accepts writes."
-        }
-        (Mode::Serving, true) => "Tribune's servers serve the datacenter.",
-        (Mode::Serving, false) => "Tribune refuses writes while Consul's servers run. Stop them.",
-        (Mode::Standby, _) => "Tribune is in standby: it refuses writes.",
-        (Mode::Withdrawn, _) => "Tribune is in standby, and Consul's agents do not use it.",
+fn render_text(status: &Status) -> String {
+    let mode = describe_mode(status);
+    let consul_clients = status.consul_clients.len();
+    let all_clients = consul_clients + status.tribune_clients.len();
+    let advice = if status.foreign_servers.is_empty() {
+        ""
+    } else {
+        FOREIGN_ADVICE
     };
+    format!(
+        "{mode}\n{advice}Client agents that still run Consul: {consul_clients} of \
+         {all_clients}\n\n{}",
+        table(&agent_rows(status))
+    )
+}
+
+fn describe_mode(status: &Status) -> &'static str {
+    match status.mode {
+        Mode::Serving if !status.accepts_writes => {
+            "Tribune refuses writes while Consul's servers run. Stop them."
+        }
+        Mode::Serving if !status.foreign_servers.is_empty() => "This cluster accepts writes.",
+        Mode::Serving => "Tribune's servers serve the datacenter.",
+        Mode::Standby => "Tribune is in standby: it refuses writes.",
+        Mode::Withdrawn => "Tribune is in standby, and Consul's agents do not use it.",
+    }
+}
+
+/// Returns a heading, and one row for each server and for each client agent that runs Consul.
+fn agent_rows(status: &Status) -> Vec<Vec<String>> {
     let mut rows = vec![
         ["Node", "Address", "Status", "Runs", "Consul version"]
             .map(String::from)
@@ -145,18 +167,7 @@ fn text(status: &Status) -> String {
             rows.push(cells.map(String::from).to_vec());
         }
     }
-    let remaining = status.consul_clients.len();
-    let moved = status.tribune_clients.len();
-    let advice = if status.foreign_servers.is_empty() {
-        ""
-    } else {
-        FOREIGN_ADVICE
-    };
-    format!(
-        "{mode}\n{advice}Client agents that still run Consul: {remaining} of {}\n\n{}",
-        remaining + moved,
-        table(&rows)
-    )
+    rows
 }
 
 #[cfg(test)]
@@ -179,7 +190,7 @@ mod tests {
                 "/v1/agent/members": servers,
                 "/v1/operator/raft/configuration": { "Servers": in_raft },
             }))));
-            let text = text(&observe(&tribune).await.unwrap());
+            let text = render_text(&observe(&tribune).await.unwrap());
             let rows = text
                 .lines()
                 .filter(|line| line.contains("server of another cluster"));

@@ -28,6 +28,7 @@ use crate::tls::config_of_api;
 
 #[derive(Clone)]
 pub(crate) struct Transport {
+    /// The file with the ACL token. Its token takes precedence over the one in the configuration.
     pub token_file: Option<Arc<TokenFile>>,
     shared: Arc<Shared>,
     pub timeouts: Timeouts,
@@ -36,6 +37,7 @@ pub(crate) struct Transport {
 struct Shared {
     pool: Pool,
     config: Config,
+    /// The reason that the agent gave for its latest 403 response, if it gave one.
     last_denial: std::sync::Mutex<Option<String>>,
 }
 
@@ -43,7 +45,8 @@ impl Transport {
     pub(crate) fn new(config: Config, proxies: &Proxies) -> Result<Self, Error> {
         let endpoint = Endpoint::parse(&config.address, config.tls)?;
         let tls = if endpoint.is_tls() {
-            let tls = config_of_api(&config.tls_files, !config.tls_skip_verify)
+            let should_verify = !config.tls_skip_verify;
+            let tls = config_of_api(&config.tls_files, should_verify)
                 .map_err(|error| Error::Invalid(error.to_string()))?;
             Some(tls)
         } else {
@@ -61,7 +64,7 @@ impl Transport {
         config: Config,
         endpoint: Endpoint,
         tls: Option<rustls::ClientConfig>,
-        proxy: Option<crate::connection::proxy::Proxy>,
+        proxy: Option<Proxy>,
     ) -> Self {
         let server_name = config.tls_files.server_name.clone().unwrap_or_default();
         let pool = Pool::new(endpoint, tls.map(Arc::new), server_name, proxy);
@@ -69,7 +72,7 @@ impl Transport {
             shared: Arc::new(Shared {
                 pool,
                 config,
-                last_denial: None.into(),
+                last_denial: std::sync::Mutex::new(None),
             }),
             token_file: None,
             timeouts: Timeouts::default(),
@@ -84,7 +87,8 @@ impl Transport {
         tls: Option<rustls::ClientConfig>,
     ) -> Result<Self, Error> {
         let endpoint = Endpoint::parse(&config.address, tls.is_some())?;
-        Ok(Transport::from_parts(config, endpoint, tls, None))
+        let proxy = None;
+        Ok(Transport::from_parts(config, endpoint, tls, proxy))
     }
 
     #[cfg(feature = "internals")]
@@ -99,12 +103,12 @@ impl Transport {
         body: RequestBody,
     ) -> BoxFuture<'a, Result<Reply, Error>> {
         Box::pin(async move {
-            let (target, request) = self.request(&self.with_defaults(call))?;
+            let (target, request) = self.build_request(&self.with_defaults(call))?;
             let sending = self
                 .shared
                 .pool
                 .upload(request.map(|_| body), self.timeouts.connect);
-            self.reply(call, &target, sending).await
+            self.await_reply(call, &target, sending).await
         })
     }
 
@@ -127,7 +131,7 @@ impl Transport {
         &self,
         call: &Call,
     ) -> Result<(Connection, Response<Incoming>), Error> {
-        let (target, request) = self.request(&self.with_defaults(call))?;
+        let (target, request) = self.build_request(&self.with_defaults(call))?;
         let opening = self
             .shared
             .pool
@@ -141,10 +145,10 @@ impl Transport {
     /// Remembers the reason that the agent gives for a 403 response.
     fn note_denial<T>(&self, answer: &Response<T>) {
         if answer.status() == 403
-            && let Ok(mut last) = self.shared.last_denial.lock()
+            && let Ok(mut last_denial) = self.shared.last_denial.lock()
         {
             let reason = answer.headers().get(tribune_api::acl::REASON_HEADER);
-            *last = reason
+            *last_denial = reason
                 .and_then(|text| text.to_str().ok())
                 .map(str::to_owned);
         }
@@ -163,6 +167,7 @@ impl Transport {
             Err(Cause::timed_out("no answer in time", elapsed))
         });
         answer.map_err(|cause| {
+            // The method is spelled as in the error messages of Go's HTTP client.
             let method = match call.method {
                 "GET" => "Get",
                 "DELETE" => "Delete",
@@ -205,8 +210,8 @@ impl Transport {
     }
 
     async fn send_once(&self, call: &Call) -> Result<Reply, Error> {
-        let (target, request) = self.request(call)?;
-        self.reply(
+        let (target, request) = self.build_request(call)?;
+        self.await_reply(
             call,
             &target,
             self.shared.pool.send(request, self.timeouts.connect),
@@ -214,7 +219,9 @@ impl Transport {
         .await
     }
 
-    async fn reply(
+    /// Waits for `sending` to produce a response, for at most the time that `call` allows. `target`
+    /// is the request's path and query, for error messages.
+    async fn await_reply(
         &self,
         call: &Call,
         target: &str,
@@ -228,7 +235,7 @@ impl Transport {
         let answer = self.to_transport_result(call, target, sent)?;
         self.note_denial(&answer);
         let status = answer.status().as_u16();
-        let meta = meta(answer.headers());
+        let meta = parse_meta(answer.headers());
         Ok(Reply {
             status,
             path: call.path.clone(),
@@ -238,7 +245,7 @@ impl Transport {
     }
 
     /// Builds the HTTP request for `call`. Also returns its path and query, for error messages.
-    fn request(&self, call: &Call) -> Result<(String, Request<Full<bytes::Bytes>>), Error> {
+    fn build_request(&self, call: &Call) -> Result<(String, Request<Full<bytes::Bytes>>), Error> {
         let pool = &self.shared.pool;
         let endpoint = &self.shared.pool.endpoint;
         let target = format!("{}{}", endpoint.prefix(), call.path_and_query());
@@ -290,7 +297,7 @@ impl fmt::Debug for Transport {
 }
 
 fn has_param(call: &Call, name: &str) -> bool {
-    call.query.iter().any(|(known, _)| *known == name)
+    call.query.iter().any(|(param, _)| *param == name)
 }
 
 /// Returns true if `path` contains a query string with the parameter `name`. This can happen when
@@ -304,7 +311,8 @@ fn path_has_param(path: &str, name: &str) -> bool {
         .any(|param| param.split('=').next() == Some(name))
 }
 
-fn meta(headers: &HeaderMap) -> Meta {
+/// Reads the response headers that describe a query's result, such as its index.
+fn parse_meta(headers: &HeaderMap) -> Meta {
     let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
     let number = |name: &str| text(name).and_then(|value| value.parse().ok()).unwrap_or(0);
     Meta {

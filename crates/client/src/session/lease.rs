@@ -1,6 +1,7 @@
 //! Computes how long a program may rely on a session. When a session is invalidated, nobody can
 //! acquire its locks during the lock-delay, so the program is safe for that long after the session
-//! was last confirmed. This module does no I/O, and takes the time as an argument.
+//! was last confirmed. That period is the *lease*. This module does no I/O, and takes the time as
+//! an argument: `now`, `sent_at` and the fields that end in `_at` are points in time on one clock.
 //!
 //! Invariant: a lease expires before another program can acquire one of the session's locks, and an
 //! expired lease never becomes valid again.
@@ -12,6 +13,7 @@ use std::time::Duration;
 /// The period during which a program may assume that its session is alive.
 #[derive(Debug)]
 pub(crate) struct Lease {
+    /// The session's time to live, or zero if it has none.
     ttl: Duration,
     /// How long the lease stays valid after the session was confirmed to be alive.
     span: Duration,
@@ -20,9 +22,10 @@ pub(crate) struct Lease {
     span_without_delay: Duration,
     /// When the last request that proved the session alive was sent. Using the send time is safe,
     /// because the servers handled the request later than that.
-    confirmed: Duration,
+    confirmed_at: Duration,
     /// When to send the next renewal.
-    next: Duration,
+    next_renewal_at: Duration,
+    /// True if the lease had already expired when a confirmation arrived. It then stays expired.
     was_over: bool,
 }
 
@@ -31,14 +34,14 @@ impl Lease {
     /// [`Lease::confirmed`] when the session acquires one.
     pub(crate) fn new(now: Duration, ttl: Duration, lock_delay: Duration) -> Lease {
         let span_without_delay = SPAN_WITHOUT_DELAY;
-        let span = span(ttl, lock_delay, span_without_delay);
-        let next = now + span / RENEWALS;
+        let span = lease_span(ttl, lock_delay, span_without_delay);
+        let next_renewal_at = now + span / RENEWALS;
         Lease {
             ttl,
             span,
             span_without_delay,
-            confirmed: now,
-            next,
+            confirmed_at: now,
+            next_renewal_at,
             was_over: false,
         }
     }
@@ -49,14 +52,15 @@ impl Lease {
     pub(crate) fn of_unknown(now: Duration, ttl: Duration) -> Lease {
         let span_without_delay = ttl.max(SPAN_WITHOUT_DELAY);
         Lease {
-            next: now,
+            next_renewal_at: now,
             span_without_delay,
             ..Lease::new(now, ttl, LOCK_DELAY_DEFAULT)
         }
     }
 
+    /// Returns the time at which the lease expires, unless it is extended.
     pub(crate) fn end(&self) -> Duration {
-        self.confirmed + self.span
+        self.confirmed_at + self.span
     }
 
     pub(crate) fn is_over(&self, now: Duration) -> bool {
@@ -64,48 +68,52 @@ impl Lease {
     }
 
     pub(crate) fn next_renewal(&self) -> Duration {
-        self.next
+        self.next_renewal_at
     }
 
     /// Schedules the next renewal after one has been sent. The schedule does not depend on the
     /// response, because the request may hang.
     pub(crate) fn sent(&mut self, now: Duration) {
-        self.next = now + self.span / RENEWALS;
+        self.next_renewal_at = now + self.span / RENEWALS;
     }
 
     /// Extends the lease after a successful renewal, which reported the session's `lock_delay`.
-    pub(crate) fn renewed(&mut self, now: Duration, sent: Duration, lock_delay: Duration) {
-        self.confirmed(now, sent);
-        self.span = span(self.ttl, lock_delay, self.span_without_delay);
-        self.next = self.next.min(sent + self.span / RENEWALS);
+    pub(crate) fn renewed(&mut self, now: Duration, sent_at: Duration, lock_delay: Duration) {
+        self.confirmed(now, sent_at);
+        self.span = lease_span(self.ttl, lock_delay, self.span_without_delay);
+        self.next_renewal_at = self.next_renewal_at.min(sent_at + self.span / RENEWALS);
     }
 
-    /// Records that a request, which was sent at `sent`, has proved the session to be alive. A
+    /// Records that a request, which was sent at `sent_at`, has proved the session to be alive. A
     /// lease that has already expired stays expired.
-    pub(crate) fn confirmed(&mut self, now: Duration, sent: Duration) {
+    pub(crate) fn confirmed(&mut self, now: Duration, sent_at: Duration) {
         self.was_over = self.is_over(now);
-        self.confirmed = self.confirmed.max(sent);
+        self.confirmed_at = self.confirmed_at.max(sent_at);
     }
 
     /// Schedules an early retry after a failed renewal, because the agent may be back soon.
     pub(crate) fn failed(&mut self, now: Duration) {
-        self.next = self.next.min(now + RETRY_PAUSE);
+        self.next_renewal_at = self.next_renewal_at.min(now + RETRY_PAUSE);
     }
 }
 
 /// Returns how long a program may assume that its session is alive after a successful renewal. This
 /// is slightly less than the lock-delay, or `without_delay` if the lock-delay is negligible. It
 /// never exceeds the TTL, if there is one.
-fn span(ttl: Duration, lock_delay: Duration, without_delay: Duration) -> Duration {
+fn lease_span(ttl: Duration, lock_delay: Duration, without_delay: Duration) -> Duration {
     let lock_delay = lock_delay.min(LOCK_DELAY_MAX);
-    let safe = if lock_delay < LOCK_DELAY_MIN {
+    let safe_span = if lock_delay < LOCK_DELAY_MIN {
         without_delay
     } else {
         // Report the session as lost a tenth of the lock-delay early. That gives the program time
         // to stop its work before another one can acquire its locks.
         lock_delay - lock_delay / 10
     };
-    if ttl.is_zero() { safe } else { safe.min(ttl) }
+    if ttl.is_zero() {
+        safe_span
+    } else {
+        safe_span.min(ttl)
+    }
 }
 
 /// How many renewals are sent within the time for which one successful renewal is trusted. With
@@ -121,6 +129,7 @@ const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
 /// fully safe, because its locks can be taken as soon as it is invalidated. This one is below the
 /// two seconds that agents need to detect a failed node, which invalidates the node's sessions.
 const SPAN_WITHOUT_DELAY: Duration = Duration::from_millis(1500);
+/// How soon a failed renewal is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 #[cfg(test)]

@@ -21,10 +21,11 @@ use super::der::{SEQUENCE, element, elements, sequence};
 use super::fields::Fields;
 use super::{constraints, provider};
 
+// The DER encodings of object identifiers (OIDs) from X.509. `0x55, 0x1d` stands for 2.5.29.
 const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 19];
 const NAME_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 30];
-const USAGES: &[u8] = &[0x55, 0x1d, 37];
-const ANY_USAGE: &[u8] = &[0x55, 0x1d, 37, 0];
+const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 37];
+const ANY_EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 37, 0];
 /// Limits the intermediate certificates that are considered. Any further ones are ignored.
 const INTERMEDIATES_MAX: usize = 32;
 const RSA_BYTES_MIN: usize = 2048 / 8;
@@ -47,6 +48,7 @@ pub enum ChainError {
 }
 
 impl ChainError {
+    /// Returns the `ChainError` that a rustls error contains or corresponds to, if any.
     pub fn of(error: &Error) -> Option<ChainError> {
         use webpki::Error::{
             EndEntityUsedAsCa, NameConstraintViolation, PathLenConstraintViolated,
@@ -81,7 +83,8 @@ pub fn verify(
     role: Role,
     now: UnixTime,
 ) -> Result<(), Error> {
-    let mut leaf = for_role(leaf, role)?;
+    let mut leaf = parse_for_role(leaf, role)?;
+    // Without this extension, webpki accepts a leaf that is marked as a CA.
     leaf.extensions
         .retain(|extension| extension.id != BASIC_CONSTRAINTS);
     let others = others.get(..INTERMEDIATES_MAX).unwrap_or(others);
@@ -112,7 +115,7 @@ pub fn verify(
         if !is_issuer(&root.subject, &leaf, others) {
             continue;
         }
-        if let Some(root) = anchor(root, &leaf) {
+        if let Some(root) = apply_root_constraints(root, &leaf) {
             usable_roots.roots.push(root);
         } else if exclusion_reason.is_none() {
             exclusion_reason = Some(ChainError::Constraints.into());
@@ -122,7 +125,10 @@ pub fn verify(
     let supported = provider().signature_verification_algorithms.all;
     let wrappers: Vec<_> = supported
         .iter()
-        .map(|algorithm| OriginalBytesVerifier(*algorithm, &copies))
+        .map(|algorithm| OriginalBytesVerifier {
+            algorithm: *algorithm,
+            copies: &copies,
+        })
         .collect();
     let mut algorithms: Vec<&dyn SignatureVerificationAlgorithm> =
         Vec::with_capacity(wrappers.len());
@@ -165,36 +171,43 @@ fn copy_intermediate<'a>(
     role: Role,
     copies: &mut Copies<'a>,
 ) -> Result<CertificateDer<'static>, Error> {
-    let fields = for_role(certificate, role)?;
-    let fields = intermediate(fields, leaf).ok_or(ChainError::Constraints)?;
+    let fields = parse_for_role(certificate, role)?;
+    let fields = apply_intermediate_constraints(fields, leaf).ok_or(ChainError::Constraints)?;
     copies.add(&fields)
 }
 
 /// Parses a certificate, and checks that its extended key usages allow `role`. The result omits
 /// those usages and the certificate policies.
-fn for_role(certificate: &[u8], role: Role) -> Result<Fields<'_>, Error> {
+fn parse_for_role(certificate: &[u8], role: Role) -> Result<Fields<'_>, Error> {
     let mut fields = Fields::of(certificate)
         .ok_or(CertificateError::BadEncoding)?
         .without_policies();
-    let wanted = [ANY_USAGE, &[0x2b, 6, 1, 5, 5, 7, 3, role as u8]];
+    // The OID 1.3.6.1.5.5.7.3.1 is `serverAuth`, and 1.3.6.1.5.5.7.3.2 is `clientAuth`.
+    let usage_of_role: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, role as u8];
+    let accepted_usages = [ANY_EXTENDED_KEY_USAGE, usage_of_role];
     for extension in &fields.extensions {
-        if extension.id != USAGES {
+        if extension.id != EXTENDED_KEY_USAGE {
             continue;
         }
-        let is_allowed = sequence(&extension.value)
-            .is_some_and(|usages| usages.iter().any(|usage| wanted.contains(&usage.content)));
+        let is_allowed = sequence(&extension.value).is_some_and(|usages| {
+            usages
+                .iter()
+                .any(|usage| accepted_usages.contains(&usage.content))
+        });
         if !is_allowed {
             return Err(CertificateError::InvalidPurpose.into());
         }
     }
-    fields.extensions.retain(|extension| extension.id != USAGES);
+    fields
+        .extensions
+        .retain(|extension| extension.id != EXTENDED_KEY_USAGE);
     Ok(fields)
 }
 
 /// webpki supports only some kinds of name constraints. This checks `leaf` against the intermediate
 /// CA's constraints of the other kinds, and removes them from `ca`. Returns `None` if the leaf
 /// violates one.
-fn intermediate<'a>(mut ca: Fields<'a>, leaf: &Fields<'_>) -> Option<Fields<'a>> {
+fn apply_intermediate_constraints<'a>(mut ca: Fields<'a>, leaf: &Fields<'_>) -> Option<Fields<'a>> {
     for extension in ca
         .extensions
         .iter_mut()
@@ -209,7 +222,10 @@ fn intermediate<'a>(mut ca: Fields<'a>, leaf: &Fields<'_>) -> Option<Fields<'a>>
 /// webpki supports only some kinds of name constraints. This checks `leaf` against the root CA's
 /// constraints of the other kinds, and returns the root without them. Returns `None` if the leaf
 /// violates one.
-fn anchor(root: &TrustAnchor<'static>, leaf: &Fields<'_>) -> Option<TrustAnchor<'static>> {
+fn apply_root_constraints(
+    root: &TrustAnchor<'static>,
+    leaf: &Fields<'_>,
+) -> Option<TrustAnchor<'static>> {
     let mut root = root.clone();
     if let Some(name_constraints) = &mut root.name_constraints {
         *name_constraints = constraints::apply(name_constraints, leaf)?.into();
@@ -229,6 +245,7 @@ struct Copies<'a> {
 }
 
 impl<'a> Copies<'a> {
+    /// Encodes `fields` as a certificate for webpki, and remembers the bytes that were signed.
     fn add(&mut self, fields: &Fields<'a>) -> Result<CertificateDer<'static>, Error> {
         let body = fields.body().ok_or(CertificateError::BadEncoding)?;
         let copy = fields.certificate().ok_or(CertificateError::BadEncoding)?;
@@ -241,7 +258,10 @@ impl<'a> Copies<'a> {
 /// only rewritten certificates, without the fields that it would reject, and their bytes differ
 /// from what the issuer signed.
 #[derive(Debug)]
-struct OriginalBytesVerifier<'a>(&'a dyn SignatureVerificationAlgorithm, &'a Copies<'a>);
+struct OriginalBytesVerifier<'a> {
+    algorithm: &'a dyn SignatureVerificationAlgorithm,
+    copies: &'a Copies<'a>,
+}
 
 impl SignatureVerificationAlgorithm for OriginalBytesVerifier<'_> {
     fn verify_signature(
@@ -250,10 +270,12 @@ impl SignatureVerificationAlgorithm for OriginalBytesVerifier<'_> {
         body: &[u8],
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
-        let OriginalBytesVerifier(algorithm, copies) = self;
+        let OriginalBytesVerifier { algorithm, copies } = self;
         let is_weak =
             algorithm.public_key_alg_id() == alg_id::RSA_ENCRYPTION && key.len() < RSA_BYTES_MIN;
-        copies.has_weak_key.fetch_or(is_weak, Ordering::Relaxed);
+        if is_weak {
+            copies.has_weak_key.store(true, Ordering::Relaxed);
+        }
         let (_, original) = copies
             .bodies
             .iter()
@@ -263,11 +285,11 @@ impl SignatureVerificationAlgorithm for OriginalBytesVerifier<'_> {
     }
 
     fn public_key_alg_id(&self) -> AlgorithmIdentifier {
-        self.0.public_key_alg_id()
+        self.algorithm.public_key_alg_id()
     }
 
     fn signature_alg_id(&self) -> AlgorithmIdentifier {
-        self.0.signature_alg_id()
+        self.algorithm.signature_alg_id()
     }
 }
 

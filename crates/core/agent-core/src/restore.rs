@@ -1,6 +1,7 @@
 //! Restores the registrations when the agent starts. An agent that began empty would remove its own
-//! rows from the catalog. So it first combines the journal with the configuration files. If both
-//! have the same id, the configuration file wins.
+//! rows from the catalog. So it first combines the services and checks that it saved in its
+//! journal on disk (*persisted*) with those in its configuration files (*declared*). If both have
+//! the same id, the configuration file wins.
 //!
 //! Invariant: everything is registered before the first read of the catalog, so that the agent
 //! never removes a row that is still defined.
@@ -27,7 +28,7 @@ pub(crate) fn restore(
     persisted: SavedRegistrations,
     declared: Declarations,
 ) -> Result<(), RestoreError> {
-    let saved_states: SortedSet<CheckId> = persisted.states.keys().cloned().collect();
+    let checks_with_saved_state: SortedSet<CheckId> = persisted.states.keys().cloned().collect();
     state.journal.restored = persisted.states;
     let saved_services: SortedSet<ServiceId> = persisted.services.keys().cloned().collect();
     for service in persisted.services.into_values() {
@@ -37,7 +38,9 @@ pub(crate) fn restore(
     for (id, service) in &mut state.services {
         // For a service that was not saved on disk, the catalog may have newer tags, so the tags of
         // its definition must not override them.
-        service.has_new_tags &= saved_services.contains(id);
+        if !saved_services.contains(id) {
+            service.has_new_tags = false;
+        }
     }
     for (id, check) in persisted.checks {
         let is_orphan = !check.service.is_empty() && !state.services.contains_key(&check.service);
@@ -51,7 +54,8 @@ pub(crate) fn restore(
         restore_check(state, id, check);
     }
     if persisted.inherits_statuses {
-        inherit::begin(state, &saved_states);
+        // This agent replaces a Consul agent, so it takes over the statuses of that agent's checks.
+        inherit::begin(state, &checks_with_saved_state);
     }
     Ok(())
 }
@@ -65,6 +69,8 @@ fn restore_service(state: &mut State, persisted: PersistedService) {
 /// Restores a check, unless it is no longer valid.
 fn restore_check(state: &mut State, id: CheckId, persisted: PersistedCheck) {
     if state.checks.get(&id).is_some_and(|check| check.is_declared) {
+        // A configuration file defines a check with this id, and wins. Remove the saved definition
+        // from the journal, and write the check's state again.
         state.journal.put(&Line::CheckGone(id.clone()));
         state.journal.put_state(&id);
         return;

@@ -1,4 +1,7 @@
-//! What datacenters tell each other about the primary, and when one believes a promotion.
+//! Defines the status that datacenters report to each other, and decides when to believe that
+//! another datacenter has been promoted to primary. The promoted datacenter announces this in a
+//! *claim*, which the others pass on. A claim contains *proofs*: hashes which show that its author
+//! knows the secrets of some ACL tokens, without revealing them.
 //!
 //! Invariant: a member of the WAN pool cannot become the primary just by claiming so. The claim
 //! must come from this datacenter's primary, or prove that its author knows the secret of a token
@@ -26,10 +29,12 @@ const REVOKED_MAX: usize = 64;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FederationStatus {
     pub primary: String,
+    /// The latest announcement of a new primary that the datacenter has accepted.
     pub claim: Option<Claim>,
     /// Version vectors that show which writes of tokens, policies and configuration entries the
     /// datacenter has made or replicated.
     pub lineage: Lineage,
+    /// False for a secondary that has only some of the primary's tokens.
     pub has_all_tokens: bool,
     /// The kinds of replicated data that the datacenter uses: ACLs if they are enabled, and
     /// configuration entries if the mesh is. A primary that has configuration entries lists them
@@ -105,6 +110,7 @@ fn digest(token: &RowId) -> [u8; 32] {
     Caller::from(token.to_string().as_str()).digest()
 }
 
+/// Returns which writes of ACLs and configuration entries this datacenter has made or replicated.
 fn lineage(context: ServerContext<'_>) -> Lineage {
     let mut lineage = context.view.copies().seen(&CopyScope::Access);
     lineage.merge(&context.view.copies().seen(&CopyScope::Entries));
@@ -146,8 +152,8 @@ pub fn newer_claim<'a>(context: ServerContext<'_>, peers: &'a [Peer]) -> Option<
 /// Returns true if `claim`, the announcement of a new primary datacenter, is newer than the last
 /// one known here and concerns our current primary.
 pub(crate) fn supersedes(context: ServerContext<'_>, claim: &Claim) -> bool {
-    let known = context.claim();
-    if known.is_some_and(|known| rank(claim) <= rank(known)) {
+    let accepted = context.claim();
+    if accepted.is_some_and(|accepted| rank(claim) <= rank(accepted)) {
         return false;
     }
     if claim.primary == context.primary() || claim.former.contains(context.primary()) {
@@ -156,8 +162,8 @@ pub(crate) fn supersedes(context: ServerContext<'_>, claim: &Claim) -> bool {
     // Two datacenters may have been promoted to replace the same primary, unaware of each other. If
     // we accepted one of them, the higher-ranked `claim` wins, even though it does not mention our
     // current primary.
-    known.is_some_and(|known| {
-        known.primary == context.primary() && !known.former.is_disjoint(&claim.former)
+    accepted.is_some_and(|accepted| {
+        accepted.primary == context.primary() && !accepted.former.is_disjoint(&claim.former)
     })
 }
 
@@ -176,7 +182,7 @@ fn proves_a_secret(context: ServerContext<'_>, claim: &Claim) -> bool {
         return true;
     }
     context.view.acl().list(AclKind::Token).any(|row| {
-        is_secret(row)
+        has_private_secret(row)
             && has_proof(claim, secret_of(row))
             && allows(context, row, Resource::Acl.write(""))
     })
@@ -214,24 +220,30 @@ pub(crate) fn new_claim(context: ServerContext<'_>, peers: &[Peer]) -> Claim {
         token: replication_token.map(|row| row.id.clone()),
         proofs: BTreeSet::new(),
     };
+    add_proofs(context, &mut claim);
+    claim
+}
 
-    // Other datacenters check the announcement against token secrets that they know. One without
-    // token replication may know only its own replication token. So include a proof for every token
-    // that could serve as a replication token, the most likely ones first.
+/// Fills in `claim.proofs`, which other datacenters check against token secrets that they know. One
+/// without token replication may know only its own replication token. So there is a proof for every
+/// token that could serve as a replication token, the most likely ones first.
+fn add_proofs(context: ServerContext<'_>, claim: &mut Claim) {
     let tokens = context.view.acl().list(AclKind::Token).map(|row| &**row);
-    let mut readers: Vec<_> = tokens
+    let mut candidates: Vec<_> = tokens
         .filter(|row| {
-            is_secret(row) && row.is_global() && allows(context, row, Resource::Acl.read(""))
+            has_private_secret(row)
+                && row.is_global()
+                && allows(context, row, Resource::Acl.read(""))
         })
         .collect();
-    readers.order_by_key(|row| !row.grants().iter().any(Grant::is_for_replication));
-    let token = context.token();
-    let secrets = readers.into_iter().map(secret_of);
-    let secrets = std::iter::once(token.expose())
-        .chain(secrets)
+    // `false` sorts first, so tokens with a grant for replication come before the others.
+    candidates.order_by_key(|row| !row.grants().iter().any(Grant::is_for_replication));
+    let own_token = context.token();
+    let candidate_secrets = candidates.into_iter().map(secret_of);
+    let secrets = std::iter::once(own_token.expose())
+        .chain(candidate_secrets)
         .take(PROOFS_MAX);
     claim.proofs = secrets.map(|secret| claim.proof(secret)).collect_set();
-    claim
 }
 
 fn secret_of(row: &AclRow) -> &str {
@@ -239,7 +251,7 @@ fn secret_of(row: &AclRow) -> &str {
 }
 
 /// Returns false for the anonymous token, whose secret everybody knows.
-fn is_secret(row: &AclRow) -> bool {
+fn has_private_secret(row: &AclRow) -> bool {
     row.id != tribune_state::acl::ANONYMOUS_ID
 }
 
@@ -258,10 +270,11 @@ pub(crate) fn allows_in(
     token: &AclRow,
     need: Need<'_>,
 ) -> bool {
+    let allows_by_default = false;
     let mut policies = context
         .view
         .acl()
-        .rules_of(token, datacenter, false)
+        .rules_of(token, datacenter, allows_by_default)
         .policies;
     policies.retain(|policy| {
         policy
@@ -271,5 +284,5 @@ pub(crate) fn allows_in(
     });
     !policies.is_empty()
         && !token.has_expired(context.wall_ms)
-        && Authorizer::new(&policies, false).allows(need)
+        && Authorizer::new(&policies, allows_by_default).allows(need)
 }

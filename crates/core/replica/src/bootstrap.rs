@@ -108,12 +108,12 @@ impl ClusterDiscovery<'_> {
 
     /// Returns the most important reason not to start a new cluster, if there is one.
     ///
-    /// `introduced` yields the `Hello` messages that other servers have sent recently. A server
+    /// `recent_hellos` yields the `Hello` messages that other servers have sent recently. A server
     /// repeats its `Hello` for as long as it has no leader. `has_met` says whether the named server
     /// has ever sent one.
     pub fn obstacle<'a>(
         &self,
-        introduced: impl Iterator<Item = &'a Hello> + Clone,
+        recent_hellos: impl Iterator<Item = &'a Hello> + Clone,
         has_met: impl Fn(&NodeName) -> bool,
     ) -> Option<Obstacle> {
         if self.is_joining() {
@@ -121,7 +121,7 @@ impl ClusterDiscovery<'_> {
         }
         let hello_of = |other: &PoolMember| {
             let name = other.name.folded();
-            introduced
+            recent_hellos
                 .clone()
                 .find(|hello| hello.server.name.folded() == name)
         };
@@ -142,21 +142,22 @@ impl ClusterDiscovery<'_> {
             return Some(obstacle);
         }
 
-        let unknown = self
+        let silent_server = self
             .others()
-            .find(|other| self.needs_introduction_from(other) && hello_of(other).is_none())?;
-        Some(Obstacle::Unknown(unknown.name.clone()))
+            .find(|other| self.needs_hello_from(other) && hello_of(other).is_none())?;
+        Some(Obstacle::Unknown(silent_server.name.clone()))
     }
 
     /// True if this server must wait for a `Hello` message from `other` before it starts a new
     /// cluster. This only applies if `other` is a live server whose gossip tags name no cluster.
-    fn needs_introduction_from(&self, other: &PoolMember) -> bool {
+    fn needs_hello_from(&self, other: &PoolMember) -> bool {
         let is_live_server = other.is_server && other.status == PoolStatus::Alive;
         if !is_live_server || other.cluster.cluster().is_some() {
             return false;
         }
         // If `other` lacks the gossip tag `cluster`, only its `Hello` message can tell whether it
-        // has data.
+        // has data. If its tag says that it is empty, wait for the message only shortly after the
+        // start.
         other.cluster == ClusterTag::Unknown || self.now < JOIN_TIME_MAX
     }
 
@@ -170,12 +171,16 @@ impl ClusterDiscovery<'_> {
         }
     }
 
+    /// Returns the id of the cluster that this server belonged to before, or else normally of the
+    /// one that most agents belong to. Returns `None` if there is no need to name a cluster.
     fn wanted_id(&self) -> Option<Uuid> {
         let wanted = match self.remembered {
             Some(remembered) => remembered,
             None => {
-                let agents = present_others(self.pool, self.own)
-                    .map(|other| (other.cluster, other.is_server.then_some(other.status)));
+                let agents = present_others(self.pool, self.own).map(|other| {
+                    let status_if_server = other.is_server.then_some(other.status);
+                    (other.cluster, status_if_server)
+                });
                 clusters::choose(agents)?.id
             }
         };
@@ -248,29 +253,30 @@ impl NewCluster<'_> {
     /// Only clusters that have user data or are more than a few minutes old are candidates. The one
     /// with the most agents is chosen.
     pub fn successor(&self) -> Option<(NodeName, ClusterId)> {
-        let mut clusters = SortedMap::<Uuid, Vec<(&PoolMember, ClusterId)>>::new();
+        let mut servers_by_cluster = SortedMap::<Uuid, Vec<(&PoolMember, ClusterId)>>::new();
         for server in present_others(self.pool, self.own).filter(|other| other.is_server) {
             if let Some(cluster) = server.cluster.cluster()
                 && !cluster.is_temporary
             {
-                clusters
+                servers_by_cluster
                     .entry(cluster.id)
                     .or_default()
                     .push((server, cluster));
             }
         }
-        clusters.retain(|_, servers| {
+        // Keep only the clusters that some server announces as permanent, with `ClusterTag::Of`.
+        servers_by_cluster.retain(|_, servers| {
             servers
                 .iter()
                 .any(|(server, _)| matches!(server.cluster, ClusterTag::Of(_)))
         });
         // Keep this cluster if another of its servers announces it as permanent. That server may
         // know of user data that would otherwise be lost.
-        if clusters.contains_key(&self.id) {
+        if servers_by_cluster.contains_key(&self.id) {
             return None;
         }
 
-        let (_, servers) = clusters
+        let (_, servers) = servers_by_cluster
             .into_iter()
             .max_by_key(|(id, _)| (self.agent_count(*id), *id))?;
         let (server, cluster) = servers
@@ -279,7 +285,7 @@ impl NewCluster<'_> {
         Some((server.name.clone(), cluster))
     }
 
-    /// Counts the other agents that belong to this cluster and have not left the pool.
+    /// Counts the other agents that belong to `cluster` and have not left the pool.
     fn agent_count(&self, cluster: Uuid) -> usize {
         present_others(self.pool, self.own)
             .filter(|other| cluster_id(other) == Some(cluster))

@@ -1,9 +1,9 @@
-//! The ballast: a reserved file. The log removes it when the disk is full, so that it can still
-//! record deletes.
+//! Manages the *ballast*, a file whose only purpose is to reserve disk space. When the disk is
+//! full, the log deletes this file, so that it can still record the commands that delete data.
 //!
-//! The replica decides which commands it refuses while space is low. The states are Absent -> Held
-//! -> Released -> Held. Only `restore` leads back to Held, and only if the disk has more free space
-//! than the ballast needs, so that the state does not alternate on a nearly full disk.
+//! The states are Absent -> Held -> Released -> Held. While the ballast is released, space counts
+//! as low, and the replica decides which commands to refuse. `restore` creates the file again only
+//! if space is left over afterwards, so that the state does not alternate on a nearly full disk.
 
 use crate::disk::{Disk, DiskError, remove_if_there};
 
@@ -29,6 +29,7 @@ const MARK: &[u8] = b"reserved";
 /// file, so that it can still write the commands that delete data.
 #[derive(Debug, Clone)]
 pub(crate) struct Ballast {
+    /// The size of the file. Zero disables the reservation.
     bytes: u64,
     state: BallastState,
 }
@@ -37,7 +38,9 @@ pub(crate) struct Ballast {
 enum BallastState {
     /// The space-reserving file has not been created yet, or is disabled because `bytes` is 0.
     Absent,
+    /// The file exists, and reserves its space.
     Held,
+    /// The disk was full, so the file has been deleted or could not be created.
     Released,
 }
 
@@ -59,10 +62,11 @@ impl Ballast {
     pub fn reopen(disk: &mut dyn Disk, bytes: u64) -> Result<Ballast, DiskError> {
         let mut ballast = Ballast::new(bytes);
         match disk.len(NAME) {
-            Ok(len) if len == bytes && bytes > 0 => {
+            Ok(len) if len == bytes && !ballast.is_disabled() => {
                 ballast.state = BallastState::Held;
-                if disk.read(NAME, 0, MARK.len())? != MARK {
-                    ballast.renew(disk)?;
+                let is_from_older_version = disk.read(NAME, 0, MARK.len())? != MARK;
+                if is_from_older_version {
+                    ballast.replace_file(disk)?;
                 }
             }
             Ok(_) | Err(DiskError::NotFound { .. }) => ballast.restore(disk)?,
@@ -84,7 +88,7 @@ impl Ballast {
     /// # Errors
     /// If the disk fails. `is_space_low` returns true in that case too.
     pub fn release(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
-        if self.bytes == 0 {
+        if self.is_disabled() {
             return Ok(false);
         }
         let was_held = self.state == BallastState::Held;
@@ -101,7 +105,7 @@ impl Ballast {
     /// # Errors
     /// If the disk fails. A full disk is not an error, but makes `is_space_low` return true.
     pub fn restore(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
-        if self.bytes == 0 || self.state == BallastState::Held {
+        if self.is_disabled() || self.state == BallastState::Held {
             return Ok(());
         }
         match self.create_file(disk) {
@@ -117,7 +121,7 @@ impl Ballast {
     }
 
     /// Replaces the space-reserving file with a new one, if the disk has room for both at once.
-    fn renew(&self, disk: &mut dyn Disk) -> Result<(), DiskError> {
+    fn replace_file(&self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         match self.create_file(disk) {
             Err(DiskError::Full) => remove_if_there(disk, TEMPORARY_NAME),
             result => result,
@@ -126,7 +130,11 @@ impl Ballast {
 
     /// True if disk space should be reserved, but the file that reserves it has never been created.
     pub fn is_due(&self) -> bool {
-        self.bytes > 0 && self.state == BallastState::Absent
+        !self.is_disabled() && self.state == BallastState::Absent
+    }
+
+    fn is_disabled(&self) -> bool {
+        self.bytes == 0
     }
 
     /// Creates the space-reserving file. It is first allocated with `HEADROOM_BYTES` extra and then

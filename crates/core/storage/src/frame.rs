@@ -1,9 +1,11 @@
-//! The encoding of a frame: a header, then the entries of one batch. segment_file.rs contains the
-//! format of the file around it, and recover/mod.rs decides what a damaged frame means.
+//! Encodes and decodes *frames*. A frame stores one batch of log entries: a header, then a body
+//! with the entries. segment_file.rs has the format of the file (the *segment*) around the frames,
+//! and recover/mod.rs decides what a damaged frame means.
 //!
-//! Both checksums include the segment's salt and the frame's offset. Therefore neither a value that
-//! a client stored nor a frame copied from another place can pass for a batch. Each header contains
-//! the whole hard state, so that any one segment is enough to restore it.
+//! The header and the body each have a checksum, which includes the frame's offset and a number
+//! that differs for each segment, its *salt*. Therefore neither a value that a client stored nor a
+//! frame copied from another place can pass for a batch. Each header contains Raft's whole hard
+//! state (term, vote and commit index), so that any one segment is enough to restore it.
 //! Layout: docs/adr/0003-log-format.md.
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
@@ -38,6 +40,8 @@ const MARKER: [u8; 4] = *b"TFrm";
 /// The length of the term, kind and data length that precede the data of an entry.
 const ENTRY_HEADER_BYTES: usize = 13;
 
+const CRC_BYTES: usize = 4;
+
 /// A position in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct Position {
@@ -56,6 +60,7 @@ pub(crate) struct FrameLocation {
 /// The fields of a frame's header, without lengths and checksums.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct FrameMeta {
+    /// A combination of `FLAG_CLOSING` and `FLAG_RESET`.
     pub flags: u8,
     /// The number of the frame; consecutive since the log was created.
     pub number: u64,
@@ -116,6 +121,7 @@ pub(crate) fn encode(
     let start = out.len();
     let body_start = start + FRAME_HEADER_BYTES;
     out.reserve(FRAME_HEADER_BYTES + body_bytes);
+    // The header contains the body's checksum, so leave room for it and write the body first.
     out.resize(body_start, 0);
     if let Some(first) = entries.first() {
         out.put_u64_le(first.index);
@@ -126,30 +132,43 @@ pub(crate) fn encode(
         out.put_u32_le(u32::try_from(entry.data.len()).ok()?);
         out.extend_from_slice(&entry.data);
     }
+    // Pad the body with zeroes, so that the next frame is aligned.
     out.resize(body_start + body_bytes, 0);
     let seed = crc_seed(location);
     let body_crc = crc32c::crc32c_append(seed, out.get(body_start..)?);
 
-    let (covered, header_crc) = out
+    let header = FrameHeader {
+        meta: *meta,
+        body_bytes,
+        entry_count: u32::try_from(entries.len()).ok()?,
+        body_crc,
+    };
+    let (header_fields, header_crc) = out
         .get_mut(start..body_start)?
-        .split_last_chunk_mut::<4>()?;
-    // Each `put` advances `header`, while `covered` still spans all bytes before the checksum.
-    let mut header = &mut *covered;
-    header.put_slice(&MARKER);
-    header.put_u8(FRAME_VERSION);
-    header.put_u8(meta.flags);
-    header.put_slice(&[0; 2]);
-    header.put_u32_le(u32::try_from(body_bytes).ok()?);
-    header.put_u32_le(u32::try_from(entries.len()).ok()?);
-    header.put_u64_le(meta.number);
-    header.put_u64_le(meta.synced.segment);
-    header.put_u64_le(meta.synced.offset);
-    header.put_u64_le(meta.hard_state.term);
-    header.put_u64_le(meta.hard_state.vote);
-    header.put_u64_le(meta.hard_state.commit);
-    header.put_u64_le(meta.floor_index);
-    header.put_u32_le(body_crc);
-    *header_crc = crc32c::crc32c_append(seed, covered).to_le_bytes();
+        .split_last_chunk_mut::<CRC_BYTES>()?;
+    write_header(header_fields, &header)?;
+    *header_crc = crc32c::crc32c_append(seed, header_fields).to_le_bytes();
+    Some(())
+}
+
+/// Fills `out` with all fields of a header, except for the checksum at its end.
+fn write_header(mut out: &mut [u8], header: &FrameHeader) -> Option<()> {
+    let meta = &header.meta;
+    let padding = [0; 2];
+    out.put_slice(&MARKER);
+    out.put_u8(FRAME_VERSION);
+    out.put_u8(meta.flags);
+    out.put_slice(&padding);
+    out.put_u32_le(u32::try_from(header.body_bytes).ok()?);
+    out.put_u32_le(header.entry_count);
+    out.put_u64_le(meta.number);
+    out.put_u64_le(meta.synced.segment);
+    out.put_u64_le(meta.synced.offset);
+    out.put_u64_le(meta.hard_state.term);
+    out.put_u64_le(meta.hard_state.vote);
+    out.put_u64_le(meta.hard_state.commit);
+    out.put_u64_le(meta.floor_index);
+    out.put_u32_le(header.body_crc);
     Some(())
 }
 
@@ -170,31 +189,32 @@ pub(crate) fn decode_header(bytes: &[u8], location: FrameLocation) -> HeaderRead
 
 /// Returns the version and the fields of a header, if its checksum is valid.
 fn checked_header(header: &[u8], location: FrameLocation) -> Option<(u8, FrameHeader)> {
-    let (covered, crc) = header.split_last_chunk()?;
-    if u32::from_le_bytes(*crc) != salted_crc(location, covered) {
+    let (header_fields, crc) = header.split_last_chunk()?;
+    if u32::from_le_bytes(*crc) != salted_crc(location, header_fields) {
         return None;
     }
-    read_header(covered.get(MARKER.len()..)?).ok()
+    read_header(header_fields.get(MARKER.len()..)?).ok()
 }
 
+/// Reads the version and the other fields of a header. `bytes` starts after the marker.
 fn read_header(mut bytes: &[u8]) -> Result<(u8, FrameHeader), TryGetError> {
     let version = bytes.try_get_u8()?;
     let flags = bytes.try_get_u8()?;
     let _padding = bytes.try_get_u16_le()?;
     let body_bytes = to_usize(u64::from(bytes.try_get_u32_le()?));
     let entry_count = bytes.try_get_u32_le()?;
-    let mut next = || bytes.try_get_u64_le();
-    let number = next()?;
+    let mut next_u64 = || bytes.try_get_u64_le();
+    let number = next_u64()?;
     let synced = Position {
-        segment: next()?,
-        offset: next()?,
+        segment: next_u64()?,
+        offset: next_u64()?,
     };
     let hard_state = HardState {
-        term: next()?,
-        vote: next()?,
-        commit: next()?,
+        term: next_u64()?,
+        vote: next_u64()?,
+        commit: next_u64()?,
     };
-    let floor_index = next()?;
+    let floor_index = next_u64()?;
     let body_crc = bytes.try_get_u32_le()?;
     let meta = FrameMeta {
         flags,
@@ -226,7 +246,11 @@ pub(crate) fn decode_body(
         return None;
     }
     if header.entry_count == 0 {
-        return body.is_empty().then(Vec::new);
+        return if body.is_empty() {
+            Some(Vec::new())
+        } else {
+            None
+        };
     }
     let mut rest = body;
     let mut index = rest.try_get_u64_le().ok()?;

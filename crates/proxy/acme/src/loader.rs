@@ -1,4 +1,7 @@
-//! Keeps the newest certificate of each name both in the balancer's store and in the cluster.
+//! Keeps the newest certificate of each host name both in this balancer and in the cluster's KV
+//! store. The cluster has two keys for a name: the certificate itself (*stored*), and a
+//! `NameRecord` with its serial number (*recorded*). The balancer's own copy is *held*. A name is
+//! *wanted* if it needs a certificate from the CA, because no certificate file covers it.
 //!
 //! Every certificate that has not expired is loaded, even if no route uses it. A client therefore
 //! gets an HTTP status instead of a failed handshake while a service is being redeployed.
@@ -89,14 +92,15 @@ async fn reconcile_all(
         Some(wanted) if can_write => wanted,
         _ => BTreeSet::new(),
     };
-    let mut open = differences(shared, snapshot, &wanted);
-    handled.retain(|name, difference| open.get(name) == Some(difference));
-    open.retain(|name, _| !handled.contains_key(name));
+    let mut pending = differences(shared, snapshot, &wanted);
+    // Skip each difference that has been handled before, unless it has changed since.
+    handled.retain(|name, difference| pending.get(name) == Some(difference));
+    pending.retain(|name, _| !handled.contains_key(name));
 
-    let mut open = open.into_iter().peekable();
+    let mut pending = pending.into_iter().peekable();
     let mut outcome = Ok(());
-    while open.peek().is_some() {
-        let batch = open
+    while pending.peek().is_some() {
+        let batch = pending
             .by_ref()
             .take(READS_AT_ONCE_MAX)
             .map(|(name, difference)| async move {
@@ -136,9 +140,9 @@ fn drop_expired(shared: &Shared, wanted: &BTreeSet<String>) {
         .iter()
         .all(|(name, held)| stays(name, held));
     if !all_stay {
-        shared
-            .store
-            .change_certificates(&|all| all.retain(|name, held| stays(name, held)));
+        shared.store.change_certificates(&|certificates| {
+            certificates.retain(|name, held| stays(name, held))
+        });
     }
 }
 
@@ -194,19 +198,22 @@ async fn reconcile(
     }: Versioned<NameRecord>,
     is_wanted: bool,
 ) -> Result<(), AcmeError> {
-    let expected = record.certificate.as_ref().map(|issued| &issued.serial);
-    let mut found = read(shared, name, Consistency::Any).await?.value;
-    if expected.is_some() && found.as_ref().map(|found| &found.info().serial) != expected {
-        found = read(shared, name, Consistency::Newest).await?.value;
+    let recorded_serial = record.certificate.as_ref().map(|issued| &issued.serial);
+    // Try a stale read first, and ask the leader only if that misses the recorded certificate.
+    let mut stored = read_stored(shared, name, Consistency::Any).await?.value;
+    if recorded_serial.is_some()
+        && stored.as_ref().map(|stored| &stored.info().serial) != recorded_serial
+    {
+        stored = read_stored(shared, name, Consistency::Newest).await?.value;
     }
 
     let held = shared.store.held(name, &shared.config.directory);
-    if let Some(found) = &found
-        && !held.is_some_and(|held| held.is_newer_than(found))
+    if let Some(stored) = &stored
+        && !held.is_some_and(|held| held.is_newer_than(stored))
     {
-        shared
-            .store
-            .change_certificates(&|all| drop(all.insert(name.to_owned(), found.clone())));
+        shared.store.change_certificates(&|certificates| {
+            certificates.insert(name.to_owned(), stored.clone());
+        });
         return Ok(());
     }
     if !is_wanted {
@@ -216,13 +223,13 @@ async fn reconcile(
         value: &record,
         index,
     };
-    let is_restored = write_back(shared, name, current).await?;
-    if is_restored {
+    let was_written_back = write_back(shared, name, current).await?;
+    if was_written_back {
         return Ok(());
     }
 
-    if found.is_none() && expected.is_some() {
-        let lost = NameRecord {
+    if stored.is_none() && recorded_serial.is_some() {
+        let record_without_certificate = NameRecord {
             certificate: None,
             has_lost_key: true,
             ..record
@@ -230,7 +237,7 @@ async fn reconcile(
         let key = shared.config.keys.name(name);
         shared
             .cluster
-            .commit(&[txn::cas(key, to_json(&lost), index)])
+            .commit(&[txn::cas(key, to_json(&record_without_certificate), index)])
             .await?;
         tracing::warn!(
             name,
@@ -254,7 +261,7 @@ pub(crate) async fn write_back(
     let Some(held) = held.filter(|held| now_s() < held.info().not_after_s) else {
         return Ok(false);
     };
-    let stored = read(shared, name, Consistency::Newest).await?;
+    let stored = read_stored(shared, name, Consistency::Newest).await?;
     if stored
         .value
         .is_some_and(|stored| !held.is_newer_than(&stored))
@@ -265,13 +272,13 @@ pub(crate) async fn write_back(
     let start_ms = u64::try_from(held.info().not_before_s)
         .unwrap_or_default()
         .saturating_mul(1000);
-    let mut new = record.value.clone();
-    new.succeed(order::describe(&held.secret, start_ms)?);
+    let mut new_record = record.value.clone();
+    new_record.succeed(order::describe(&held.secret, start_ms)?);
     let keys = &shared.config.keys;
     shared.require_no_history(&keys.certificate(name)).await?;
     let ops = [
         txn::cas(keys.certificate(name), to_json(&held.secret), stored.index),
-        txn::cas(keys.name(name), to_json(&new), record.index),
+        txn::cas(keys.name(name), to_json(&new_record), record.index),
     ];
     shared.cluster.commit(&ops).await?;
     tracing::info!(
@@ -283,7 +290,7 @@ pub(crate) async fn write_back(
 
 /// Reads the certificate of a name from the cluster. The value is `None` if the KV key is missing
 /// or damaged.
-async fn read(
+async fn read_stored(
     shared: &Shared,
     name: &str,
     consistency: Consistency,

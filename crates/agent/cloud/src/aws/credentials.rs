@@ -1,4 +1,5 @@
-//! Finds AWS access keys in the places where AWS's own libraries look, and in the same order.
+//! Finds AWS access keys in the places where AWS's own libraries look, and in the same order:
+//! the join setting, the environment, a web identity, the AWS profile, and the metadata service.
 //!
 //! A source that is incomplete or unsupported is skipped with a warning. An error from AWS or from
 //! `credential_process` stops the search, so that an outage never changes which account is
@@ -38,7 +39,7 @@ pub(super) async fn find(
         profile,
         ..
     } = settings;
-    if let Some(keys) = of_entry(join) {
+    if let Some(keys) = of_join_setting(join) {
         return Ok(keys);
     }
     if let Some(keys) = of_environment(environment, log) {
@@ -68,7 +69,7 @@ pub(super) async fn find(
     }
 }
 
-fn of_entry(join: &CloudJoin) -> Option<Keys> {
+fn of_join_setting(join: &CloudJoin) -> Option<Keys> {
     let value = |key| join.value(key).map(str::to_owned);
     let keys = PartialKeys {
         id: value("access_key_id"),
@@ -85,15 +86,16 @@ fn of_environment(environment: &Environment, log: &mut SearchLog) -> Option<Keys
         secret: value(["AWS_SECRET_ACCESS_KEY", "AWS_SECRET_KEY"]),
         session_token: value(["AWS_SESSION_TOKEN", "AWS_SECURITY_TOKEN"]),
     };
-    if keys.id.is_some() != keys.secret.is_some() {
+    let is_half_set = keys.id.is_some() != keys.secret.is_some();
+    if is_half_set {
         let cause = SettingsError::Incomplete("both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
         log.ignore("the key in the environment", cause);
     }
     keys.complete()
 }
 
-/// The sources of credentials that may need a request to STS. Each method returns `None` if its
-/// source is not configured.
+/// The sources of credentials that may need a request to AWS's Security Token Service. Each method
+/// returns `None` if its source is not configured.
 struct Sources<'a> {
     settings: &'a AwsSettings<'a>,
     region: &'a str,
@@ -134,7 +136,9 @@ impl Sources<'_> {
         let mut profile = profile;
         // Only some tools read `AWS_DEFAULT_PROFILE`, so it may be meant for another program. If
         // the profile that it selects is unusable, the profile `default` is tried next.
-        if environment.value("AWS_PROFILE").is_none() && profile.name != "default" {
+        let is_chosen_by_aws_default_profile =
+            environment.value("AWS_PROFILE").is_none() && profile.name != "default";
+        if is_chosen_by_aws_default_profile {
             match self.of_profile(profile, log).await {
                 Err(CloudError::Settings(cause)) => warn_about_profile(log, profile, cause),
                 Ok(None) => {}
@@ -146,12 +150,7 @@ impl Sources<'_> {
             profile = default;
         }
         match self.of_profile(profile, log).await {
-            Err(CloudError::Settings(cause))
-                if !matches!(
-                    cause,
-                    SettingsError::CredentialProcess { .. } | SettingsError::Unreadable(_)
-                ) =>
-            {
+            Err(CloudError::Settings(cause)) if !stops_search(&cause) => {
                 warn_about_profile(log, profile, cause);
                 Ok(None)
             }
@@ -168,6 +167,7 @@ impl Sources<'_> {
     ) -> Result<Option<Keys>, CloudError> {
         let mut profile = first;
         let mut roles = Vec::new();
+        // The keys at the end of the chain, with which the last role in `roles` is assumed.
         let source_keys = loop {
             // In a profile that is used as a source, static keys take precedence over `role_arn`.
             // This allows a profile to name itself as its `source_profile`.
@@ -178,7 +178,7 @@ impl Sources<'_> {
                 profile.value("role_arn")
             };
             let Some(arn) = role_arn else {
-                break without_role(profile).await?;
+                break keys_without_role(profile).await?;
             };
             let role = self.role(arn, profile);
             if let Some(path) = profile.value("web_identity_token_file") {
@@ -254,6 +254,15 @@ impl Sources<'_> {
     }
 }
 
+/// True for an error in a profile that may be temporary. Trying the next source of credentials
+/// instead could switch to another AWS account.
+fn stops_search(error: &SettingsError) -> bool {
+    matches!(
+        error,
+        SettingsError::CredentialProcess { .. } | SettingsError::Unreadable(_)
+    )
+}
+
 fn warn_about_profile(log: &mut SearchLog, profile: &Profile, error: SettingsError) {
     let setting = format!("the credentials of the AWS profile {:?}", profile.name);
     log.ignore(setting, error);
@@ -261,7 +270,7 @@ fn warn_about_profile(log: &mut SearchLog, profile: &Profile, error: SettingsErr
 
 /// Returns the keys of a profile without assuming a role: its static keys, or those from its
 /// `credential_process`. Fails if the profile has credentials that are incomplete or unsupported.
-async fn without_role(profile: &Profile) -> Result<Option<Keys>, SettingsError> {
+async fn keys_without_role(profile: &Profile) -> Result<Option<Keys>, SettingsError> {
     if let Some(keys) = profile.keys() {
         return Ok(Some(keys));
     }

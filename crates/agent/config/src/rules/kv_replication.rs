@@ -7,6 +7,12 @@ use crate::error::Findings;
 use crate::runtime::{Host, RuntimeConfig};
 use crate::settings::Settings;
 
+/// The limit on replicated prefixes. Each prefix costs every server a blocking query and a row in
+/// its status report.
+const COPIED_PREFIXES_MAX: usize = 64;
+
+/// Checks `kv_replication`, which maps each prefix to the datacenter that it is copied from, and
+/// converts the names of those datacenters to lowercase.
 pub(super) fn complete(
     config: &mut RuntimeConfig,
     settings: &Settings,
@@ -23,10 +29,10 @@ pub(super) fn complete(
         findings.warn("kv_replication has no effect on a client agent: set it on the servers");
     }
     for prefix in settings.overridden_names("kv_replication") {
-        let last = sources.get(prefix).map_or("", String::as_str);
+        let last_source = sources.get(prefix).map_or("", String::as_str);
         let reason = format!(
             "kv_replication names several sources for {prefix:?}, and only the last one, \
-             {last:?}, counts: remove the others"
+             {last_source:?}, counts: remove the others"
         );
         // The `validate` command treats this mistake as an error. A starting agent only warns, so
         // that a server that has been running with this configuration can still restart.
@@ -38,29 +44,30 @@ pub(super) fn complete(
     }
 
     // The prefixes are sorted, so a nested prefix comes after the prefix that contains it.
-    let mut outer: Option<&str> = None;
+    let mut last_valid_prefix: Option<&str> = None;
     for (prefix, source) in sources {
         datacenter(&format!("kv_replication[{prefix:?}]"), source, findings);
         if !prefix.ends_with('/') || prefix.starts_with('/') {
             findings.rule(format!(
                 "kv_replication: the prefix {prefix:?} must end with a slash, and not start with it"
             ));
-        } else if KEY_ORIGINS.starts_with(prefix.as_str()) || prefix.starts_with(KEY_ORIGINS) {
+        } else if overlaps_bookkeeping(prefix) {
             findings.rule(format!(
                 "kv_replication: each datacenter has its own {KEY_ORIGINS:?}"
             ));
-        } else if let Some(outer) = outer
+        } else if let Some(outer) = last_valid_prefix
             && prefix.starts_with(outer)
         {
             findings.rule(format!(
                 "kv_replication: {prefix:?} is already a part of {outer:?}"
             ));
         } else {
-            outer = Some(prefix);
+            last_valid_prefix = Some(prefix);
         }
     }
 }
 
-/// The limit on replicated prefixes. Each prefix costs every server a blocking query and a row in
-/// its status report.
-const COPIED_PREFIXES_MAX: usize = 64;
+/// True if `prefix` shares keys with `KEY_ORIGINS`, under which replication keeps its own records.
+fn overlaps_bookkeeping(prefix: &str) -> bool {
+    KEY_ORIGINS.starts_with(prefix) || prefix.starts_with(KEY_ORIGINS)
+}

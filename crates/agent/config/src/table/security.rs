@@ -1,12 +1,21 @@
 //! The configuration keys for access control, TLS, the mesh's certificates and peers.
+//!
+//! Each row has the form `[field] "key" Type "default" [marks] : "description";`. A key with a
+//! field name is stored in that field of `SecurityConfig`. The marks mean:
+//! - `used`: the key has no field, but code reads it by name. A key with neither has no effect.
+//! - `reload`: a reload of the configuration applies a new value.
+//! - `guards`: a security setting that the agent enforces.
+//! - `refused(why)`: a security setting that the agent lacks, so turning it on is an error.
+//! - `idle(why)`: a security setting that the agent can ignore without harm.
+//! - `one_of(values)`: the allowed values. `flag(name)`: the command-line flag that sets the key.
 
 use super::row::{KeyType, Row, keys, settings};
 use super::values;
 
 const NO_AUTO_CONFIG: &str = "this release has no auto_config, and clients would start without the \
     keys and certificates of their servers. Remove it, and write the settings into their files";
-const NO_MSP: &str = "only Consul Enterprise has it, so anybody could bootstrap. Remove it, and \
-    set acl.tokens.initial_management";
+const NO_MANAGED_SERVICE_PROVIDER: &str = "only Consul Enterprise has it, so anybody could \
+    bootstrap. Remove it, and set acl.tokens.initial_management";
 
 settings! { SecurityConfig "Access control, TLS, the mesh's certificates and peers."
     is_hardened "hardened" Bool "false" flag("hardened") guards
@@ -41,7 +50,9 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
         : "token that registers services defined in files";
     "acl.tokens.dns" Secret "" used reload : "token for DNS and load balancers";
     "acl.tokens.managed_service_provider" Objects "" : "only in Consul Enterprise";
-    "acl.msp_disable_bootstrap" Bool "false" refused(NO_MSP) : "only in Consul Enterprise";
+    "acl.msp_disable_bootstrap" Bool "false" refused(NO_MANAGED_SERVICE_PROVIDER)
+        : "only in Consul Enterprise";
+
     "tls.defaults.ca_file" Text "" used reload guards : "CA certificate to check peers with";
     "tls.defaults.ca_path" Text "" used reload guards
         : "directory of CA certificates to check peers with";
@@ -57,6 +68,7 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
         : "ask clients for a certificate";
     "tls.defaults.verify_outgoing" Bool "false" used reload guards
         : "check certificates of servers";
+
     "tls.internal_rpc.ca_file" Text "" used reload guards
         : "as in tls.defaults, for traffic within the cluster and for checks";
     "tls.internal_rpc.ca_path" Text "" used reload guards
@@ -77,6 +89,7 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
         : "as in tls.defaults, for traffic within the cluster";
     "tls.internal_rpc.verify_server_hostname" Bool "false" used reload guards
         : "a server's certificate must name it as a server of the datacenter";
+
     "tls.https.ca_file" Text "" used reload guards : "as in tls.defaults, for HTTPS";
     "tls.https.ca_path" Text "" used reload guards : "as in tls.defaults, for HTTPS";
     "tls.https.cert_file" Text "" used reload guards : "as in tls.defaults, for HTTPS";
@@ -87,6 +100,7 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
     "tls.https.verify_incoming" Bool "" used reload guards : "as in tls.defaults, for HTTPS";
     "tls.https.verify_outgoing" Bool "" reload idle("it only listens")
         : "as in tls.defaults, for HTTPS";
+
     "tls.grpc.ca_file" Text "" used reload guards : "as in tls.defaults, for gRPC";
     "tls.grpc.ca_path" Text "" used reload guards : "as in tls.defaults, for gRPC";
     "tls.grpc.cert_file" Text "" used reload guards : "as in tls.defaults, for gRPC";
@@ -97,6 +111,7 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
     "tls.grpc.verify_incoming" Bool "" used reload guards : "as in tls.defaults, for gRPC";
     "tls.grpc.use_auto_cert" Bool "false" used reload guards
         : "serve gRPC with the certificate of auto_encrypt or auto_config";
+
     "server_name" Text "" used guards
         : "default server name of checks, with enable_agent_tls_for_checks";
     "enable_agent_tls_for_checks" Bool "false" used guards : "checks use the agent's certificate";
@@ -109,10 +124,12 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
     certificate_addresses "auto_encrypt.ip_san" List ""
         : "additional addresses of the client's certificate";
     "auto_encrypt.token" Secret "" used : "client: token that gets the certificate for a new node";
+
     "audit.enabled" Bool "false" used guards : "log requests that change or refuse something";
     "audit.reads" Bool "false" used guards : "log all reads too";
     "audit.sink" Objects "" used : "the files of the audit log, by name";
     "audit.rpc_enabled" Bool "false" : "log requests between agents too";
+
     "auto_config.enabled" Bool "false" refused(NO_AUTO_CONFIG)
         : "client: get the configuration from the servers";
     "auto_config.intro_token" Secret "" : "token the client introduces itself with";
@@ -146,6 +163,7 @@ settings! { SecurityConfig "Access control, TLS, the mesh's certificates and pee
         : "tolerance at the start of validity";
     "auto_config.authorization.static.clock_skew_leeway" Duration "0s"
         : "tolerance for clock skew";
+
     connect_enabled "connect.enabled" Bool "true" : "certificates and intentions of the mesh";
     runs_sidecars "connect.run_sidecars" Bool "false"
         : "the agent runs the sidecar proxies of its services";

@@ -1,4 +1,6 @@
-//! The xDS clients of this agent, for the API and the metrics.
+//! Lists the clients that are connected to this agent's xDS server (Envoy's configuration API), for
+//! the HTTP API and the metrics. Each connection owns its record through a `Presence`. The list has
+//! only weak references, so a client disappears from it as soon as its `Presence` is dropped.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -7,14 +9,19 @@ use tribune_metrics::{ComputedGauge, Registry, count_as_f64};
 
 /// The xDS clients that are connected to this agent. All clones share the same list.
 #[derive(Clone, Debug, Default)]
-pub struct XdsClients(Arc<Mutex<Vec<Weak<Mutex<XdsClient>>>>>);
+pub struct XdsClients(Arc<Mutex<Vec<WeakClient>>>);
+
+/// A reference to a client's record, which can be upgraded only while the client is connected.
+type WeakClient = Weak<Mutex<XdsClient>>;
 
 impl XdsClients {
+    /// Lists `client` until the returned guard is dropped.
     pub fn add(&self, client: XdsClient) -> Presence {
         let client = Arc::new(Mutex::new(client));
-        let mut all = lock(&self.0);
-        all.retain(|other| other.strong_count() > 0);
-        all.push(Arc::downgrade(&client));
+        let mut clients = lock(&self.0);
+        // Remove the references to clients that have disconnected.
+        clients.retain(|other| other.strong_count() > 0);
+        clients.push(Arc::downgrade(&client));
         Presence(client)
     }
 
@@ -33,16 +40,17 @@ impl XdsClients {
             .any(|client| lock(&client).is_proxy)
     }
 
+    /// Registers two gauges: the number of clients, and of those that have rejected an update.
     pub(super) fn register(&self, registry: &Registry) {
         let clients = self.clone();
         registry.compute(move |gauges| {
-            let all = clients.status();
-            let rejecting = all
+            let connected = clients.status();
+            let rejecting = connected
                 .iter()
                 .filter(|client| !client.rejections.is_empty())
                 .count();
             for (name, count) in [
-                ("xds.server.streams", all.len()),
+                ("xds.server.streams", connected.len()),
                 ("xds.server.rejecting", rejecting),
             ] {
                 gauges.push(ComputedGauge {

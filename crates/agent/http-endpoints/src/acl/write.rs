@@ -1,5 +1,6 @@
-//! Writes of tokens, policies, roles, auth methods and binding rules. This module validates the
-//! fields that need a parser, such as a policy's rules. The `state` crate validates the rest.
+//! The HTTP endpoints that write tokens, policies, roles, auth methods and binding rules. Each of
+//! these is stored as a *row* (`AclRow`). This module validates the fields that need a parser, such
+//! as a policy's rules. The `state` crate validates the rest.
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ use super::{BODY_BYTES_MAX, find, id_of, not_found, propose, rows, written};
 
 pub async fn create(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, HttpError> {
     let write = options::write(&call, &api.config)?;
-    let mut row = sent_row(call.body, kind).await?;
+    let mut row = decode_row(call.body, kind).await?;
     match &mut row.details {
         Details::Token(token) if !token.method.is_empty() => {
             return Err(HttpError::internal(
@@ -29,6 +30,7 @@ pub async fn create(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, H
             ));
         }
         Details::Token(token) if token.secret.is_empty() => token.secret = new_id().as_str().into(),
+        // The client may choose the id of a token or an auth method, but not of the other kinds.
         Details::Token(_) | Details::Method(_) => {}
         _ if row.id.is_empty() => {}
         _ => {
@@ -39,22 +41,24 @@ pub async fn create(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, H
     if row.id.is_empty() {
         row.id = new_id();
     }
-    let command = AclCommand::Create(parsed(&api, &call.caller, row).await?);
+    let command = AclCommand::Create(validate(&api, &call.caller, row).await?);
     let outcome = propose(&api, command, write).await?;
     Ok(audited_reply(&api, &call.notes, &call.params, outcome))
 }
 
+/// Handles a `PUT` by the rest of its path: `ID` updates a row, `ID/clone` clones a token, and an
+/// empty rest creates a row.
 pub async fn update(api: Arc<Api>, mut call: Call, kind: AclKind) -> Result<Reply, HttpError> {
     if let (AclKind::Token, Some(id)) = (kind, call.rest.strip_suffix(b"/clone")) {
         call.rest = id.to_vec();
-        return clone(&api, call).await;
+        return clone_token(&api, call).await;
     }
     if call.rest.is_empty() {
         return create(api, call, kind).await;
     }
     let write = options::write(&call, &api.config)?;
     let id = id_of(&call, kind)?;
-    let mut row = sent_row(call.body, kind).await?;
+    let mut row = decode_row(call.body, kind).await?;
     if !row.id.is_empty() && row.id != id {
         let field = match kind {
             AclKind::Method => "AuthMethod Name".to_owned(),
@@ -68,15 +72,16 @@ pub async fn update(api: Arc<Api>, mut call: Call, kind: AclKind) -> Result<Repl
     if kind == AclKind::Method {
         row.name.clone_from(&id);
     }
-    let command = AclCommand::Update(parsed(&api, &call.caller, AclRow { id, ..row }).await?);
+    let command = AclCommand::Update(validate(&api, &call.caller, AclRow { id, ..row }).await?);
     let outcome = propose(&api, command, write).await?;
     Ok(audited_reply(&api, &call.notes, &call.params, outcome))
 }
 
-async fn clone(api: &Api, call: Call) -> Result<Reply, HttpError> {
+/// Creates a copy of a token, with a new id and a new secret.
+async fn clone_token(api: &Api, call: Call) -> Result<Reply, HttpError> {
     let write = options::write(&call, &api.config)?;
     let id = id_of(&call, AclKind::Token)?;
-    let sent = sent_row(call.body, AclKind::Token).await?;
+    let sent = decode_row(call.body, AclKind::Token).await?;
     let found = find(api, &call.caller, AclKind::Token, &id).await?;
     let mut row = found.ok_or_else(|| not_found(AclKind::Token))?;
     if !row.method().is_empty() {
@@ -97,17 +102,20 @@ async fn clone(api: &Api, call: Call) -> Result<Reply, HttpError> {
 
 pub async fn delete(api: Arc<Api>, call: Call, kind: AclKind) -> Result<Reply, HttpError> {
     let mut id = id_of(&call, kind)?;
-    // Some clients identify the token to delete by its secret instead of its accessor id.
+    // Some clients identify the token to delete by its secret instead of its accessor id. So if no
+    // token has this id, use it as the secret of a caller who asks for its own token.
     if kind == AclKind::Token
         && matches!(find(&api, &call.caller, kind, &id).await, Ok(None))
-        && let Ok(found) = rows(&api, &id.as_str().into(), AclQuery::OwnToken).await
+        && let Ok(tokens_with_secret) = rows(&api, &id.as_str().into(), AclQuery::OwnToken).await
     {
-        id = found.first().map_or(id, |token| token.id.clone());
+        id = tokens_with_secret
+            .first()
+            .map_or(id, |token| token.id.clone());
     }
     let command = AclCommand::Delete(kind, id.clone());
     let write = options::write(&call, &api.config)?;
     match propose(&api, command, write).await? {
-        Outcome::Flag(true) => {
+        Outcome::Flag(was_deleted) if was_deleted => {
             call.notes.name(kind.noun(), &id);
             Ok(Reply::json(&true, api.layout(&call.params)))
         }
@@ -130,22 +138,22 @@ fn audited_reply(api: &Api, notes: &AuditNotes, params: &Params, outcome: Outcom
     Reply::json(&written(outcome), api.layout(params))
 }
 
-async fn sent_row(body: RequestBody, kind: AclKind) -> Result<AclRow, HttpError> {
+async fn decode_row(body: RequestBody, kind: AclKind) -> Result<AclRow, HttpError> {
     let body = body.read(BODY_BYTES_MAX, too_large).await?;
-    let unknown = Unknown::Refuse;
+    let unknown_fields = Unknown::Refuse;
     let body: &[u8] = if body.is_empty() { b"{}" } else { &body };
     let row = match kind {
-        AclKind::Policy => decode::<wire::Policy>(body, unknown).map(Into::into),
-        AclKind::Role => decode::<wire::Role>(body, unknown).map(Into::into),
-        AclKind::Method => decode::<wire::AuthMethod>(body, unknown).map(Into::into),
-        AclKind::BindingRule => decode::<wire::BindingRule>(body, unknown).map(Into::into),
-        AclKind::Token => decode::<wire::Token>(body, unknown).map(Into::into),
+        AclKind::Policy => decode::<wire::Policy>(body, unknown_fields).map(Into::into),
+        AclKind::Role => decode::<wire::Role>(body, unknown_fields).map(Into::into),
+        AclKind::Method => decode::<wire::AuthMethod>(body, unknown_fields).map(Into::into),
+        AclKind::BindingRule => decode::<wire::BindingRule>(body, unknown_fields).map(Into::into),
+        AclKind::Token => decode::<wire::Token>(body, unknown_fields).map(Into::into),
     };
     row.map_err(undecodable)
 }
 
 /// Parses the rules of a policy, the settings of an auth method, or the selector of a binding rule.
-async fn parsed(api: &Api, caller: &Caller, mut row: AclRow) -> Result<Box<AclRow>, HttpError> {
+async fn validate(api: &Api, caller: &Caller, mut row: AclRow) -> Result<Box<AclRow>, HttpError> {
     tribune_config::policy::compile(&mut row)?;
     match &mut row.details {
         Details::Method(method) => {
@@ -169,10 +177,11 @@ async fn parsed(api: &Api, caller: &Caller, mut row: AclRow) -> Result<Box<AclRo
                     "AuthMethod field of an Binding Rule",
                 )?;
             }
-            let method = find(api, caller, AclKind::Method, &rule.method).await?;
-            let method = method
-                .ok_or_else(|| format!("cannot find auth method with name {:?}", rule.method));
-            let method = Method::of(&method.map_err(HttpError::internal)?).map_err(invalid)?;
+            let Some(method_row) = find(api, caller, AclKind::Method, &rule.method).await? else {
+                let message = format!("cannot find auth method with name {:?}", rule.method);
+                return Err(HttpError::internal(message));
+            };
+            let method = Method::of(&method_row).map_err(invalid)?;
             check_rule(&method, rule).map_err(invalid)?;
         }
         Details::Policy(_) | Details::Role(_) | Details::Token(_) => {}

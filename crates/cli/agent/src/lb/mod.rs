@@ -1,5 +1,8 @@
 //! `lb`: runs a load balancer for one service, or a front door, which routes requests to many
 //! services. Consul has no such command.
+//!
+//! The command starts its balancers, and then waits for signals. It applies the configuration again
+//! on SIGHUP, and also when it learns the agent's node or datacenter only after the start.
 
 pub mod routes;
 mod settings;
@@ -61,7 +64,7 @@ struct Balancing {
     client: Client,
     configs: Vec<BalancerConfig>,
     /// The node and the datacenter of the agent, as far as they are known yet.
-    place: Location,
+    location: Location,
     running: LoadBalancers,
     /// The task that logs a warning before a certificate expires. The files are reloaded only on
     /// SIGHUP, so the operator has to act.
@@ -73,27 +76,21 @@ struct Balancing {
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let configs = settings::read(flags)?;
-    let (log, telemetry) = install_log("info", false)?;
+    let is_json = false;
+    let (log, telemetry) = install_log("info", is_json)?;
     rlimit::raise();
     let client = if settings::has_own_datacenter(flags, &configs) {
         console.client(&flags.without("datacenter"))?
     } else {
         console.client(flags)?
     };
-    let ended = runtime()?.block_on(async {
+    let result = runtime()?.block_on(async {
         // Catch SIGUSR1, which would otherwise end the process. Existing logrotate rules for
         // Traefik and nginx send it.
-        let _rotations = signal(SignalKind::user_defined1()).map_err(signal_failure)?;
+        let _log_rotation_signals = signal(SignalKind::user_defined1()).map_err(signal_failure)?;
         let observers = status::Observers::default();
         let mut balancing = Balancing::start(client, configs, observers.clone()).await?;
-        for (name, address) in balancing.running.addresses() {
-            let name = if name.is_empty() {
-                "the load balancer"
-            } else {
-                &name
-            };
-            console.line(&format!("{name} is at {address}"));
-        }
+        print_addresses(console, &balancing.running);
 
         let mut tasks = JoinSet::new();
         if let Some(address) = flags.text("status-listen") {
@@ -103,23 +100,23 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             }));
         }
 
-        let mut reloads = signal(SignalKind::hangup()).map_err(signal_failure)?;
-        let mut ends = Ends::listen().map_err(signal_failure)?;
+        let mut reload_signals = signal(SignalKind::hangup()).map_err(signal_failure)?;
+        let mut stop_signals = Ends::listen().map_err(signal_failure)?;
         let reloaded_part = if flags.text("config-file").is_some() {
             "configuration"
         } else {
             "certificates"
         };
         loop {
-            let configs = tokio::select! {
-                _ = reloads.recv() => settings::read(flags),
-                place = balancing.new_location() => {
-                    balancing.place = place;
+            let new_configs = tokio::select! {
+                _ = reload_signals.recv() => settings::read(flags),
+                location = balancing.wait_for_new_location() => {
+                    balancing.location = location;
                     Ok(balancing.configs.clone())
                 }
-                () = ends.next() => break,
+                () = stop_signals.next() => break,
             };
-            let outcome = match configs {
+            let outcome = match new_configs {
                 Ok(configs) => balancing.apply(configs, ENDING_TIME_OPTIONAL).await,
                 Err(failure) => Err(failure),
             };
@@ -129,14 +126,25 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         // A second signal ends the process without waiting for open requests.
         tokio::select! {
             () = balancing.stop() => Ok(()),
-            () = ends.next() => {
+            () = stop_signals.next() => {
                 log.flush();
                 std::process::exit(1);
             }
         }
     });
     log.flush();
-    ended
+    result
+}
+
+fn print_addresses(console: &mut Console, balancers: &LoadBalancers) {
+    for (name, address) in balancers.addresses() {
+        let name = if name.is_empty() {
+            "the load balancer"
+        } else {
+            &name
+        };
+        console.line(&format!("{name} is at {address}"));
+    }
 }
 
 fn signal_failure(error: std::io::Error) -> Failure {
@@ -175,31 +183,32 @@ impl Balancing {
         let mut balancing = Balancing {
             client,
             configs: configs.clone(),
-            place: Location::default(),
+            location: Location::default(),
             running: LoadBalancers::new(agent, observers),
             expiry_warnings: JoinSet::new(),
             reporters: Vec::new(),
         };
-        balancing.place = balancing.read_location().await;
+        balancing.location = balancing.read_location().await;
         balancing.apply(configs, ENDING_TIME_MAX).await?;
         Ok(balancing)
     }
 
     /// Replaces the running balancers with those of `configs`. If a port is in use, this waits up
-    /// to `time_max` for it.
+    /// to `port_wait_max` for it.
     async fn apply(
         &mut self,
         configs: Vec<BalancerConfig>,
-        time_max: Duration,
+        port_wait_max: Duration,
     ) -> Result<(), Failure> {
         let owner = Owner::Command {
             balancers: &configs,
-            place: &self.place,
+            place: &self.location,
         };
-        let prepared = self.running.prepare(owner, time_max).await;
+        let prepared = self.running.prepare(owner, port_wait_max).await;
         let replaced = prepared.and_then(|prepared| self.running.replace(prepared));
         replaced.map_err(|error| Failure::text(error.to_string()))?;
         let certificates = configs.iter().flat_map(expiry::of_balancer);
+        // Dropping the old `JoinSet` stops the warnings about the previous certificates.
         self.expiry_warnings = JoinSet::new();
         self.expiry_warnings
             .spawn(boxed(expiry::warn_in_log(certificates.collect())));
@@ -237,29 +246,30 @@ impl Balancing {
     }
 
     /// Asks the agent for its node and datacenter, if a balancer needs them and they are still
-    /// unknown. A value stays empty if the agent does not answer, and `new_location` then asks again.
+    /// unknown. A value stays empty if the agent does not answer, and `wait_for_new_location` then
+    /// asks again.
     async fn read_location(&self) -> Location {
-        let mut place = self.place.clone();
+        let mut location = self.location.clone();
         // Look up the agent's node in the catalog only if a balancer needs it to prefer nearby
         // instances. The lookup takes seconds while no server answers.
         if self.lacks_node() {
-            place.instance = own_node(&self.client).await.unwrap_or_default();
+            location.instance = own_node(&self.client).await.unwrap_or_default();
         }
         if self.lacks_datacenter() {
             let name = timeout(DATACENTER_TIME_MAX, own_datacenter(&self.client)).await;
-            place.datacenter = name.ok().flatten().unwrap_or_default();
+            location.datacenter = name.ok().flatten().unwrap_or_default();
         }
-        place
+        location
     }
 
     /// If a balancer needs the agent's node or datacenter and that is still unknown, asks the agent
     /// every second until it learns more. Never returns if everything that is needed is known.
-    async fn new_location(&self) -> Location {
+    async fn wait_for_new_location(&self) -> Location {
         while self.lacks_node() || self.lacks_datacenter() {
             sleep(Duration::from_secs(1)).await;
-            let place = self.read_location().await;
-            if place != self.place {
-                return place;
+            let location = self.read_location().await;
+            if location != self.location {
+                return location;
             }
         }
         std::future::pending().await
@@ -267,7 +277,7 @@ impl Balancing {
 
     fn lacks_node(&self) -> bool {
         let uses_node = |config: &BalancerConfig| config.balancer().prefer != Prefer::Any;
-        self.place.instance.node.is_empty() && self.configs.iter().any(uses_node)
+        self.location.instance.node.is_empty() && self.configs.iter().any(uses_node)
     }
 
     /// Returns true if the name of the agent's datacenter is still unknown, and a load balancer
@@ -278,7 +288,7 @@ impl Balancing {
             matches!(config, BalancerConfig::FrontDoor(door) if door.settings.routes_from_tags)
                 && config.balancer().datacenter.is_empty()
         };
-        self.place.datacenter.is_empty() && self.configs.iter().any(uses_datacenter)
+        self.location.datacenter.is_empty() && self.configs.iter().any(uses_datacenter)
     }
 }
 

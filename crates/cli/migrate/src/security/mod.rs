@@ -1,4 +1,5 @@
-//! Compares the new servers' security settings with the settings of Consul's running servers. Files
+//! Compares the security settings of Consul's running servers (`old`) with those of the Tribune
+//! servers that replace them (`new`). The settings are read from the servers' API, because files
 //! alone prove nothing: they may be another agent's, and they lack the command-line settings.
 //!
 //! Invariant: each setting is the same, or a finding says that it differs or cannot be read.
@@ -52,12 +53,12 @@ async fn read_one(
     address: SocketAddr,
 ) -> Result<SecuritySettings, ReadError> {
     let server = routes.reach(name, address).await?;
-    let shown: AgentSelf = consul::get(&server, "/v1/agent/self").await?;
+    let agent_self: AgentSelf = consul::get(&server, "/v1/agent/self").await?;
     let anonymous = consul::changed(&server, |config| config.token = None)?;
     let default_token = default_token(&anonymous).await;
     Ok(SecuritySettings {
         default_token,
-        ..SecuritySettings::of_server(shown)
+        ..SecuritySettings::of_server(agent_self)
     })
 }
 
@@ -101,16 +102,16 @@ pub(crate) fn compare(old: &ServerSettings, new: &ServerSettings, advice: &str) 
         }
     }
 
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     for (difference, sides) in differences {
-        found.push(describe_difference(difference, sides));
+        findings.push(describe_difference(difference, sides));
     }
-    if !found.is_empty() {
-        found.push(Finding::change(advice));
+    if !findings.is_empty() {
+        findings.push(Finding::change(advice));
     }
-    found.extend(unreadable(old));
-    found.extend(unreadable(new));
-    found
+    findings.extend(unreadable_findings(old));
+    findings.extend(unreadable_findings(new));
+    findings
 }
 
 fn describe_difference(difference: Difference<'_>, sides: Sides<'_>) -> Finding {
@@ -129,6 +130,7 @@ fn describe_difference(difference: Difference<'_>, sides: Sides<'_>) -> Finding 
 /// A setting that differs, with its value on the old and on the new servers.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Difference<'a> {
+    /// The configuration keys that determine the setting. The first one is its name.
     keys: &'static [&'static str],
     old: &'a str,
     new: &'a str,
@@ -151,14 +153,14 @@ fn readable(servers: &ServerSettings) -> impl Iterator<Item = (&str, &SecuritySe
 fn differences_of<'a>(old: &'a SecuritySettings, new: &'a SecuritySettings) -> Vec<Difference<'a>> {
     let mut differences = Vec::new();
     for setting in table::all().filter(|setting| !old.without_effect.contains(setting.key())) {
-        if let Some(old) = old.values.get(setting.key())
-            && let Some(new) = new.values.get(setting.key())
-            && old != new
+        if let Some(old_value) = old.values.get(setting.key())
+            && let Some(new_value) = new.values.get(setting.key())
+            && old_value != new_value
         {
             differences.push(Difference {
                 keys: setting.keys,
-                old,
-                new,
+                old: old_value,
+                new: new_value,
             });
         }
     }
@@ -169,7 +171,7 @@ fn differences_of<'a>(old: &'a SecuritySettings, new: &'a SecuritySettings) -> V
 }
 
 /// Compares the default tokens of two servers. If the comparison needs a secret that is not known,
-/// no difference is reported here, and [`unreadable`] lists the setting instead.
+/// no difference is reported here, and [`unreadable_findings`] lists the setting instead.
 fn token_difference(old: &DefaultToken, new: &DefaultToken) -> Option<Difference<'static>> {
     let (old, new) = match (old, new) {
         (DefaultToken::None, DefaultToken::Known(_) | DefaultToken::Unresolved) => {
@@ -190,8 +192,10 @@ fn token_difference(old: &DefaultToken, new: &DefaultToken) -> Option<Difference
     })
 }
 
-fn unreadable(servers: &ServerSettings) -> Vec<Finding> {
-    let mut found = Vec::new();
+/// Reports the servers that cannot be read at all, and the settings that the others do not reveal.
+/// Servers that hide the same settings share one finding.
+fn unreadable_findings(servers: &ServerSettings) -> Vec<Finding> {
+    let mut findings = Vec::new();
     let mut names_by_keys = SortedMap::<Vec<&str>, Vec<&str>>::new();
     for (name, settings) in servers {
         match settings {
@@ -199,7 +203,7 @@ fn unreadable(servers: &ServerSettings) -> Vec<Finding> {
                 .entry(settings.unreadable_keys())
                 .or_default()
                 .push(name),
-            Err(error) => found.push(Finding::unchecked(format!(
+            Err(error) => findings.push(Finding::unchecked(format!(
                 "The security settings of {name} cannot be read ({error}). To compare them, add \
                  -server-addr={name}=ADDRESS."
             ))),
@@ -209,11 +213,11 @@ fn unreadable(servers: &ServerSettings) -> Vec<Finding> {
         .into_iter()
         .filter(|(keys, _)| !keys.is_empty())
     {
-        found.push(Finding::unchecked(format!(
+        findings.push(Finding::unchecked(format!(
             "These security settings cannot be read from {}, so compare them yourself: {}.",
             listed(names),
             keys.join(", ")
         )));
     }
-    found
+    findings
 }

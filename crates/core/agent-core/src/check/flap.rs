@@ -38,75 +38,89 @@ impl FlapSettings {
 /// The flap damping state of one check: the penalty that it has accumulated by changing its status.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Flap {
-    /// The check's flapping penalty at the time `at`, multiplied by 1000 for precision.
-    milli: u64,
-    at: Duration,
+    /// The check's flapping penalty at `changed_at`, in thousandths of a point.
+    millipoints: u64,
+    /// When the check's status last changed.
+    changed_at: Duration,
     /// True while the check counts as flapping, which keeps its reported status from improving.
     pub is_held: bool,
 }
 
 /// A check's flapping penalty is stored multiplied by this factor, so that its decay loses little
 /// to integer rounding.
-const MILLI: u64 = 1000;
+const MILLIPOINTS_PER_POINT: u64 = 1000;
 
 impl Flap {
     /// Returns the check's flapping penalty at `now`, after the decay since its last status change.
     pub fn points(&self, now: Duration, settings: &FlapSettings) -> u32 {
-        let milli = decayed(self.milli, now.saturating_sub(self.at), settings.half_life);
-        u32::try_from(milli / MILLI).unwrap_or(u32::MAX)
+        let millipoints = self.millipoints_at(now, settings);
+        u32::try_from(millipoints / MILLIPOINTS_PER_POINT).unwrap_or(u32::MAX)
     }
 
     /// Records a change of the check's status, which raises its flapping penalty. Returns true if
     /// the check did not count as flapping before, and does after this change.
     pub fn changed(&mut self, now: Duration, settings: &FlapSettings) -> bool {
-        let milli = decayed(self.milli, now.saturating_sub(self.at), settings.half_life);
-        let ceiling = u64::from(settings.ceiling) * MILLI;
-        self.milli = (milli + u64::from(settings.penalty) * MILLI).min(ceiling);
-        self.at = now;
+        let millipoints = self.millipoints_at(now, settings);
+        let ceiling = u64::from(settings.ceiling) * MILLIPOINTS_PER_POINT;
+        self.millipoints =
+            (millipoints + u64::from(settings.penalty) * MILLIPOINTS_PER_POINT).min(ceiling);
+        self.changed_at = now;
         let was_held = self.is_held;
-        self.is_held |= self.milli > u64::from(settings.suppress) * MILLI;
+        if self.millipoints > u64::from(settings.suppress) * MILLIPOINTS_PER_POINT {
+            self.is_held = true;
+        }
         self.is_held && !was_held
     }
 
     /// Returns the time until the check's flapping penalty has decayed to `settings.reuse`, at
     /// which the check counts as stable again. Returns zero if the penalty is that low already.
     pub fn reuse_in(&self, now: Duration, settings: &FlapSettings) -> Duration {
-        let milli = decayed(self.milli, now.saturating_sub(self.at), settings.half_life);
-        time_until(milli, u64::from(settings.reuse) * MILLI, settings.half_life)
+        let millipoints = self.millipoints_at(now, settings);
+        time_until(
+            millipoints,
+            u64::from(settings.reuse) * MILLIPOINTS_PER_POINT,
+            settings.half_life,
+        )
+    }
+
+    fn millipoints_at(&self, now: Duration, settings: &FlapSettings) -> u64 {
+        let elapsed = now.saturating_sub(self.changed_at);
+        decayed(self.millipoints, elapsed, settings.half_life)
     }
 }
 
-/// Returns what is left of the flapping penalty `milli` after the time `span`. The penalty halves
-/// in each half-life, and is interpolated linearly in between.
-fn decayed(milli: u64, span: Duration, half_life: Duration) -> u64 {
-    let half = half_life.as_millis().max(1);
-    let halvings = span.as_millis() / half;
-    let Some(left) = u32::try_from(halvings)
-        .ok()
-        .and_then(|count| milli.checked_shr(count))
-    else {
+/// Returns what is left of the flapping penalty `millipoints` after the time `elapsed`. The penalty
+/// halves in each half-life, and is interpolated linearly in between.
+fn decayed(millipoints: u64, elapsed: Duration, half_life: Duration) -> u64 {
+    let half_life_ms = half_life.as_millis().max(1);
+    let Ok(halvings) = u32::try_from(elapsed.as_millis() / half_life_ms) else {
         return 0;
     };
-    let within = span.as_millis() % half;
-    let lost = u128::from(left) * within / (2 * half);
-    left - u64::try_from(lost).unwrap_or(left)
+    // Each shift by one bit halves the penalty. After 64 halvings, nothing is left.
+    let Some(after_halvings) = millipoints.checked_shr(halvings) else {
+        return 0;
+    };
+    let since_last_halving_ms = elapsed.as_millis() % half_life_ms;
+    let lost = u128::from(after_halvings) * since_last_halving_ms / (2 * half_life_ms);
+    after_halvings - u64::try_from(lost).unwrap_or(after_halvings)
 }
 
-/// Returns how long the flapping penalty `milli` takes to decay to `goal` or less.
-fn time_until(mut milli: u64, goal: u64, half_life: Duration) -> Duration {
-    let half = half_life.as_millis().max(1);
-    let mut span = 0;
-    while milli > goal && milli / 2 >= goal && milli > 1 {
-        milli /= 2;
-        span += half;
+/// Returns how long the flapping penalty `millipoints` takes to decay to `goal` or less.
+fn time_until(mut millipoints: u64, goal: u64, half_life: Duration) -> Duration {
+    let half_life_ms = half_life.as_millis().max(1);
+    let mut time_ms = 0;
+    // Count the whole half-lives that do not take the penalty below the goal.
+    while millipoints > goal && millipoints / 2 >= goal && millipoints > 1 {
+        millipoints /= 2;
+        time_ms += half_life_ms;
     }
-    if milli > goal {
+    if millipoints > goal {
         // Less than one half-life remains. Within a half-life, the penalty falls linearly to half
         // its value.
-        let lost = u128::from(milli - goal);
-        span += (2 * half * lost).div_ceil(u128::from(milli));
+        let excess = u128::from(millipoints - goal);
+        time_ms += (2 * half_life_ms * excess).div_ceil(u128::from(millipoints));
     }
-    Duration::from_millis(u64::try_from(span).unwrap_or(u64::MAX))
+    Duration::from_millis(u64::try_from(time_ms).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

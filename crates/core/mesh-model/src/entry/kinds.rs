@@ -1,4 +1,6 @@
-//! The table of all kinds of entries.
+//! Lists all kinds of configuration entries, such as `service-defaults`. Each kind has its own
+//! struct. From the list near the end of this file, a macro generates the enum `Entry`, which has
+//! one variant for each struct, and the methods that must match on every variant.
 
 use std::marker::PhantomData;
 
@@ -10,15 +12,19 @@ use crate::kind;
 
 /// Implemented by the struct for each kind of configuration entry.
 pub trait EntryKind: Field + Default {
+    /// The value of the entry's `Kind` field, such as `service-defaults`.
     const KIND: &'static str;
 }
 
+/// Defines `Entry` from two lists of `Struct = kind` pairs. The structs in `regular` have the
+/// fields `name` and `meta`. Those in `special` lack one of them, so their match arms for these
+/// fields are written by hand.
 macro_rules! entry_kinds {
     (
-        $($regular:ident = $regular_kind:expr,)+;
-        $($special:ident = $special_kind:expr,)+
+        regular: [$($regular:ident = $regular_kind:expr,)+]
+        special: [$($special:ident = $special_kind:expr,)+]
     ) => {
-        entry_kinds!(@all $($regular = $regular_kind,)+ $($special = $special_kind,)+);
+        entry_enum!($($regular = $regular_kind,)+ $($special = $special_kind,)+);
 
         impl Entry {
             pub fn name(&self) -> &str {
@@ -39,7 +45,11 @@ macro_rules! entry_kinds {
             }
         }
     };
-    (@all $($name:ident = $kind:expr,)+) => {
+}
+
+/// Defines the enum `Entry` from `Struct = kind` pairs, with the code that is alike for all kinds.
+macro_rules! entry_enum {
+    ($($name:ident = $kind:expr,)+) => {
         /// An entry of any kind that the API accepts.
         #[derive(Clone, Debug, PartialEq)]
         pub enum Entry {
@@ -66,6 +76,7 @@ macro_rules! entry_kinds {
                 }
             }
 
+            /// Returns the entry's struct as a `Field`, the trait that encodes and decodes it.
             pub fn as_field(&self) -> &dyn Field {
                 match self {
                     $(Entry::$name(entry) => &**entry,)+
@@ -94,28 +105,32 @@ macro_rules! entry_kinds {
 }
 
 entry_kinds! {
-    ServiceDefaults = kind::DEFAULTS,
-    ProxyDefaults = kind::PROXY_DEFAULTS,
-    ServiceIntentions = kind::INTENTIONS,
-    ServiceResolver = kind::RESOLVER,
-    ServiceSplitter = kind::SPLITTER,
-    ServiceRouter = kind::ROUTER,
-    IngressGateway = kind::INGRESS,
-    TerminatingGateway = kind::TERMINATING,
-    ExportedServices = kind::EXPORTS,
-    SamenessGroup = "sameness-group",
-    ApiGateway = "api-gateway",
-    BoundApiGateway = "bound-api-gateway",
-    HttpRoute = "http-route",
-    TcpRoute = "tcp-route",
-    InlineCertificate = "inline-certificate",
-    FileSystemCertificate = "file-system-certificate",
-    JwtProvider = "jwt-provider",
-    InferenceGateway = "inference-gateway",
-    RateLimit = "rate-limit",;
+    regular: [
+        ServiceDefaults = kind::DEFAULTS,
+        ProxyDefaults = kind::PROXY_DEFAULTS,
+        ServiceIntentions = kind::INTENTIONS,
+        ServiceResolver = kind::RESOLVER,
+        ServiceSplitter = kind::SPLITTER,
+        ServiceRouter = kind::ROUTER,
+        IngressGateway = kind::INGRESS,
+        TerminatingGateway = kind::TERMINATING,
+        ExportedServices = kind::EXPORTS,
+        SamenessGroup = "sameness-group",
+        ApiGateway = "api-gateway",
+        BoundApiGateway = "bound-api-gateway",
+        HttpRoute = "http-route",
+        TcpRoute = "tcp-route",
+        InlineCertificate = "inline-certificate",
+        FileSystemCertificate = "file-system-certificate",
+        JwtProvider = "jwt-provider",
+        InferenceGateway = "inference-gateway",
+        RateLimit = "rate-limit",
+    ]
     // These two kinds are special: `Mesh` has no `Name`, and `ExportResource` has no `Meta`.
-    Mesh = kind::MESH,
-    ExportResource = kind::EXPORT_RESOURCE,
+    special: [
+        Mesh = kind::MESH,
+        ExportResource = kind::EXPORT_RESOURCE,
+    ]
 }
 
 /// The `Kind` field of a configuration entry of type `T`. It stores nothing, because its value is

@@ -1,4 +1,6 @@
-//! Finds the deciding intention for many calls, without searching through an entry for each call.
+//! Finds the intention that allows or denies a call from one service to another. All intentions for
+//! one destination are stored in one configuration entry, which is named after it. This index
+//! decodes an entry when it is first needed, so that many calls can be decided cheaply.
 
 use tribune_mesh_model::{EntryTables, WILDCARD, kind};
 use tribune_sorted::SortedMap;
@@ -23,6 +25,8 @@ impl<'a> IntentionIndex<'a> {
 
     /// Returns the intention that decides on a call, or `None` if the default policy decides.
     pub fn find(&mut self, call: Call<'_>) -> Option<&Intention> {
+        // Of the intentions for the exact names and for `*`, the one with the highest precedence
+        // decides, which is the one with the lowest rank.
         let entry_names = [self.decode(call.destination), self.decode(WILDCARD)];
         let mut candidates = Vec::new();
         for entry_name in entry_names.into_iter().flatten() {
@@ -41,7 +45,8 @@ impl<'a> IntentionIndex<'a> {
         self.decoded.entry(&row.name).or_insert_with(|| {
             let mut by_source = SortedMap::new();
             for intention in Intention::of_row(row) {
-                if intention.source.peer.is_empty() {
+                let has_local_source = intention.source.peer.is_empty();
+                if has_local_source {
                     by_source
                         .entry(intention.source.name.clone())
                         .or_insert(intention);

@@ -6,7 +6,7 @@
 //! Invariant: a server that follows a leader, or has just started, waits for at least
 //! [`ELECTION_TICKS`]. The leader's lease relies on that.
 
-use raft::{Raft, StateRole};
+use raft::{INVALID_ID, Raft, StateRole};
 use rand_chacha::ChaCha12Rng;
 use rand_chacha::rand_core::RngCore;
 
@@ -29,27 +29,31 @@ pub(super) struct ElectionTimeout {
 impl ElectionTimeout {
     /// True if this server should start an election now. Call this after each tick.
     pub fn is_over(&mut self, raft: &Raft<Tail>, entropy: &mut ChaCha12Rng) -> bool {
-        if raft.leader_id != 0 {
+        let knows_leader = raft.leader_id != INVALID_ID;
+        if knows_leader {
             self.candidacies = 0;
         }
-        let ticks = match raft.state {
+        let timeout_ticks = match raft.state {
             StateRole::Leader => return false,
             // Followers time out one after the other, so that they do not split the vote.
-            StateRole::Follower => ELECTION_TICKS + position(raft),
+            StateRole::Follower => ELECTION_TICKS + voters_ahead(raft),
             // Other servers ignore a pre-vote while their leader may still hold a lease. A
             // pre-vote changes no state, so it can be repeated at every tick.
             StateRole::PreCandidate => 1,
             StateRole::Candidate => self.candidate_ticks(raft, entropy),
         };
-        raft.promotable() && raft.election_elapsed >= ticks as usize
+        raft.promotable() && raft.election_elapsed >= timeout_ticks as usize
     }
 
+    /// Returns how many ticks a candidate waits before it starts another election. The waits are
+    /// drawn at random, once in each term.
     fn candidate_ticks(&mut self, raft: &Raft<Tail>, entropy: &mut ChaCha12Rng) -> u32 {
         if self.term != raft.term {
             self.term = raft.term;
             let doublings = self.candidacies.min(DOUBLINGS_MAX);
-            self.vote_ticks = (VOTE_TICKS + entropy.next_u32() % VOTE_TICKS) << doublings;
-            self.refused_ticks = 1 + entropy.next_u32() % REFUSED_TICKS;
+            let base_ticks = VOTE_TICKS + entropy.next_u32() % VOTE_TICKS;
+            self.vote_ticks = base_ticks * 2_u32.pow(doublings);
+            self.refused_ticks = 1 + entropy.next_u32() % REFUSED_TICKS_MAX;
             self.candidacies += 1;
         }
         let is_refused = raft.prs().votes().values().any(|is_granted| !is_granted);
@@ -62,14 +66,14 @@ impl ElectionTimeout {
 }
 
 /// The number of voters that start an election before this server when the leader is lost.
-fn position(raft: &Raft<Tail>) -> u32 {
+fn voters_ahead(raft: &Raft<Tail>) -> u32 {
     let voters = raft.store().members.voters.iter();
     let earlier = voters.filter(|id| **id < raft.id && **id != raft.leader_id);
     u32::try_from(earlier.count()).unwrap_or(u32::MAX)
 }
 
 /// After a split vote, a candidate tries again within this number of ticks.
-const REFUSED_TICKS: u32 = 4;
+const REFUSED_TICKS_MAX: u32 = 4;
 /// The minimum number of ticks (one second) that a candidate waits for votes in its first election.
 /// The voters have just granted their pre-votes, so they only need time to write their votes.
 const VOTE_TICKS: u32 = 10;

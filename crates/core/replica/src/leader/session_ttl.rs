@@ -2,6 +2,9 @@
 //! Renewals are frequent, so they only move a deadline in the leader's memory, and only the expiry
 //! is written to the log. The leader waits for twice the TTL, and a new leader restarts every TTL.
 //!
+//! The state lags behind the log, so the leader also tracks the sessions that unapplied log entries
+//! create or may end. In this file, `applied` is the index of the last applied log entry.
+//!
 //! Source: <https://developer.hashicorp.com/consul/docs/dynamic-app-config/sessions>.
 
 use std::time::Duration;
@@ -13,6 +16,8 @@ use tribune_state::session::SessionRisk;
 
 /// A session expires after this multiple of its time to live without a renewal.
 const TTL_MULTIPLIER: u32 = 2;
+/// How long to wait before the end of a session is proposed again.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The deadlines of sessions with a time to live.
 #[derive(Debug, Default)]
@@ -35,8 +40,8 @@ impl SessionTtl {
         if ttl_ms == 0 {
             return;
         }
-        let time = Duration::from_millis(ttl_ms) * TTL_MULTIPLIER;
-        self.deadlines.set(id, now + time);
+        let lifetime = Duration::from_millis(ttl_ms) * TTL_MULTIPLIER;
+        self.deadlines.set(id, now + lifetime);
     }
 
     /// Forgets a session that has ended.
@@ -57,16 +62,17 @@ impl SessionTtl {
         self.is_ending(id) || self.at_risk.get(&id).is_some_and(|index| *index > applied)
     }
 
-    /// Records that the log contains a write that may end sessions.
+    /// Records that the log contains, at `index`, a write that may end `risk.sessions`.
     pub fn note_risk(&mut self, risk: SessionRisk, index: u64, applied: u64) {
         if risk.has_unknown_node_id {
             // This write has a node id that is not in the catalog. An unapplied earlier write may
             // give that id to a node, which this write would then rename, ending its sessions. So
             // any session that those earlier writes may end stays in `at_risk` until this write is
             // applied.
-            self.at_risk.retain(|_, earlier| *earlier > applied);
-            for earlier in self.at_risk.values_mut() {
-                *earlier = index;
+            self.at_risk
+                .retain(|_, earlier_index| *earlier_index > applied);
+            for earlier_index in self.at_risk.values_mut() {
+                *earlier_index = index;
             }
         }
         self.at_risk
@@ -113,15 +119,12 @@ impl SessionTtl {
             expired.push(id);
         }
         for id in &expired {
-            self.deadlines.set(*id, now + RETRY);
+            self.deadlines.set(*id, now + RETRY_PAUSE);
             self.ending.insert(*id);
         }
         expired
     }
 }
-
-/// How long to wait before the end of a session is proposed again.
-const RETRY: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {

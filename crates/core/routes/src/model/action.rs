@@ -1,5 +1,6 @@
-//! What happens to a request after it has passed the steps of its route, and how traffic is split
-//! among several backends.
+//! Defines what happens to a request after it has passed the steps of its route (such as
+//! authentication or rewrites), and how traffic is split among several backends. A *backend* is a
+//! set of instances of one service, together with the way to connect to them.
 
 use std::fmt;
 use std::time::Duration;
@@ -33,6 +34,7 @@ pub struct Forward {
     pub sticky: Option<StickyCookie>,
 }
 
+/// One backend of a route, with its share of the requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Split {
     pub backend: BackendKey,
@@ -170,24 +172,29 @@ impl Forward {
     ///
     /// Source: Fabio 1.6, "Traffic Shaping".
     pub fn weights(&self, healthy: impl Fn(usize) -> usize) -> impl Iterator<Item = u64> {
-        let count = move |position| u64::try_from(healthy(position)).unwrap_or(u64::MAX);
-        let mut fixed = 0_u64;
-        let mut even = 0_u64;
+        let instances = move |position| u64::try_from(healthy(position)).unwrap_or(u64::MAX);
+        let mut fixed_millionths = 0_u64;
+        let mut even_instances = 0_u64;
         for (position, split) in self.splits.iter().enumerate() {
             match split.share {
-                Share::EachInstance(share) => fixed += u64::from(share) * count(position),
-                Share::Even => even += count(position),
+                Share::EachInstance(millionths) => {
+                    fixed_millionths += u64::from(millionths) * instances(position);
+                }
+                Share::Even => even_instances += instances(position),
                 Share::Weight(_) => {}
             }
         }
-        let rest = u64::from(Share::WHOLE).saturating_sub(fixed);
+        let remaining_millionths = u64::from(Share::WHOLE).saturating_sub(fixed_millionths);
         self.splits
             .iter()
             .enumerate()
             .map(move |(position, split)| match split.share {
-                Share::Weight(weight) => u64::from(weight) * count(position).min(1),
-                Share::EachInstance(share) => u64::from(share) * count(position),
-                Share::Even => (rest * count(position)).div_ceil(even.max(1)),
+                Share::Weight(_) if instances(position) == 0 => 0,
+                Share::Weight(weight) => u64::from(weight),
+                Share::EachInstance(millionths) => u64::from(millionths) * instances(position),
+                Share::Even => {
+                    (remaining_millionths * instances(position)).div_ceil(even_instances.max(1))
+                }
             })
     }
 
@@ -240,8 +247,9 @@ impl fmt::Display for Split {
         self.backend.fmt(out)?;
         match self.share {
             Share::Weight(weight) => write!(out, ", weight {weight}")?,
-            Share::EachInstance(share) => {
-                write!(out, ", {} % for each instance", f64::from(share) / 10_000.0)?;
+            Share::EachInstance(millionths) => {
+                let percent = f64::from(millionths) / 10_000.0;
+                write!(out, ", {percent} % for each instance")?;
             }
             Share::Even => {}
         }

@@ -1,5 +1,10 @@
 //! Reads Fabio's tags, such as `urlprefix-example.org/api strip=/api`. Each tag declares one route.
 //!
+//! After the prefix comes the *source* (the host, port and path to match), and then the options. An
+//! invalid option normally causes only a warning. But if it may have been meant to protect the
+//! route, the route is *closed*: it answers 503. An invalid source drops the route. `subject` is
+//! the tag without its options, by which warnings name the route.
+//!
 //! Source: Fabio 1.6, "Quickstart", "Config Language" and the pages of its features.
 
 use ipnet::IpNet;
@@ -92,7 +97,7 @@ fn read_tag(reader: &Reader<'_>, tag: &str) -> Option<DeclaredRoute> {
             }
         }
     }
-    match route(reader, &subject, source, options) {
+    match build_route(reader, &subject, source, options) {
         Ok(route) => Some(route),
         Err(problem) => {
             reader.warn(&subject, problem, Effect::Dropped);
@@ -101,7 +106,7 @@ fn read_tag(reader: &Reader<'_>, tag: &str) -> Option<DeclaredRoute> {
     }
 }
 
-fn route(
+fn build_route(
     reader: &Reader<'_>,
     subject: &str,
     source: &str,
@@ -110,53 +115,19 @@ fn route(
     if source.len() > ROUTING_TAG_BYTES_MAX {
         return Err(too_long());
     }
-    let text = match reader.settings.datacenter.as_str() {
+    let expanded_source = match reader.settings.datacenter.as_str() {
         "" => source.to_owned(),
         datacenter => source
             .replace("${DC}", datacenter)
             .replace("$DC", datacenter),
     };
-    let source = Source::parse(&text).map_err(|reason| invalid(subject, reason))?;
+    let source = Source::parse(&expanded_source).map_err(|reason| invalid(subject, reason))?;
     let is_only_port = source.host.is_empty() && source.path.is_empty();
     let is_tcp = options.is_tcp || is_only_port;
-    let port_listeners = match source.port {
-        Some(port) => vec![format!(":{port}")],
-        None => Vec::new(),
-    };
-    let (transport, listeners) = if is_tcp {
-        let transport = source
-            .tcp_transport()
-            .map_err(|reason| invalid(subject, reason))?;
-        (transport, port_listeners)
-    } else {
-        match source.port {
-            // Clients omit the ports 80 and 443 from URLs, whichever ports the balancer listens on.
-            // These two therefore select a scheme instead of a listener.
-            Some(80) => (Transport::Http, Vec::new()),
-            Some(443) => (Transport::Https, Vec::new()),
-            _ => (Transport::HttpOrHttps, port_listeners),
-        }
-    };
-
-    if is_tcp {
-        for name in &options.http_only {
-            let problem = invalid(
-                name,
-                "a TCP route cannot have it, so remove it or proto=tcp",
-            );
-            match name.as_str() {
-                "auth" | "redirect" => options.parts.insert(0, Part::Closed(problem)),
-                _ => reader.warn(subject, problem, Effect::Served),
-            }
-        }
-    } else if options.backend.proxy_protocol.is_some() {
-        options.backend.proxy_protocol = None;
-        reader.warn(
-            subject,
-            invalid("pxyproto", "it needs proto=tcp"),
-            Effect::Served,
-        );
-    }
+    let (transport, listeners) = source
+        .transport_and_listeners(is_tcp)
+        .map_err(|reason| invalid(subject, reason))?;
+    options.check_against_transport(reader, subject, is_tcp);
 
     let host = host_condition(reader, subject, source.host)?;
     let path = if source.path.is_empty() {
@@ -164,8 +135,9 @@ fn route(
     } else {
         source.path
     };
-    let host_and_port = text.split('/').next().unwrap_or_default();
-    let (parts, action) = options.finish(reader.service, &text, is_tcp)?;
+    let host_and_port = expanded_source.split('/').next().unwrap_or_default();
+    let (parts, action) =
+        options.into_parts_and_action(reader.service, &expanded_source, is_tcp)?;
     Ok(DeclaredRoute {
         origin: Origin::Fabio {
             service: reader.service.to_owned(),
@@ -210,6 +182,27 @@ impl<'a> Source<'a> {
         })
     }
 
+    /// Returns the route's transport, and the listeners that it is limited to, if any.
+    fn transport_and_listeners(
+        &self,
+        is_tcp: bool,
+    ) -> Result<(Transport, Vec<String>), &'static str> {
+        let port_listeners = match self.port {
+            Some(port) => vec![format!(":{port}")],
+            None => Vec::new(),
+        };
+        if is_tcp {
+            return Ok((self.tcp_transport()?, port_listeners));
+        }
+        Ok(match self.port {
+            // Clients omit the ports 80 and 443 from URLs, whichever ports the balancer listens on.
+            // These two therefore select a scheme instead of a listener.
+            Some(80) => (Transport::Http, Vec::new()),
+            Some(443) => (Transport::Https, Vec::new()),
+            _ => (Transport::HttpOrHttps, port_listeners),
+        })
+    }
+
     fn tcp_transport(&self) -> Result<Transport, &'static str> {
         match (self.host, self.port, self.path) {
             ("", Some(_), "" | "/") => Ok(Transport::Tcp),
@@ -223,6 +216,7 @@ impl<'a> Source<'a> {
 }
 
 impl RouteOptions {
+    /// Parses one option, such as `strip=/api`, and records it.
     fn add(&mut self, word: &str) -> Result<(), Problem> {
         let (name, value) = word.split_once('=').unwrap_or((word, ""));
         match name {
@@ -237,7 +231,7 @@ impl RouteOptions {
                 .push(Part::Middleware(Reference::Operator(shortened(value)))),
             "strip" => self.strip = Some(parse_path(name, value)?),
             "prepend" => self.prepend = Some(parse_path(name, value)?),
-            "redirect" => self.redirect = Some(redirect(value)),
+            "redirect" => self.redirect = Some(parse_redirect(value)),
             "tlsskipverify" => self.backend.skips_verify = parse_flag(name, value)?,
             "pxyproto" => {
                 self.backend.proxy_protocol = parse_flag(name, value)?.then_some(ProxyProtocol::V1)
@@ -271,7 +265,29 @@ impl RouteOptions {
         Ok(())
     }
 
-    fn finish(
+    /// Warns about the options that do not apply to a TCP route, or to an HTTP route. A TCP route
+    /// with `auth` or `redirect` is closed instead, because ignoring these would be unsafe.
+    fn check_against_transport(&mut self, reader: &Reader<'_>, subject: &str, is_tcp: bool) {
+        if is_tcp {
+            for name in &self.http_only {
+                let problem = invalid(
+                    name,
+                    "a TCP route cannot have it, so remove it or proto=tcp",
+                );
+                match name.as_str() {
+                    "auth" | "redirect" => self.parts.insert(0, Part::Closed(problem)),
+                    _ => reader.warn(subject, problem, Effect::Served),
+                }
+            }
+        } else if self.backend.proxy_protocol.is_some() {
+            self.backend.proxy_protocol = None;
+            let problem = invalid("pxyproto", "it needs proto=tcp");
+            reader.warn(subject, problem, Effect::Served);
+        }
+    }
+
+    /// Converts the options into the steps that a request passes, and the route's final action.
+    fn into_parts_and_action(
         self,
         service: &str,
         source: &str,
@@ -360,10 +376,15 @@ fn parse_networks(option: &str, value: &str) -> Result<Vec<IpNet>, Problem> {
 fn may_protect(word: &str) -> bool {
     let word = word.to_ascii_lowercase();
     let name = word.split('=').next().unwrap_or_default();
-    let is_near =
-        |known: &&str| edit_distance(name, known) <= 2 && !matches!(name, "path" | "port");
-    ["allow", "auth", "deny", "proto"].iter().any(is_near)
-        || word.contains("ip:")
+    // `path` and `port` resemble `auth` and `proto`, but are words of their own.
+    let resembles =
+        |option: &&str| edit_distance(name, option) <= 2 && !matches!(name, "path" | "port");
+    let is_protecting_option = ["allow", "auth", "deny", "proto"].iter().any(resembles);
+    is_protecting_option || contains_address(&word)
+}
+
+fn contains_address(word: &str) -> bool {
+    word.contains("ip:")
         || word
             .split([',', '='])
             .any(|item| parse_network(item).is_ok())
@@ -374,6 +395,7 @@ fn host_condition(reader: &Reader<'_>, subject: &str, glob: &str) -> Result<Cond
     if glob.is_empty() || glob == "*" {
         return Ok(Condition::ALWAYS);
     }
+    // A plain name, or one with a single `*`, needs no regular expression.
     if is_host_name(&glob.replacen('*', "x", 1)) {
         return Ok(Condition::host(glob));
     }
@@ -399,7 +421,8 @@ fn host_condition(reader: &Reader<'_>, subject: &str, glob: &str) -> Result<Cond
         .map(Condition::HostRegex)
 }
 
-fn redirect(value: &str) -> Result<Redirect, Problem> {
+/// Parses the value of the option `redirect`, which has the form `STATUS,URL`.
+fn parse_redirect(value: &str) -> Result<Redirect, Problem> {
     let (status, url) = value.split_once(',').unwrap_or((value, ""));
     match status.parse() {
         Ok(status @ 300..=399) if !url.is_empty() => Ok(Redirect {
@@ -423,7 +446,7 @@ fn millionths(text: &str) -> Option<u32> {
     if weight <= 0.0 {
         return Some(0);
     }
-    format!("{:.0}", (weight * f64::from(Share::WHOLE)).max(1.0))
-        .parse()
-        .ok()
+    let millionths = (weight * f64::from(Share::WHOLE)).max(1.0);
+    // Formatting rounds the number, and parsing fails if it does not fit into a `u32`.
+    format!("{millionths:.0}").parse().ok()
 }

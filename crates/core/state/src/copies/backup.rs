@@ -1,4 +1,6 @@
-//! The rows in which a backup stores the lineage: epochs, known writes and versions of rows.
+//! Converts the *lineage* to and from the rows of a backup. The lineage records which writes this
+//! datacenter has made, and which it has replicated from others. It identifies a write by its index
+//! and its *epoch*: a stretch of one cluster's log that an election, restore or recovery begins.
 //!
 //! A backup does not say which datacenter is the primary. A restored datacenter learns that from
 //! the other datacenters.
@@ -15,7 +17,9 @@ use crate::table::section;
 /// from other datacenters. Variants are appended, never reordered.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub enum LineageRow {
+    /// The epochs in which this datacenter has written one family of rows, with their starts.
     Epochs(RowFamily, Epochs),
+    /// The writes of other datacenters that this one has replicated, for the rows in the scope.
     Learned(CopyScope, VersionVector),
     /// Describes a row that was replicated from another datacenter: its id, the writes that created
     /// and last changed it, and the local index at which it was stored.
@@ -46,6 +50,7 @@ impl LineageRow {
     }
 }
 
+/// Returns the rows that store the lineage of `tables` in a backup.
 pub(crate) fn rows(tables: &CopyTables) -> impl Iterator<Item = LineageRow> {
     let epochs = RowFamily::ALL.into_iter().filter_map(|family| {
         let epochs = &tables.lines.of(family).epochs;
@@ -55,21 +60,24 @@ pub(crate) fn rows(tables: &CopyTables) -> impl Iterator<Item = LineageRow> {
         Some(LineageRow::Epochs(family, epochs.clone()))
     });
     let learned = tables.learned.parts();
-    let learned = learned.map(|(scope, known)| LineageRow::Learned(scope.clone(), known.clone()));
+    let learned = learned
+        .map(|(scope, known_writes)| LineageRow::Learned(scope.clone(), known_writes.clone()));
     let versions = tables.versions.iter();
-    let versions =
-        versions.map(|(id, (version, at))| LineageRow::Version(id.clone(), *version, *at));
+    let versions = versions
+        .map(|(id, (version, stored_at))| LineageRow::Version(id.clone(), *version, *stored_at));
+    // `section` boxes each iterator, which gives all three the same type.
     [section(epochs), section(learned), section(versions)]
         .into_iter()
         .flatten()
 }
 
+/// Adds one row of a backup to `tables`.
 pub(crate) fn load_row(tables: &mut CopyTables, row: LineageRow) {
     match row {
         LineageRow::Epochs(family, epochs) => tables.lines.of_mut(family).epochs = epochs,
-        LineageRow::Learned(scope, known) => tables.learned.learn(scope, &known),
-        LineageRow::Version(id, version, at) => {
-            tables.versions.insert(id, (version, at));
+        LineageRow::Learned(scope, known_writes) => tables.learned.learn(scope, &known_writes),
+        LineageRow::Version(id, version, stored_at) => {
+            tables.versions.insert(id, (version, stored_at));
         }
     }
 }

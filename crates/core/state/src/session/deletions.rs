@@ -1,6 +1,6 @@
 //! Remembers the keys that were recently deleted because their sessions ended. The audit log needs
-//! them, and no write's outcome reports them. Like the feed's journal, this data is derived from
-//! the log entries and is not stored in snapshots.
+//! them, and no write's outcome reports them. This data is derived from the log entries as they
+//! are applied, and is not stored in snapshots.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,6 +24,7 @@ const ITEM_BYTES: usize = 64;
 /// A session that has ended, with the keys that were deleted as a result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct SessionDeletion {
+    /// The position of the log entry that ended the session.
     pub at: LogIndex,
     pub wall_ms: u64,
     pub session: SessionId,
@@ -43,21 +44,26 @@ pub enum EndCause {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RecentDeletions {
+    /// One item for each log entry that has deleted keys by ending sessions, oldest first.
     entries: Queue<Arc<EntryDeletions>>,
+    /// The estimated memory of all `entries`.
     bytes: usize,
 }
 
-#[derive(Debug)]
 /// The keys that one log entry has deleted by ending sessions.
+#[derive(Debug)]
 struct EntryDeletions {
     index: Index,
     /// The lowercase names of the nodes that the log entry changed.
     nodes: BTreeSet<NodeName>,
     deletions: Vec<SessionDeletion>,
+    /// The estimated memory of this record.
     bytes: usize,
 }
 
 impl RecentDeletions {
+    /// Records the keys that a log entry has deleted by ending sessions. `at` is the entry's
+    /// position in the log, `index` is the index that clients see, and `events` are its changes.
     pub fn record(&mut self, at: LogIndex, index: Index, wall_ms: u64, events: &[Event]) {
         let mut deletions = Vec::new();
         for (session, keys) in deleted_with_sessions(events) {
@@ -80,8 +86,10 @@ impl RecentDeletions {
 
         let nodes = events.iter().filter_map(changed_node).collect_set();
         let keys = deletions.iter().flat_map(|deletion| &deletion.keys);
-        let bytes = ITEM_BYTES * (1 + nodes.len() + deletions.len())
-            + keys.map(|key| ITEM_BYTES + key.0.len()).sum::<usize>();
+        let key_bytes: usize = keys.map(|key| ITEM_BYTES + key.0.len()).sum();
+        // The log entry itself counts as one item.
+        let item_count = 1 + nodes.len() + deletions.len();
+        let bytes = ITEM_BYTES * item_count + key_bytes;
         self.bytes += bytes;
         self.entries.push_back(Arc::new(EntryDeletions {
             index,
@@ -139,6 +147,7 @@ pub(crate) fn deleted_with_sessions(events: &[Event]) -> impl Iterator<Item = (S
     })
 }
 
+/// Returns the lowercase name of the node if `event` concerns a node, or a service or check on it.
 fn changed_node(event: &Event) -> Option<NodeName> {
     match event {
         Event::Node { node, .. } | Event::Service { node, .. } | Event::Check { node, .. } => {

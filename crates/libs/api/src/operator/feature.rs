@@ -48,15 +48,18 @@ pub struct FeatureGate {
     /// Whether the feature is configured to be on. This is the default unless somebody has changed
     /// the setting.
     pub desired_enabled: bool,
+    /// Whether the feature is actually on.
     pub effective_enabled: bool,
     /// True if all servers run at least `min_version`.
     pub eligible: bool,
     /// Where the value of `desired_enabled` comes from: `registry-default`, `bootstrap` or
     /// `operator`.
     pub source: String,
+    /// Why the feature is on or off, such as `default-disabled` or `operator-enabled`.
     pub reason: String,
     /// The index at which the on/off setting of any feature was last changed.
     pub policy_index: u64,
+    /// The index at which the actual state was determined. In Tribune, it equals `policy_index`.
     pub status_index: u64,
 }
 

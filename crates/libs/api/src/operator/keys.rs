@@ -19,6 +19,7 @@ pub struct KeyringChange {
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct PoolKeyring {
+    /// True for the pool of all datacenters' servers, false for the pool of one datacenter.
     #[serde(rename = "WAN")]
     pub wan: bool,
     pub datacenter: String,
@@ -61,6 +62,7 @@ impl CertificateListing {
     }
 }
 
+/// One certificate that an agent presents or trusts.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct Certificate {

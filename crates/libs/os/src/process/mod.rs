@@ -1,4 +1,7 @@
-//! This process, its program, and the processes that it starts.
+//! Operating-system functions for this process, its program, and the processes that it starts.
+//!
+//! Several functions have a Linux form and a portable form. The build script sets
+//! `cfg(linux_forms)` on Linux, unless `--cfg tribune_portable` asks for the portable forms.
 
 mod adoption;
 mod family;
@@ -65,7 +68,8 @@ pub fn is_running(id: Pid) -> bool {
     if process_table::is_readable() {
         return process_table::entry(id.as_raw_pid()).is_some();
     }
-    test_kill_process(id) != Err(rustix::io::Errno::SRCH)
+    let no_such_process = rustix::io::Errno::SRCH;
+    test_kill_process(id) != Err(no_such_process)
 }
 
 /// Returns true if the command line of a process is known to end with these arguments. Command
@@ -89,6 +93,7 @@ pub fn has_arguments(id: Pid, arguments: &[String]) -> bool {
 /// # Errors
 /// If the system refuses.
 pub fn pass_on(file: &File) -> io::Result<String> {
+    // Clearing the flags removes close-on-exec.
     fcntl_setfd(file, FdFlags::empty())?;
     Ok(format!("/dev/fd/{}", file.as_raw_fd()))
 }
@@ -124,10 +129,11 @@ pub enum Priority {
 /// Source: the manual page setpriority(2) of Linux; `<sys/qos.h>` of macOS.
 pub fn lower_thread_priority(priority: Priority) {
     if cfg!(linux_forms) {
-        let _ = rustix::process::nice(match priority {
+        let added_niceness = match priority {
             Priority::Low => 10,
             Priority::Lowest => 19,
-        });
+        };
+        let _ = rustix::process::nice(added_niceness);
     }
     #[cfg(target_os = "macos")]
     #[expect(unsafe_code, reason = "no safe wrapper exists")]

@@ -24,29 +24,30 @@ type SavedRules = Vec<(Vec<u8>, TokenRules)>;
 /// Resolves the permissions of the DNS token and the default token, and saves their rules.
 pub(super) async fn renew(store: &Arc<CacheStore>, tokens: &AgentTokens, data_dir: Option<&Path>) {
     let mut by_hash = SortedMap::new();
-    for (hash, caller) in callers(tokens) {
+    for (hash, caller) in hashed_tokens(tokens) {
+        // This call only refreshes the cache. If it fails, the rules cached earlier are saved.
         let _ = store.permissions(&caller, Consistency::Stale).await;
-        let confirmed = store.step(|state, context| state.cache.permissions.last(context, &caller));
-        if let Some(rules) = confirmed.and_then(|permissions| Some(permissions.rules()?.clone())) {
+        let cached = store.step(|state, context| state.cache.permissions.last(context, &caller));
+        if let Some(rules) = cached.and_then(|permissions| Some(permissions.rules()?.clone())) {
             by_hash.insert(hash, rules);
         }
     }
-    let all: SavedRules = by_hash.into_iter().collect();
+    let saved_rules: SavedRules = by_hash.into_iter().collect();
     if store.resolver.settings.is_enabled
         && let Some(data_dir) = data_dir
     {
         let file = data_dir.join(FILE);
-        let _ = spawn_blocking(move || cache_file::write(&file, &all)).await;
+        let _ = spawn_blocking(move || cache_file::write(&file, &saved_rules)).await;
     }
 }
 
 /// Loads the ACL rules of the agent's DNS token and default token from `data_dir` into the
 /// permission cache. Rules that were saved for any other token are ignored.
 pub(super) fn load(store: &CacheStore, tokens: &AgentTokens, data_dir: &Path) {
-    let all: SavedRules =
+    let saved_rules: SavedRules =
         cache_file::read(&data_dir.join(FILE), FILE_BYTES_MAX).unwrap_or_default();
-    let mut by_hash: SortedMap<_, _> = all.into_iter().collect();
-    for (hash, caller) in callers(tokens) {
+    let mut by_hash: SortedMap<_, _> = saved_rules.into_iter().collect();
+    for (hash, caller) in hashed_tokens(tokens) {
         if let Some(rules) = by_hash.remove(&hash) {
             store.lock().cache.permissions.recall(&caller, rules);
         }
@@ -54,7 +55,7 @@ pub(super) fn load(store: &CacheStore, tokens: &AgentTokens, data_dir: &Path) {
 }
 
 /// Returns the DNS token and the default token, each with its SHA-256 hash.
-fn callers(tokens: &AgentTokens) -> [(Vec<u8>, Caller); 2] {
+fn hashed_tokens(tokens: &AgentTokens) -> [(Vec<u8>, Caller); 2] {
     let callers = [tokens.dns.or(&tokens.default), tokens.default.clone()];
     callers.map(|caller| {
         let hash = digest(&SHA256, caller.expose().as_bytes());

@@ -1,5 +1,7 @@
-//! Finds out whether a purge of the key history has reached the copies in other datacenters. The
-//! normal copying carries the purge there, so this module only waits and reports.
+//! Finds out whether a *purge*, which erases old values from the KV history, has reached the other
+//! datacenters that replicate those keys. Normal replication carries the purge there, so this
+//! module only waits and reports. `unreached` runs in the datacenter that has purged, and asks each
+//! other datacenter to run `await_write`.
 
 use std::time::Duration;
 
@@ -15,6 +17,7 @@ use tribune_state::{Caller, Key};
 use super::{COPY_WAIT_MAX, CurrentContext, link, reconcile, state, wait_briefly_while};
 use crate::Server;
 
+/// The time for another datacenter to answer: enough to connect, and to wait for the purge there.
 const ASK_TIME_MAX: Duration = DIAL_LONGEST.saturating_add(COPY_WAIT_MAX);
 const EARLIER_VERSION: &str = "a server runs an earlier version. Repeat the command there";
 
@@ -22,8 +25,14 @@ const EARLIER_VERSION: &str = "a server runs an earlier version. Repeat the comm
 /// still have the purged values.
 pub(super) async fn unreached(server: &Server, keys: &Key, caller: &Caller) -> Vec<Unreached> {
     let check = |datacenter: String| async {
-        let reason = match timeout(ASK_TIME_MAX, ask(server, &datacenter, keys, caller)).await {
-            Ok(Ok(reason)) => reason?,
+        let reason = match timeout(
+            ASK_TIME_MAX,
+            why_unreached(server, &datacenter, keys, caller),
+        )
+        .await
+        {
+            Ok(Ok(None)) => return None,
+            Ok(Ok(Some(reason))) => reason,
             _ => "it does not answer. If it has a copy, it erases them when it is back".to_owned(),
         };
         Some(Unreached {
@@ -31,13 +40,13 @@ pub(super) async fn unreached(server: &Server, keys: &Key, caller: &Caller) -> V
             why: reason,
         })
     };
-    let all = join_all(reconcile::other_datacenters(server).into_iter().map(check)).await;
-    all.into_iter().flatten().collect()
+    let results = join_all(reconcile::other_datacenters(server).into_iter().map(check)).await;
+    results.into_iter().flatten().collect()
 }
 
 /// Returns the reason why the datacenter `name` may still have the purged values. Returns `None` if
 /// it does not have them.
-async fn ask(
+async fn why_unreached(
     server: &Server,
     name: &str,
     keys: &Key,
@@ -45,7 +54,8 @@ async fn ask(
 ) -> Result<Option<String>, ClusterError> {
     let remote = link(server, name).await?;
     let view = server.view();
-    if view.copies().has_begun() {
+    let tracks_writes = view.copies().has_begun();
+    if tracks_writes {
         let source = server.profile.datacenter.clone();
         let keys = keys.clone();
         let call = CopyCall::AwaitWrite {
@@ -59,16 +69,17 @@ async fn ask(
         {
             Ok(CallOutcome::Failed(reason)) => return Ok(Some(reason)),
             Err(ClusterError::UnknownRequest) => {}
-            outcome => return outcome.map(|_| None),
+            Ok(_) => return Ok(None),
+            Err(error) => return Err(error),
         }
     }
 
     // A server here or in the remote datacenter is too old to track which writes were replicated.
     // So only ask whether the remote datacenter replicates the purged keys at all.
-    let report = remote
+    let outcome = remote
         .call(ServerCall::Report(keys.to_string()), caller.clone())
         .await?;
-    let may_copy = matches!(report, CallOutcome::Report(report)
+    let may_copy = matches!(outcome, CallOutcome::Report(report)
         if report.incomplete || report.key_copies().next().is_some());
     Ok(may_copy.then(|| EARLIER_VERSION.to_owned()))
 }
@@ -90,7 +101,8 @@ pub(super) async fn await_write(
     if has_arrived {
         return Ok(());
     }
-    Err(if server.view().copies().has_begun() {
+    let tracks_writes = server.view().copies().has_begun();
+    Err(if tracks_writes {
         "its copy lags behind. It erases them when it has caught up"
     } else {
         EARLIER_VERSION
@@ -108,17 +120,19 @@ fn is_any_copy_behind(
     let current = CurrentContext::of(server);
     let copies = current.view.copies();
     for (scope, direct_source) in current.context().sources() {
-        let Some(CopyScope::Keys(shared)) = scope.shared_with(wanted) else {
+        let Some(CopyScope::Keys(common_prefix)) = scope.shared_with(wanted) else {
             continue;
         };
         let is_behind = if direct_source == source {
-            !copies.seen(&scope).knows(&RowId::Key(shared), write)
+            !copies.seen(&scope).knows(&RowId::Key(common_prefix), write)
         } else {
             // These keys do not come directly from `source`, so the arrival of the write cannot be
             // checked. If they come from it through a third datacenter, assume that the write is
             // missing only while their replication fails or has not started.
             let stream = copies.streams().get(&scope);
-            stream.is_some_and(|stream| stream.upstream.iter().any(|name| name == source))
+            let comes_from_source =
+                stream.is_some_and(|stream| stream.upstream.iter().any(|name| name == source));
+            comes_from_source
                 && state(server)
                     .status(&scope)
                     .is_none_or(|status| status.error.is_some())

@@ -1,5 +1,7 @@
-//! Reads all rows of a source datacenter during a rolling upgrade, using only the queries that
-//! every version understands.
+//! Reads the data that this datacenter replicates from another one, its *source*, while some
+//! servers still run an older version. It uses only the queries that every version understands, so
+//! it reads all rows each time. With the rows it returns *origins*: values that identify the source
+//! cluster, and so reveal whether that cluster has been replaced.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +33,7 @@ pub(super) async fn change(
         CopyScope::Entries => query::entries(EntryQuery::Copies).query,
         CopyScope::Keys(prefix) => query::kv_list(prefix.clone()).query,
     };
+    // A query at index 0 would not block, so the index is at least 1.
     let wait = Some(Wait {
         index: index.max(Index(1)),
         max: QUIET_TIME_MAX,
@@ -51,21 +54,24 @@ pub(super) async fn rows(
 ) -> Result<EarlierRows, CopyError> {
     match scope {
         CopyScope::Access | CopyScope::Policies => {
-            access(source, token).await.map_err(source_error)
+            read_acl_rows(source, token).await.map_err(source_error)
         }
-        CopyScope::Entries => entries(source, token).await.map_err(source_error),
-        CopyScope::Keys(prefix) => keys(source, prefix, token).await,
+        CopyScope::Entries => read_config_entries(source, token)
+            .await
+            .map_err(source_error),
+        CopyScope::Keys(prefix) => read_keys(source, prefix, token).await,
     }
 }
 
-async fn access(source: &dyn Cluster, token: &Caller) -> Result<EarlierRows, ClusterError> {
+async fn read_acl_rows(source: &dyn Cluster, token: &Caller) -> Result<EarlierRows, ClusterError> {
+    // The index of this query changes with every token, role and policy.
     let index = source
         .read(query::own_rules(), Read::of(token))
         .await?
         .shared()
         .answer()
         .index;
-    let mut all = EarlierRows {
+    let mut collected = EarlierRows {
         index,
         ..EarlierRows::default()
     };
@@ -78,15 +84,20 @@ async fn access(source: &dyn Cluster, token: &Caller) -> Result<EarlierRows, Clu
             .await?;
         // The creation time of the anonymous token identifies the source cluster.
         let anonymous = rows.iter().filter(|row| row.id == ANONYMOUS_ID);
-        all.origins
+        collected
+            .origins
             .extend(anonymous.filter_map(|row| Some(row.token()?.created_ms.to_string())));
-        all.rows
+        collected
+            .rows
             .extend(rows.iter().map(|row| CopiedRow::Acl(Arc::new(row.clone()))));
     }
-    Ok(all)
+    Ok(collected)
 }
 
-async fn entries(source: &dyn Cluster, token: &Caller) -> Result<EarlierRows, ClusterError> {
+async fn read_config_entries(
+    source: &dyn Cluster,
+    token: &Caller,
+) -> Result<EarlierRows, ClusterError> {
     let rows = source
         .read(query::entries(EntryQuery::Copies), Read::of(token))
         .await?;
@@ -99,7 +110,7 @@ async fn entries(source: &dyn Cluster, token: &Caller) -> Result<EarlierRows, Cl
     })
 }
 
-async fn keys(
+async fn read_keys(
     source: &dyn Cluster,
     prefix: &Key,
     token: &Caller,

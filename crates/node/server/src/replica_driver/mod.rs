@@ -1,4 +1,10 @@
-//! Drives the replica: collects inputs, calls `step` and carries out the effects.
+//! Connects the *replica*, the core of a server, to the disk, the network and the clients. The
+//! replica does no I/O itself: `Replica::step` takes inputs and returns *effects*, which are things
+//! that it asks this driver to do.
+//!
+//! In each *turn*, the driver converts the queued jobs into inputs, calls `step` and carries out
+//! the effects. Slow work goes to other threads, whose results come back as new jobs. A client's
+//! request gets an id, by which a later effect finds the channel for its answer.
 
 pub(crate) mod meter;
 pub(crate) mod turns;
@@ -53,6 +59,7 @@ pub(crate) struct Driver<D> {
     /// Wakes the thread that notifies waiting queries of changes.
     pub notifier: Sender<()>,
     pub requests: Requests,
+    /// Records the replica's metrics.
     pub meter: Meter,
     /// The Tokio runtime of the tasks that wait for the outcomes of their writes.
     pub runtime: Handle,
@@ -61,7 +68,8 @@ pub(crate) struct Driver<D> {
 /// The requests that wait for an answer.
 #[derive(Default)]
 pub(crate) struct Requests {
-    next: u64,
+    /// The number of the most recent `RequestId`.
+    last_id: u64,
     writes: HashMap<RequestId, Responder<Outcome>>,
     /// The outcomes of writes from the current step, which are sent together at its end.
     answers: Vec<(Responder<Outcome>, Result<Outcome, ClusterError>)>,
@@ -71,8 +79,8 @@ pub(crate) struct Requests {
 
 impl Requests {
     fn next_id(&mut self) -> RequestId {
-        self.next += 1;
-        RequestId(self.next)
+        self.last_id += 1;
+        RequestId(self.last_id)
     }
 
     /// Sends the collected outcomes to their clients. Several are handed to one task, so that this
@@ -106,8 +114,8 @@ fn respond<T>(
 impl<D> Drop for Driver<D> {
     /// Stops the disk thread.
     fn drop(&mut self) {
-        if let Some((_, disk)) = &self.disk {
-            let _ = disk.send(DiskJob::Stop);
+        if let Some((_, disk_thread)) = &self.disk {
+            let _ = disk_thread.send(DiskJob::Stop);
         }
     }
 }
@@ -119,20 +127,22 @@ impl<D: Disk + Clone + 'static> TurnRunner for Driver<D> {
             && let Some(job) = self.jobs.try_recv()
         {
             let Some(input) = self.input_for(job)? else {
+                // The job was `Stop`, so there is no next turn.
                 return Ok(None);
             };
             self.inputs.push(input);
         }
-        let has_more = self.inputs.len() == INPUTS_PER_STEP_MAX;
+        let may_have_more_jobs = self.inputs.len() == INPUTS_PER_STEP_MAX;
         self.step()?;
         self.inputs.shrink_to(INPUTS_KEPT);
         let now = self.clock.now();
         self.meter.worked(began, now);
-        Ok(Some(if has_more {
+        let until_next_turn = if may_have_more_jobs {
             Duration::ZERO
         } else {
             self.replica.wait_max(now)
-        }))
+        };
+        Ok(Some(until_next_turn))
     }
 }
 
@@ -174,6 +184,8 @@ impl<D: Disk + Clone + 'static> Driver<D> {
         }))
     }
 
+    /// Passes `inputs` to the replica and carries out its effects. Repeats this as long as effects
+    /// complete immediately, and so produce new inputs.
     fn step(&mut self) -> Result<(), ServerFailure> {
         loop {
             let now = self.clock.now();
@@ -199,18 +211,10 @@ impl<D: Disk + Clone + 'static> Driver<D> {
             Effect::Send(messages) => self.connections.send(&messages),
             Effect::Introduce(message) => self.connections.introduce(&message),
             Effect::Connect(members) => self.connections.connect(&members),
-            Effect::Members(MemberNames { voters, learners }) => {
-                let voters = voters.join(", ");
-                let learners = if learners.is_empty() {
-                    None
-                } else {
-                    Some(learners.join(", "))
-                };
-                tracing::info!(voters, learners, "the members of the cluster changed");
-            }
+            Effect::Members(members) => report_members(members),
             Effect::Cluster(cluster) => self.shared.set_cluster(cluster),
             Effect::NoLeader(cause) => self.shared.set_no_leader(cause),
-            Effect::Notice(notice) => report(notice),
+            Effect::Notice(notice) => report_notice(notice),
             Effect::Publish(published) => self.publish(published),
             Effect::Reply { request, result } => {
                 if let Some(client) = self.requests.writes.remove(&request) {
@@ -233,13 +237,13 @@ impl<D: Disk + Clone + 'static> Driver<D> {
             Effect::Signalled { request, result } => {
                 respond(&mut self.requests.signals, request, result);
             }
-            Effect::Snapshot(order) => return Ok(self.snapshot(order)),
+            Effect::Snapshot(order) => return Ok(self.start_snapshot(order)),
             Effect::FetchSnapshot { from, index, term } => {
                 self.fetch_snapshot(RemoteSnapshot { from, index, term });
             }
             Effect::Compact { through } => {
-                if let Some((_, disk)) = &self.disk {
-                    let _ = disk.send(DiskJob::Log(LogJob::Compact(through)));
+                if let Some((_, disk_thread)) = &self.disk {
+                    let _ = disk_thread.send(DiskJob::Log(LogJob::Compact(through)));
                 }
             }
             Effect::Role(role) => {
@@ -263,6 +267,7 @@ impl<D: Disk + Clone + 'static> Driver<D> {
         Ok(None)
     }
 
+    /// Makes a new state visible to readers, and wakes the queries that wait for its changes.
     fn publish(&mut self, published: StateUpdate) {
         let previous = self.shared.view();
         let restore_id = |view: &View| view.restore_progress().map(|progress| progress.id);
@@ -271,14 +276,15 @@ impl<D: Disk + Clone + 'static> Driver<D> {
         if published.events.contains(&Event::Restored) {
             tracing::info!("restored a backup");
         }
+        // A withdrawn cluster is in standby, and hides its servers from Consul's agents.
         let is_withdrawn = |view: &View| view.mode() == Some(Mode::Withdrawn);
-        let withdraws = is_withdrawn(&published.view) && !is_withdrawn(&previous);
+        let has_just_withdrawn = is_withdrawn(&published.view) && !is_withdrawn(&previous);
 
         let should_notify = requests::publish(&*self.shared, published);
         if should_notify {
             let _ = self.notifier.send(());
         }
-        if withdraws {
+        if has_just_withdrawn {
             self.shared.restart_waiting_queries();
         }
         self.meter.published(self.clock.now());
@@ -289,14 +295,16 @@ impl<D: Disk + Clone + 'static> Driver<D> {
         }
     }
 
+    /// Hands a batch of log entries to the disk thread. Without a disk, returns the input that
+    /// reports the batch as written.
     fn append(&mut self, batch: Batch) -> Option<Input> {
         self.meter
             .dispatched(&batch, self.disk.is_some(), self.clock.now());
         match &self.disk {
             // A failed send is ignored: if the disk thread has stopped, it has already reported
             // why.
-            Some((_, disk)) => {
-                let _ = disk.send(DiskJob::Log(LogJob::Append(batch)));
+            Some((_, disk_thread)) => {
+                let _ = disk_thread.send(DiskJob::Log(LogJob::Append(batch)));
                 None
             }
             None => {
@@ -311,29 +319,30 @@ impl<D: Disk + Clone + 'static> Driver<D> {
     /// Copies a snapshot of the leader and loads it, on other threads.
     fn fetch_snapshot(&self, snapshot: RemoteSnapshot) {
         let Some((disk, _)) = &self.disk else {
-            return self
-                .sender
-                .send(ReplicaJob::Input(Input::SnapshotFetched(None)));
+            // A server without a disk cannot store the snapshot, so report the copy as failed.
+            let failed = Input::SnapshotFetched(None);
+            return self.sender.send(ReplicaJob::Input(failed));
         };
         tracing::info!(
             index = snapshot.index,
             "this server is far behind: copying the snapshot of the leader"
         );
         let disk = disk.clone();
-        let replica = self.sender.clone();
+        let job_sender = self.sender.clone();
         self.connections.fetch_snapshot(snapshot, move |fetched| {
-            replica.send(load_fetched(&disk, fetched))
+            job_sender.send(load_fetched(&disk, fetched))
         });
     }
 
-    /// Writes a snapshot on a new thread.
-    fn snapshot(&self, order: SnapshotOrder) -> Option<Input> {
+    /// Writes a snapshot on a new thread, which reports the result as a job. Returns the result at
+    /// once if there is no disk, or if the thread cannot be started.
+    fn start_snapshot(&self, order: SnapshotOrder) -> Option<Input> {
         let index = order.index;
         let Some((disk, _)) = &self.disk else {
             return Some(Input::SnapshotSaved { index, bytes: 0 });
         };
         let mut disk = disk.clone();
-        let done = self.sender.clone();
+        let job_sender = self.sender.clone();
         let clock = self.clock;
         let metrics = self.meter.raft().clone();
         let spawned = spawn_thread("snapshot", move || {
@@ -352,9 +361,11 @@ impl<D: Disk + Clone + 'static> Driver<D> {
             let took = clock.now().saturating_sub(began);
             metrics.snapshot_persist.record_time(took);
             metrics.fsm_persist.record_time(took);
-            done.send(job);
+            job_sender.send(job);
         });
-        let error = spawned.err()?;
+        let Err(error) = spawned else {
+            return None;
+        };
         tracing::warn!(%error, index, "could not start a snapshot; trying again later");
         Some(Input::SnapshotFailed {
             is_disk_full: false,
@@ -362,7 +373,7 @@ impl<D: Disk + Clone + 'static> Driver<D> {
     }
 }
 
-fn report(notice: Notice) {
+fn report_notice(notice: Notice) {
     match notice {
         Notice::Refused {
             server,
@@ -398,6 +409,16 @@ fn report(notice: Notice) {
             tracing::info!(name = %server.name, address = server.address, "a server is back");
         }
     }
+}
+
+fn report_members(MemberNames { voters, learners }: MemberNames) {
+    let voters = voters.join(", ");
+    let learners = if learners.is_empty() {
+        None
+    } else {
+        Some(learners.join(", "))
+    };
+    tracing::info!(voters, learners, "the members of the cluster changed");
 }
 
 fn report_clock_jump(by_ms: i64) {

@@ -1,5 +1,6 @@
-//! Reads keys and commits transactions through an agent's HTTP API. The agent may run in this
-//! process or in another one.
+//! The ACME client's access to the KV store. It reads keys and commits transactions through an
+//! agent's HTTP API. The agent may run in this process or in another one, so `Cluster` only wraps a
+//! function that sends a request.
 
 mod held_key;
 mod secrets;
@@ -26,7 +27,8 @@ use crate::error::AcmeError;
 /// The timeout for a request to the agent, in addition to any blocking wait. A working agent fails
 /// a request sooner by itself.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(20);
-const WAIT: Duration = Duration::from_secs(60);
+/// How long a blocking query waits for a change.
+const BLOCKING_WAIT: Duration = Duration::from_secs(60);
 /// The pause between attempts while the cluster is unreachable or refuses the token.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
@@ -39,10 +41,12 @@ pub struct ClusterRequest {
     pub body: Bytes,
 }
 
-type Exchange = dyn Fn(ClusterRequest) -> Task<Result<Fetched, Error>> + Send + Sync;
+/// A function that sends a request to the agent, and returns its response.
+type SendRequest = dyn Fn(ClusterRequest) -> Task<Result<Fetched, Error>> + Send + Sync;
 
+/// A connection to the cluster's KV store.
 #[derive(Clone)]
-pub struct Cluster(Arc<Exchange>);
+pub struct Cluster(Arc<SendRequest>);
 
 impl Cluster {
     /// Creates a connection to the cluster from a function that sends requests. `send` must add the
@@ -58,8 +62,10 @@ impl Cluster {
         Cluster::new(move |request| send_with_client(client.clone(), request))
     }
 
+    /// Sends a request. `wait` is how long the agent may block it, or zero for an ordinary request.
     async fn send(&self, request: ClusterRequest, wait: Duration) -> Result<Fetched, AcmeError> {
-        match timeout(wait + ANSWER_TIME_MAX, self.0(request)).await {
+        let Cluster(send_request) = self;
+        match timeout(wait + ANSWER_TIME_MAX, send_request(request)).await {
             Ok(Ok(answer)) if is_token_unknown(&answer) => Err(AcmeError::Denied(
                 "to be replaced, since the servers do not know it".into(),
             )),
@@ -97,52 +103,62 @@ impl Cluster {
         let answer = self
             .get(format!("/v1/kv/{key}?{consistency}"), Duration::ZERO)
             .await?;
-        Ok(pairs(&answer, key)?.pop())
+        Ok(decode_pairs(&answer, key)?.pop())
     }
 
     /// Lists the keys under a prefix, and returns them with their index. The query blocks until
-    /// that index exceeds `index`, or until `WAIT` has passed.
+    /// that index exceeds `index`, or until `BLOCKING_WAIT` has passed.
     pub(crate) async fn list(
         &self,
         folder: &str,
         index: u64,
         consistency: Consistency,
     ) -> Result<(Vec<KvPair>, u64), AcmeError> {
-        let wait_s = WAIT.as_secs();
+        let wait_s = BLOCKING_WAIT.as_secs();
         let target = format!("/v1/kv/{folder}?recurse&{consistency}&index={index}&wait={wait_s}s");
-        let answer = self.get(target, WAIT).await?;
-        Ok((pairs(&answer, folder)?, answer.index))
+        let answer = self.get(target, BLOCKING_WAIT).await?;
+        Ok((decode_pairs(&answer, folder)?, answer.index))
     }
 
     /// Applies all operations or none.
     pub(crate) async fn commit(&self, ops: &[TxnOp]) -> Result<(), AcmeError> {
         let answer = self.put("/v1/txn".to_owned(), to_json(&ops)).await?;
-        let denied = |op_index: usize| {
-            let op = ops.get(op_index).and_then(|op| op.kv.as_ref());
-            denied_key(op.map_or("", |op| &op.key))
-        };
         match answer.status {
             200 => Ok(()),
-            403 => Err(denied(0)),
-            409 => {
-                let refusal = decode::<TxnAnswer>(&answer)
-                    .ok()
-                    .and_then(|outcome| outcome.errors?.pop());
-                Err(match refusal {
-                    Some(error) if is_permission_denied(&error.what) => {
-                        denied(error.op_index.try_into().unwrap_or_default())
-                    }
-                    Some(error) => AcmeError::Conflict(error.what),
-                    None => unexpected(&answer),
-                })
+            403 => {
+                // The response does not name an operation, so the error names the first one's key.
+                let op_index = 0;
+                Err(denied_operation(ops, op_index))
             }
+            409 => Err(rollback_error(ops, &answer)),
             _ => Err(unexpected(&answer)),
         }
     }
 }
 
+/// Converts the response to a transaction that was rolled back (status 409) into an error.
+fn rollback_error(ops: &[TxnOp], answer: &Fetched) -> AcmeError {
+    let last_error = decode::<TxnAnswer>(answer)
+        .ok()
+        .and_then(|outcome| outcome.errors?.pop());
+    match last_error {
+        Some(error) if is_permission_denied(&error.what) => {
+            denied_operation(ops, error.op_index.try_into().unwrap_or_default())
+        }
+        Some(error) => AcmeError::Conflict(error.what),
+        None => unexpected(answer),
+    }
+}
+
+/// Builds the error for a token that may not write the key of the operation at `op_index`.
+fn denied_operation(ops: &[TxnOp], op_index: usize) -> AcmeError {
+    let op = ops.get(op_index).and_then(|op| op.kv.as_ref());
+    denied_key(op.map_or("", |op| &op.key))
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Consistency {
+    /// A consistent read, which sees every write that has completed.
     Newest,
     /// Allows a stale read, which works even while the cluster has no leader.
     Any,
@@ -193,7 +209,8 @@ pub(crate) fn to_json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("a stored value can be encoded as JSON")
 }
 
-fn pairs(answer: &Fetched, key: &str) -> Result<Vec<KvPair>, AcmeError> {
+/// Decodes the response to a KV read. `key` is only used to describe a missing permission.
+fn decode_pairs(answer: &Fetched, key: &str) -> Result<Vec<KvPair>, AcmeError> {
     match answer.status {
         200 => decode(answer),
         404 => Ok(Vec::new()),
@@ -217,6 +234,7 @@ fn is_token_unknown(answer: &Fetched) -> bool {
     answer.status == 403 && String::from_utf8_lossy(&answer.body).contains("ACL not found")
 }
 
+/// Builds the error that tells the operator which permission the token needs to access `key`.
 fn denied_key(key: &str) -> AcmeError {
     let folder = key.rsplit_once('/').map_or(key, |(folder, _)| folder);
     AcmeError::Denied(format!(

@@ -1,5 +1,6 @@
-//! Resolves the central defaults of one service, which the service's agent merges into the
-//! registration of its proxy.
+//! Answers a Consul agent that asks for the defaults that configuration entries set for one service
+//! and its upstreams (the services that it calls). The agent merges them into the registration of
+//! the service's proxy.
 //!
 //! Source: the calls of Consul 1.8.7. Later versions send their upstreams in a form for which there
 //! is no recording, so they receive only the defaults of the service itself.
@@ -75,42 +76,43 @@ pub(super) async fn resolve(
         .collect();
     upstreams.retain(|upstream| permissions.allows(Resource::Service.read(upstream)));
 
-    let chains = upstreams.iter().chain([&name]).cloned().collect();
+    let service_names = upstreams.iter().chain([&name]).cloned().collect();
     let entry_query = EntryQuery::Related {
-        chains,
+        chains: service_names,
         destinations: Vec::new(),
     };
     let rows = context.read(query::entries(entry_query)).await?;
 
+    // Requests that read the same rows share one encoded reply if their `variant` is equal too.
     let variant = format!("{name:?} {upstreams:?}");
-    let encode =
-        move |rows: &Vec<Arc<EntryRow>>| Ok(msgpack::encode(&merge(name, upstreams, rows))?);
-    context
-        .variant_reply(&rows, &variant, encode)
-        .await?
-        .packed(&[])
+    let encode = move |rows: &Vec<Arc<EntryRow>>| {
+        Ok(msgpack::encode(&service_config(name, upstreams, rows))?)
+    };
+    let reply = context.variant_reply(&rows, &variant, encode).await?;
+    // This method's reply is wrapped in a MessagePack string, with no other values before it.
+    reply.packed(&[])
 }
 
 /// Computes the defaults of a service and its upstreams, by applying the configuration entries to a
 /// proxy that has no settings of its own.
-fn merge(name: String, upstreams: Vec<String>, rows: &[Arc<EntryRow>]) -> ServiceConfig {
-    let upstream = |destination_name| Upstream {
+fn service_config(name: String, upstreams: Vec<String>, rows: &[Arc<EntryRow>]) -> ServiceConfig {
+    let bare_upstream = |destination_name| Upstream {
         destination_name,
         ..Upstream::default()
     };
-    let bare = ConnectProxy {
+    let bare_proxy = ConnectProxy {
         destination_service_name: name,
-        upstreams: Some(upstreams.into_iter().map(upstream).collect()),
+        upstreams: Some(upstreams.into_iter().map(bare_upstream).collect()),
         ..ConnectProxy::default()
     };
-    let merged = with_defaults(&bare, &EntryTables::of(rows));
+    let merged = with_defaults(&bare_proxy, &EntryTables::of(rows));
 
-    let mut upstreams = Vec::new();
+    let mut upstream_configs = Vec::new();
     for upstream in merged.upstreams.unwrap_or_default() {
         let Some(config) = upstream.config else {
             continue;
         };
-        upstreams.push(UpstreamConfig {
+        upstream_configs.push(UpstreamConfig {
             upstream: ServiceId {
                 name: upstream.destination_name,
             },
@@ -119,7 +121,7 @@ fn merge(name: String, upstreams: Vec<String>, rows: &[Arc<EntryRow>]) -> Servic
     }
     ServiceConfig {
         proxy_config: merged.config.map(with_float_numbers),
-        upstreams,
+        upstreams: upstream_configs,
         mesh_gateway: merged.mesh_gateway,
         expose: merged.expose,
     }

@@ -1,5 +1,9 @@
 //! Reads the Traefik middlewares that restrict access: address lists, authentication and limits.
 //!
+//! Each reading function converts the `options` of one middleware into a `Step` of a route. Reading
+//! an option removes it from `options`, so that unknown options are left over and can be reported.
+//! `name` is the middleware's name, for the warnings that `reader` collects.
+//!
 //! Source: Traefik 3.7, the pages of these middlewares.
 
 use std::time::Duration;
@@ -14,6 +18,7 @@ use crate::model::{
 };
 use crate::tags::reader::{Reader, invalid};
 
+/// Reads the middleware `ipAllowList`, which admits only clients from the listed networks.
 pub(super) fn allow_list(
     reader: &Reader<'_>,
     name: &str,
@@ -42,18 +47,18 @@ pub(super) fn basic_auth(
         .into_iter()
         .map(User::parse)
         .collect();
-    let no_users = options.expected("users", "lines from htpasswd, with commas between them");
+    let users_error = options.expected("users", "lines from htpasswd, with commas between them");
     let auth = BasicAuth {
         realm: options
             .parsed("realm", "a name without quotes", parse_realm)?
             .unwrap_or("traefik".into()),
-        users: last_of_each_name(users.ok_or_else(|| no_users.clone())?),
+        users: last_of_each_name(users.ok_or_else(|| users_error.clone())?),
         users_file: options.text("usersfile")?.map(String::from),
         removes_header: options.flag("removeheader")?,
         user_header: options.header_name("headerfield")?,
     };
     if auth.users.is_empty() && auth.users_file.is_none() {
-        return Err(no_users);
+        return Err(users_error);
     }
     if !auth.users.iter().all(has_known_hash) {
         let reason = "a user cannot sign in; use a hash from htpasswd, with single dollar signs";
@@ -79,6 +84,7 @@ fn has_known_hash(user: &User) -> bool {
         .any(|prefix| user.hash.expose().starts_with(prefix))
 }
 
+/// Reads the middleware `forwardAuth`, which asks another server whether to admit each request.
 pub(super) fn forward_auth(
     reader: &Reader<'_>,
     name: &str,
@@ -101,14 +107,14 @@ pub(super) fn forward_auth(
     }
     options.skip(reader, name, &UNSUPPORTED_FOR_AUTH);
     let regex_option = options.name("authresponseheadersregex");
-    let pattern = |regex| reader.pattern(&regex_option, &format!("(?i){regex}"));
+    let case_insensitive_pattern = |regex| reader.pattern(&regex_option, &format!("(?i){regex}"));
     Ok(Step::ForwardAuth(ForwardAuth {
         server: AuthServer::Url(url.to_owned()),
         request_headers: options.header_names("authrequestheaders")?,
         response_headers: options.header_names("authresponseheaders")?,
         response_headers_pattern: options
             .text("authresponseheadersregex")?
-            .map(pattern)
+            .map(case_insensitive_pattern)
             .transpose()?,
         skips_verify,
     }))
@@ -133,12 +139,14 @@ pub(super) fn rate_limit(
     Ok((limit.requests > 0).then_some(Step::RateLimit(limit)))
 }
 
+/// Reads the middleware `inFlightReq`, which limits the number of concurrent requests.
 pub(super) fn request_limit(options: &mut Options<'_>) -> Result<Step, Problem> {
     let requests_max = amount(options)?;
     let per = limit_key(options, LimitKey::Host)?;
     Ok(Step::InFlightLimit(InFlightLimit { requests_max, per }))
 }
 
+/// Reads the TCP middleware `inFlightConn`, which limits the connections of each client.
 pub(super) fn connection_limit(options: &mut Options<'_>) -> Result<Step, Problem> {
     Ok(Step::InFlightLimit(InFlightLimit {
         requests_max: amount(options)?,
@@ -153,13 +161,13 @@ pub(super) fn body_limit(
     name: &str,
     options: &mut Options<'_>,
 ) -> Result<Option<Step>, Problem> {
-    let others = [
+    let ignored_options = [
         "maxresponsebodybytes",
         "memrequestbodybytes",
         "memresponsebodybytes",
         "retryexpression",
     ];
-    options.skip(reader, name, &others);
+    options.skip(reader, name, &ignored_options);
     let bytes_max = options
         .number("maxrequestbodybytes")?
         .filter(|bytes| *bytes > 0);
@@ -203,6 +211,7 @@ fn limit_key(options: &mut Options<'_>, default: LimitKey) -> Result<LimitKey, P
 /// Refuses an `ipStrategy` that takes the client's address from `X-Forwarded-For`. Any client can
 /// forge that header, so a tag must not be able to make the balancer trust it.
 fn refuse_forwarded_address(mut strategy: Options<'_>) -> Result<(), Problem> {
+    // The empty key is `ipStrategy` itself, as in `ipstrategy=true`. Accept and ignore it.
     strategy.flag("")?;
     let depth = strategy.number::<i64>("depth")?;
     if depth.is_some_and(|depth| depth > 0) {
@@ -215,6 +224,7 @@ fn refuse_forwarded_address(mut strategy: Options<'_>) -> Result<(), Problem> {
 
 /// The prefixes of the `htpasswd` hash formats that Tribune can verify.
 const HASH_PREFIXES: [&str; 6] = ["$1$", "$apr1$", "$2a$", "$2b$", "$2y$", "{SHA}"];
+/// The options of `forwardAuth` that are ignored with a warning.
 const UNSUPPORTED_FOR_AUTH: [&str; 6] = [
     "addauthcookiestoresponse",
     "authsigninurl",

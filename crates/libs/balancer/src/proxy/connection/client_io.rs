@@ -1,6 +1,9 @@
 //! A layer between an HTTP/1.1 client and hyper that adds what hyper lacks. It encodes unusual
 //! request targets, sends interim (1xx) responses, drains the rest of a rejected request, lets a
 //! half-closed client wait for its response, and resets the connection if a response is truncated.
+//!
+//! A client has *half-closed* if it has closed its sending side but still reads. hyper owns the
+//! `ClientIo`, so the code that handles requests talks to it through the shared `Http1Link`.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -23,26 +26,34 @@ use crate::short_write::poll_write_parts;
 /// A client's connection, as hyper reads from it and writes to it.
 pub struct ClientIo {
     stream: ClientStream,
+    /// Follows the client's bytes to encode their URLs, and to know whether a request is
+    /// unfinished.
     requests: RequestLines,
     /// Bytes from the client that hyper has not read yet, with invalid characters in their URLs
     /// already percent-encoded. hyper receives these before anything more is read from the socket.
     encoded: Bytes,
     link: Arc<Http1Link>,
     /// The unsent part of the interim responses that are currently being written.
-    sending: Bytes,
+    unsent_interim: Bytes,
     /// The time of the last write to the client, if that write happened before the client had
     /// finished sending its request. The time limit for discarding the rest of the request counts
     /// from here.
     answered_at: Option<Instant>,
-    /// The limits for draining a rejected request: the overall deadline, and a timer that expires
-    /// if the client pauses.
-    rest: Option<(Instant, Pin<Box<Sleep>>)>,
+    /// Set once the rest of a rejected request is being read and discarded.
+    drain: Option<Drain>,
     /// Limits how long a client may wait for response data after it has half-closed its connection.
     /// The timer restarts at each write to the client.
-    half_close: Option<Pin<Box<Sleep>>>,
+    half_close_timer: Option<Pin<Box<Sleep>>>,
     has_shut_down: bool,
     half_close_timeout: Duration,
     discard_timeout: Duration,
+}
+
+/// The time limits for reading and discarding the rest of a rejected request.
+struct Drain {
+    deadline: Instant,
+    /// Expires if the client pauses for too long, and at `deadline` at the latest.
+    silence: Pin<Box<Sleep>>,
 }
 
 impl ClientIo {
@@ -62,10 +73,10 @@ impl ClientIo {
                 .into(),
             requests,
             link,
-            sending: Bytes::new(),
+            unsent_interim: Bytes::new(),
             answered_at: None,
-            rest: None,
-            half_close: None,
+            drain: None,
+            half_close_timer: None,
             has_shut_down: false,
             half_close_timeout: limits.half_close_timeout,
             discard_timeout: limits.discard_timeout,
@@ -77,13 +88,13 @@ impl ClientIo {
         if self.link.is_writing.load(Relaxed) {
             return Poll::Ready(Ok(()));
         }
-        if self.sending.is_empty() {
-            self.sending = self.link.take_interim();
+        if self.unsent_interim.is_empty() {
+            self.unsent_interim = self.link.take_interim();
         }
-        while !self.sending.is_empty() {
-            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.sending))? {
+        while !self.unsent_interim.is_empty() {
+            match ready!(Pin::new(&mut self.stream).poll_write(context, &self.unsent_interim))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                sent => self.sending.advance(sent),
+                sent => self.unsent_interim.advance(sent),
             }
         }
         Poll::Ready(Ok(()))
@@ -91,16 +102,16 @@ impl ClientIo {
 
     /// Records whether the socket has accepted all of hyper's data, and restarts the timers.
     fn after_write(&mut self, written: &Poll<io::Result<usize>>, length: usize) {
-        let is_writing = !matches!(written, Poll::Ready(Ok(count)) if *count == length);
-        self.link.is_writing.store(is_writing, Relaxed);
+        let has_written_all = matches!(written, Poll::Ready(Ok(count)) if *count == length);
+        self.link.is_writing.store(!has_written_all, Relaxed);
         self.answered_at = if self.requests.is_inside() {
             Some(Instant::now())
         } else {
             None
         };
-        let time = self.half_close_wait();
-        if let Some(timer) = &mut self.half_close {
-            timer.as_mut().reset(Instant::now() + time);
+        let wait = self.half_close_wait();
+        if let Some(timer) = &mut self.half_close_timer {
+            timer.as_mut().reset(Instant::now() + wait);
         }
     }
 
@@ -114,8 +125,10 @@ impl ClientIo {
             && !self.requests.is_inside()
             && !self.half_close_timeout.is_zero()
         {
-            let time = self.half_close_wait();
-            let timer = self.half_close.get_or_insert_with(|| Box::pin(sleep(time)));
+            let wait = self.half_close_wait();
+            let timer = self
+                .half_close_timer
+                .get_or_insert_with(|| Box::pin(sleep(wait)));
             ready!(timer.as_mut().poll(context));
             // The half-close timer has expired. The first time, tell the instance that the client
             // has half-closed. The second time, stop waiting for the response. An expiry does not
@@ -127,7 +140,7 @@ impl ClientIo {
                     break;
                 }
             }
-            self.half_close = None;
+            self.half_close_timer = None;
         }
         Poll::Ready(())
     }
@@ -135,33 +148,36 @@ impl ClientIo {
     /// Returns the length of the current stage of `half_close_timeout`. After a short first stage,
     /// the instance learns of the half-close. After the second stage, the request is dropped.
     fn half_close_wait(&self) -> Duration {
-        let first = HALF_CLOSE_DELAY.min(self.half_close_timeout / 2);
+        let first_stage = HALF_CLOSE_DELAY.min(self.half_close_timeout / 2);
         if self.link.has_half_closed() {
-            self.half_close_timeout - first
+            self.half_close_timeout - first_stage
         } else {
-            first
+            first_stage
         }
     }
 
     /// Reads and discards the rest of a request. Closing a connection with unread data would send a
     /// reset, and the client's kernel would then throw away the response.
-    fn poll_rest(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let (until, silence) = self.rest.get_or_insert_with(|| {
-            let until = self.answered_at.unwrap_or_else(Instant::now) + self.discard_timeout;
-            (
-                until,
-                Box::pin(sleep_until(until.min(Instant::now() + DISCARD_SILENCE_MAX))),
-            )
+    fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let Drain { deadline, silence } = self.drain.get_or_insert_with(|| {
+            let deadline = self.answered_at.unwrap_or_else(Instant::now) + self.discard_timeout;
+            let silent_until = deadline.min(Instant::now() + DISCARD_SILENCE_MAX);
+            Drain {
+                deadline,
+                silence: Box::pin(sleep_until(silent_until)),
+            }
         });
         let mut buffer = [0; 8 << 10];
         while self.requests.is_inside() && silence.as_mut().poll(context).is_pending() {
             let mut read = ReadBuf::new(&mut buffer);
             match ready!(Pin::new(&mut self.stream).poll_read(context, &mut read)) {
                 Ok(()) if !read.filled().is_empty() => {
+                    // The bytes are discarded, but `requests` must see them to find the request's
+                    // end.
                     self.requests.encode(read.filled());
                     silence
                         .as_mut()
-                        .reset((Instant::now() + DISCARD_SILENCE_MAX).min(*until));
+                        .reset((Instant::now() + DISCARD_SILENCE_MAX).min(*deadline));
                 }
                 // The client is gone.
                 _ => break,
@@ -187,17 +203,19 @@ impl AsyncRead for ClientIo {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.encoded.is_empty() {
-            let before = buffer.filled().len();
+            let filled_before = buffer.filled().len();
             ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
-            let read = buffer.filled().split_at(before).1;
-            if read.is_empty() {
+            let (_, new_bytes) = buffer.filled().split_at(filled_before);
+            if new_bytes.is_empty() {
                 this.link.has_ended.store(true, Relaxed);
                 return this.poll_half_close(context).map(Ok);
             }
-            let Some(encoded) = this.requests.encode(read) else {
+            let Some(encoded) = this.requests.encode(new_bytes) else {
+                // The new bytes need no encoding, and are already in hyper's buffer.
                 return Poll::Ready(Ok(()));
             };
-            buffer.set_filled(before);
+            // Take the new bytes out of the buffer again, and pass on their encoded form instead.
+            buffer.set_filled(filled_before);
             this.encoded = encoded.into();
         }
         let length = this.encoded.len().min(buffer.remaining());
@@ -239,8 +257,8 @@ impl AsyncWrite for ClientIo {
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         ready!(this.send_interim(context))?;
-        if this.half_close.is_some() && !this.link.is_busy() {
-            this.half_close = None;
+        if this.half_close_timer.is_some() && !this.link.is_busy() {
+            this.half_close_timer = None;
             // The response is complete, so hyper may now see the end of the client's stream. It
             // only reads again if it is woken.
             context.waker().wake_by_ref();
@@ -262,14 +280,14 @@ impl AsyncWrite for ClientIo {
             // truncated response. hyper calls `poll_shutdown` only if there was no error, so the
             // flag can normally be cleared. Keep it if a response is still in progress, which
             // happens when the client has closed its side early.
-            this.link
-                .needs_reset
-                .fetch_and(this.link.is_busy(), Relaxed);
+            if !this.link.is_busy() {
+                this.link.needs_reset.store(false, Relaxed);
+            }
         }
         // Drain the request even while the shutdown is pending, because many clients read only
         // after they have sent everything.
         if this.requests.is_inside() {
-            ready!(this.poll_rest(context));
+            ready!(this.poll_drain(context));
         }
         if this.has_shut_down {
             Poll::Ready(Ok(()))

@@ -23,17 +23,17 @@ pub struct ViaEntry {
     name: String,
     /// The complete `Via` value for an HTTP/1.1 request that has no `Via` header yet. It is
     /// prepared in advance, because most requests need it.
-    usual: HeaderValue,
+    first_hop_value: HeaderValue,
 }
 
 impl ViaEntry {
     /// `balancer` is the random number that identifies this balancer.
     pub fn new(balancer: u64, service: &str) -> ViaEntry {
         let name = format!("tribune-{:016x}", hash_of(service.as_bytes(), balancer));
-        let usual = HeaderValue::try_from(format!("1.1 {name}"));
+        let first_hop_value = HeaderValue::try_from(format!("1.1 {name}"));
         ViaEntry {
             name,
-            usual: usual.unwrap_or(HeaderValue::from_static("1.1 tribune")),
+            first_hop_value: first_hop_value.unwrap_or(HeaderValue::from_static("1.1 tribune")),
         }
     }
 
@@ -41,15 +41,15 @@ impl ViaEntry {
     /// which means that the request is in a forwarding loop.
     pub fn add(&self, headers: &mut HeaderMap, version: Version) -> bool {
         if version == Version::HTTP_11 && !headers.contains_key(VIA) {
-            headers.insert(VIA, self.usual.clone());
+            headers.insert(VIA, self.first_hop_value.clone());
             return true;
         }
-        let earlier: Vec<&str> = headers
+        let earlier_hops: Vec<&str> = headers
             .get_all(VIA)
             .iter()
             .filter_map(|via| via.to_str().ok())
             .collect();
-        if earlier.iter().any(|via| via.contains(&self.name)) {
+        if earlier_hops.iter().any(|via| via.contains(&self.name)) {
             return false;
         }
         let version = match version {
@@ -58,9 +58,9 @@ impl ViaEntry {
             _ => "1.1",
         };
         let this_hop = format!("{version} {}", self.name);
-        let all = [earlier, vec![&this_hop]].concat().join(", ");
-        if let Ok(all) = HeaderValue::try_from(all) {
-            headers.insert(VIA, all);
+        let all_hops = [earlier_hops, vec![&this_hop]].concat().join(", ");
+        if let Ok(all_hops) = HeaderValue::try_from(all_hops) {
+            headers.insert(VIA, all_hops);
         }
         true
     }
@@ -72,35 +72,33 @@ pub fn apply_max_forwards(parts: &mut Parts) -> Option<Response<String>> {
     if !matches!(parts.method, Method::OPTIONS | Method::TRACE) {
         return None;
     }
-    let left: u64 = parts
-        .headers
-        .get(MAX_FORWARDS)?
-        .to_str()
-        .ok()?
-        .trim()
-        .parse()
-        .ok()?;
-    if let Some(left) = left.checked_sub(1) {
-        parts.headers.insert(MAX_FORWARDS, left.into());
+    let header = parts.headers.get(MAX_FORWARDS)?.to_str().ok()?;
+    let max_forwards: u64 = header.trim().parse().ok()?;
+    if let Some(decremented) = max_forwards.checked_sub(1) {
+        parts.headers.insert(MAX_FORWARDS, decremented.into());
         return None;
     }
     if parts.method == Method::OPTIONS {
         return Some(Response::new(String::new()));
     }
+    Some(trace_response(parts))
+}
+
+/// Builds the response to a `TRACE` request, which echoes the request without its credentials.
+fn trace_response(parts: &Parts) -> Response<String> {
     let mut message = format!("{} {} {:?}\r\n", parts.method, parts.uri, parts.version);
-    // A response to `TRACE` echoes the request, but must leave out its credentials.
-    let shown = parts
+    let echoed_headers = parts
         .headers
         .iter()
         .filter(|(name, _)| ![AUTHORIZATION, PROXY_AUTHORIZATION, COOKIE].contains(name));
-    for (name, value) in shown {
+    for (name, value) in echoed_headers {
         message += &format!("{name}: {}\r\n", String::from_utf8_lossy(value.as_bytes()));
     }
     let mut answer = Response::new(message + "\r\n");
     answer
         .headers_mut()
         .insert(CONTENT_TYPE, HeaderValue::from_static("message/http"));
-    Some(answer)
+    answer
 }
 
 #[cfg(test)]

@@ -18,15 +18,25 @@ use crate::target::Target;
 /// The upstream connections that one client has authenticated with NTLM or Negotiate, oldest first.
 /// Only requests from the same client connection may reuse them.
 #[derive(Default)]
-pub struct Logins(RefCell<Vec<(Arc<Service>, Box<Http1>)>>);
+pub struct Logins(RefCell<Vec<Login>>);
+
+/// An authenticated connection to an instance of `service`.
+struct Login {
+    service: Arc<Service>,
+    connection: Box<Http1>,
+}
 
 impl Logins {
+    /// Stores a connection for this client's next request. At the limit, the oldest one is dropped.
     pub fn keep(&self, service: Arc<Service>, connection: Box<Http1>) {
-        let mut all = self.0.borrow_mut();
-        if all.len() == LOGINS_MAX {
-            all.remove(0);
+        let mut logins = self.0.borrow_mut();
+        if logins.len() == LOGINS_MAX {
+            logins.remove(0);
         }
-        all.push((service, connection));
+        logins.push(Login {
+            service,
+            connection,
+        });
     }
 
     /// Removes and returns the connection to `service` that this client authenticated earlier,
@@ -37,21 +47,20 @@ impl Logins {
         service: &Service,
         selection: &'a Selection,
     ) -> Option<(&'a Target, Box<Http1>)> {
-        let mut all = self.0.borrow_mut();
-        all.retain(|(_, connection)| !connection.is_retired());
-        let (index, target) = all
-            .iter()
-            .enumerate()
-            .find_map(|(index, (known, connection))| {
-                if known.name != service.name {
-                    return None;
-                }
-                let mut targets = selection.targets();
-                let target =
-                    targets.find(|target| target.instance.address == connection.address)?;
-                Some((index, target))
-            })?;
-        let (_, connection) = all.remove(index);
+        let mut logins = self.0.borrow_mut();
+        logins.retain(|login| !login.connection.is_retired());
+        let (index, target) = logins.iter().enumerate().find_map(|(index, login)| {
+            if login.service.name != service.name {
+                return None;
+            }
+            let mut targets = selection.targets();
+            let target =
+                targets.find(|target| target.instance.address == login.connection.address)?;
+            Some((index, target))
+        })?;
+        let connection = logins.remove(index).connection;
+        // The connection is unusable if its last request was not written completely, or if the
+        // selected instances may no longer get requests.
         if !connection.has_sent() || selection.has_expired(now()) {
             return None;
         }
@@ -72,12 +81,13 @@ fn has_connection_scheme(credentials: &[u8]) -> bool {
     let Some(first_word) = credentials.split(u8::is_ascii_whitespace).next() else {
         return false;
     };
-    SCHEMES
+    CONNECTION_SCHEMES
         .iter()
         .any(|scheme| first_word.eq_ignore_ascii_case(scheme))
 }
 
-const SCHEMES: [&[u8]; 4] = [b"ntlm", b"negotiate", b"kerberos", b"nego2"];
+/// The authentication schemes that apply to a whole connection.
+const CONNECTION_SCHEMES: [&[u8]; 4] = [b"ntlm", b"negotiate", b"kerberos", b"nego2"];
 /// The maximum number of upstream connections that are kept for one client because it has
 /// authenticated them with NTLM or Negotiate. A client needs more than one if it uses several
 /// services behind the same balancer.
