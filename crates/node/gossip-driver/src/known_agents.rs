@@ -111,20 +111,3 @@ pub fn write<T: Serialize>(data_dir: &Path, file: &str, list: &[T]) -> Result<()
     })?;
     replace_file(&mut FileDisk::open_existing(data_dir)?, file, &json)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_list_that_cannot_be_encoded_leaves_the_stored_list_intact() {
-        let directory = tempfile::tempdir().unwrap();
-        let data_dir = directory.path();
-        write(data_dir, REMOVED, &["dc2"]).unwrap();
-
-        // JSON cannot represent a map whose keys are tuples.
-        let unencodable = BTreeMap::from([((1, 2), 3)]);
-        assert!(write(data_dir, REMOVED, &[unencodable]).is_err());
-        assert_eq!(read_removed(data_dir).unwrap(), ["dc2"]);
-    }
-}

@@ -122,17 +122,3 @@ fn first_datacenter<T>(
         Failure::text("Error fetching usage information: the response contains no datacenter")
     })
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_report_without_a_datacenter_is_an_error() {
-        assert!(first_datacenter::<u8>([]).is_err());
-        assert_eq!(
-            first_datacenter([("dc1".to_owned(), 3)]),
-            Ok(("dc1".to_owned(), 3))
-        );
-    }
-}

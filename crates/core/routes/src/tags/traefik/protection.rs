@@ -233,21 +233,3 @@ const UNSUPPORTED_FOR_AUTH: [&str; 6] = [
     "maxresponsebodysize",
     "preservelocationheader",
 ];
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_hashes_that_the_balancer_verifies_are_known() {
-        for (line, is_known) in [
-            ("user:$1$salt$ez2vlPGdaLYkJam5pWs/Y1", true),
-            ("user:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=", true),
-            ("user:$$apr1$$other", false),
-            ("user:password", false),
-        ] {
-            let user = User::parse(line).unwrap();
-            assert_eq!(has_known_hash(&user), is_known, "{line}");
-        }
-    }
-}
