@@ -151,7 +151,7 @@ fn may_ask_history(
 
 /// Checks that the caller may list the keys under `prefix`, and returns the permission that is
 /// needed to see all of them.
-fn keys_below<'a>(
+fn check_key_listing<'a>(
     settings: &AclSettings,
     permissions: &Permissions,
     prefix: &'a crate::Key,
