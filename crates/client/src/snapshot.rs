@@ -15,6 +15,7 @@ use crate::call::{Call, Read, Reply, Transport, optional};
 use crate::download::Download;
 use crate::error::Error;
 
+/// The size of the parts in which an archive is uploaded.
 const PART_BYTES: usize = 256 << 10;
 /// The timeout of a restore, which is many times longer than the largest restore takes.
 const RESTORE_TIME_MAX: Duration = Duration::from_secs(2 * 3600);
@@ -119,6 +120,7 @@ impl Snapshots<'_> {
         )
     }
 
+    /// Streams `archive` as the body of `call`, and asks the agent for a report of the restore.
     pub(crate) async fn upload(
         &self,
         call: Call,
@@ -126,8 +128,8 @@ impl Snapshots<'_> {
     ) -> Result<RestoreReport, Error> {
         let parts = stream::try_unfold(archive, |mut archive| async {
             let mut part = BytesMut::with_capacity(PART_BYTES);
-            let count = archive.read_buf(&mut part).await?;
-            if count == 0 {
+            let bytes_read = archive.read_buf(&mut part).await?;
+            if bytes_read == 0 {
                 return io::Result::Ok(None);
             }
             Ok(Some((Frame::data(part.freeze()), archive)))
@@ -137,11 +139,13 @@ impl Snapshots<'_> {
             ..call.with_bare("report")
         };
         let body = StreamBody::new(parts).boxed_unsync();
-        restore_report(&self.0.upload(&call, body).await?.success()?)
+        let reply = self.0.upload(&call, body).await?.success()?;
+        restore_report(&reply)
     }
 }
 
-/// This function is separate from the generic `upload`, so that all callers share one decoder.
+/// Decodes the reply to a restore, which is empty if it comes from a Consul agent. This function is
+/// separate from the generic `upload`, so that all callers share one decoder.
 fn restore_report(reply: &Reply) -> Result<RestoreReport, Error> {
     if reply.body.is_empty() {
         Ok(RestoreReport::default())

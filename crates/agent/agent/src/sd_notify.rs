@@ -22,6 +22,7 @@ static IS_READY: AtomicBool = AtomicBool::new(false);
 pub fn ready() {
     IS_READY.store(true, Relaxed);
     notify("READY=1");
+    // An empty status clears the text that says what the agent is waiting for.
     waits_for("");
 }
 
@@ -37,13 +38,14 @@ pub async fn extend_start() {
     extend(notify).await;
 }
 
-async fn extend(notify: impl Fn(&str)) {
+/// Asks for more startup time until the agent is ready. `send_state` is a parameter for the tests.
+async fn extend(send_state: impl Fn(&str)) {
     loop {
         sleep(EXTEND_INTERVAL).await;
         if IS_READY.load(Relaxed) {
             return;
         }
-        notify(&format!("EXTEND_TIMEOUT_USEC={}", EXTEND_TIME.as_micros()));
+        send_state(&format!("EXTEND_TIMEOUT_USEC={}", EXTEND_TIME.as_micros()));
     }
 }
 

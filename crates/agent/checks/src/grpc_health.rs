@@ -11,8 +11,20 @@ const PREFIX_BYTES: usize = 5;
 const SERVICE_TAG: u8 = 0x0a;
 /// The number of the Protocol Buffers field that holds the status in a response.
 const STATUS_FIELD: u64 = 1;
-/// The largest size of a varint.
+/// The value of the compression flag for a message that is not compressed.
+const UNCOMPRESSED: u8 = 0;
+
+// A varint is a number that is written in groups of seven bits, the lowest group first. Each group
+// takes one byte, whose highest bit is set if another group follows.
 const VARINT_BYTES_MAX: usize = 10;
+const GROUP_MASK: u8 = 0x7f;
+const MORE_FOLLOWS: u8 = 0x80;
+
+// The wire types of Protocol Buffers, which say how the value of a field is encoded.
+const WIRE_VARINT: u64 = 0;
+const WIRE_8_BYTES: u64 = 1;
+const WIRE_LENGTH_DELIMITED: u64 = 2;
+const WIRE_4_BYTES: u64 = 5;
 
 // The gRPC status codes for failures that the health check detects on its own side, such as a
 // timeout or a malformed response.
@@ -27,16 +39,11 @@ pub(super) fn encode_request(service: &str) -> Vec<u8> {
     let mut message = Vec::new();
     if !service.is_empty() {
         message.push(SERVICE_TAG);
-        let mut length = service.len();
-        while length >= 0x80 {
-            message.push(u8::try_from(length & 0x7f).unwrap_or(0) | 0x80);
-            length >>= 7;
-        }
-        message.push(u8::try_from(length).unwrap_or(0));
+        write_varint(&mut message, service.len());
         message.extend_from_slice(service.as_bytes());
     }
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
-    [&[0], &length.to_be_bytes()[..], &message].concat()
+    [&[UNCOMPRESSED], &length.to_be_bytes()[..], &message].concat()
 }
 
 /// Decodes a health check response, including its prefix, and returns the name of the status.
@@ -48,11 +55,13 @@ pub(super) fn decode_response(framed: &[u8]) -> Result<&'static str, GrpcError> 
     let (prefix, message) = framed
         .split_first_chunk::<PREFIX_BYTES>()
         .ok_or_else(malformed)?;
-    let [flag, length @ ..] = *prefix;
-    if flag != 0 || usize::try_from(u32::from_be_bytes(length)) != Ok(message.len()) {
+    let [compression, length @ ..] = *prefix;
+    if compression != UNCOMPRESSED
+        || usize::try_from(u32::from_be_bytes(length)) != Ok(message.len())
+    {
         return Err(malformed());
     }
-    match status(message).ok_or_else(malformed)? {
+    match read_status(message).ok_or_else(malformed)? {
         1 => Ok(SERVING),
         2 => Ok("NOT_SERVING"),
         3 => Ok("SERVICE_UNKNOWN"),
@@ -61,38 +70,53 @@ pub(super) fn decode_response(framed: &[u8]) -> Result<&'static str, GrpcError> 
 }
 
 /// Reads the status field of a response, and skips all other fields.
-fn status(mut message: &[u8]) -> Option<u64> {
+fn read_status(mut message: &[u8]) -> Option<u64> {
     let mut status = 0;
     while !message.is_empty() {
-        let tag = varint(&mut message)?;
+        let tag = read_varint(&mut message)?;
+        // A tag holds the wire type in its lowest three bits, and the field's number above them.
         let field = tag >> 3;
-        let wire_type = tag & 7;
-        // The wire types are 0 for a varint, 1 for eight bytes, 2 for a length-delimited value, and
-        // 5 for four bytes.
+        let wire_type = tag & 0b111;
         match (field, wire_type) {
-            (STATUS_FIELD, 0) => status = varint(&mut message)?,
-            (_, 0) => {
-                varint(&mut message)?;
+            (STATUS_FIELD, WIRE_VARINT) => status = read_varint(&mut message)?,
+            (_, WIRE_VARINT) => {
+                read_varint(&mut message)?;
             }
-            (_, 1) => message = message.get(8..)?,
-            (_, 2) => {
-                let length = usize::try_from(varint(&mut message)?).ok()?;
+            (_, WIRE_8_BYTES) => message = message.get(8..)?,
+            (_, WIRE_LENGTH_DELIMITED) => {
+                let length = usize::try_from(read_varint(&mut message)?).ok()?;
                 message = message.get(length..)?;
             }
-            (_, 5) => message = message.get(4..)?,
+            (_, WIRE_4_BYTES) => message = message.get(4..)?,
             _ => return None,
         }
     }
     Some(status)
 }
 
-fn varint(bytes: &mut &[u8]) -> Option<u64> {
+fn write_varint(out: &mut Vec<u8>, mut value: usize) {
+    loop {
+        let [lowest_byte, ..] = value.to_le_bytes();
+        let group = lowest_byte & GROUP_MASK;
+        value >>= 7;
+        if value == 0 {
+            out.push(group);
+            return;
+        }
+        out.push(group | MORE_FOLLOWS);
+    }
+}
+
+/// Reads a varint, and advances `bytes` past it.
+fn read_varint(bytes: &mut &[u8]) -> Option<u64> {
     let mut value = 0_u64;
-    for place in 0..VARINT_BYTES_MAX {
-        let (first, rest) = bytes.split_first()?;
+    for position in 0..VARINT_BYTES_MAX {
+        let (byte, rest) = bytes.split_first()?;
         *bytes = rest;
-        value |= u64::from(first & 0x7f).checked_shl(u32::try_from(place * 7).ok()?)?;
-        if first & 0x80 == 0 {
+        let group = u64::from(byte & GROUP_MASK);
+        let shift = u32::try_from(position * 7).ok()?;
+        value |= group.checked_shl(shift)?;
+        if byte & MORE_FOLLOWS == 0 {
             return Some(value);
         }
     }

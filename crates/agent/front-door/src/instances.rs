@@ -36,15 +36,20 @@ pub trait InstanceSink: Sync {
 /// Why a balancer has no current instances.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Problem {
+    /// The answer is empty because ACLs hide the instances from the token.
     Filtered,
+    /// The agent has refused the request with status 403.
     Denied(Denial),
+    /// The request has failed, or its answer cannot be decoded.
     Unavailable,
 }
 
+/// Passes the answers about one service's instances to `sink`, and logs problems.
 struct Follower<'a> {
     source: &'a Source,
     queries: Queries<'a>,
     sink: &'a dyn InstanceSink,
+    /// The path and query of the request, which identify it in the log.
     target: String,
     /// The current problem, remembered so that it is logged only once.
     problem: Option<Problem>,
@@ -99,17 +104,21 @@ pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink
         problem: None,
     };
     let mut runner = Runner::new(plan).with_pause_max(PAUSE_MAX);
-    let mut tokens = api.tokens();
+    let mut token_changes = api.tokens();
     loop {
         let answer = tokio::select! {
             answer = runner.next_answer(|target| follower.queries.instances(target)) => answer,
-            Ok(()) = tokens.changed() => {
+            // A request in progress still uses the old ACL token, so it is restarted.
+            Ok(()) = token_changes.changed() => {
                 runner.restart();
                 continue;
             }
         };
         let pause = match answer {
-            Ok(answer) => follower.apply(answer).await,
+            Ok(answer) => match follower.apply(answer).await {
+                Some(pause) => pause,
+                None => return,
+            },
             Err(error) => {
                 let denial = Denial::of(&error);
                 follower.report(denial.map_or(Problem::Unavailable, Problem::Denied), &error);
@@ -123,10 +132,9 @@ pub async fn follow(source: &Source, api: &dyn AgentApi, sink: &dyn InstanceSink
                         return;
                     }
                 }
-                Some(Duration::ZERO)
+                Duration::ZERO
             }
         };
-        let Some(pause) = pause else { return };
         tokio::time::sleep(pause).await;
     }
 }
@@ -136,7 +144,7 @@ impl Follower<'_> {
     /// (`self.sink`). Returns how long to pause before the next read, so that a large, busy service
     /// leaves CPU time for requests. Returns `None` if the load balancer needs no more updates.
     async fn apply(&mut self, answer: Fetched) -> Option<Duration> {
-        let began = Instant::now();
+        let decode_start = Instant::now();
         let rows = match Instances::decode(&answer.body) {
             Ok(rows) => rows,
             Err(error) => {
@@ -144,9 +152,10 @@ impl Follower<'_> {
                 return Some(PAUSE_AFTER_BAD_ANSWER);
             }
         };
-        let decode_time = began.elapsed();
+        let decode_time = decode_start.elapsed();
         if answer.is_filtered && rows.is_empty() {
-            self.report(Problem::Filtered, &"");
+            let no_error = "";
+            self.report(Problem::Filtered, &no_error);
             let is_needed = self.sink.hide();
             return is_needed.then(|| Instances::pause_after(decode_time));
         }
@@ -158,14 +167,14 @@ impl Follower<'_> {
             );
         }
         // In a filtered answer, a missing node may only be hidden from the token, and not gone.
-        let left = if answer.is_filtered {
+        let left_nodes = if answer.is_filtered {
             BTreeSet::new()
         } else {
             self.left_nodes(self.sink.missing_nodes(&rows)).await
         };
-        let began = Instant::now();
-        let is_needed = self.sink.set_rows(rows, &left);
-        is_needed.then(|| Instances::pause_after(decode_time + began.elapsed()))
+        let update_start = Instant::now();
+        let is_needed = self.sink.set_rows(rows, &left_nodes);
+        is_needed.then(|| Instances::pause_after(decode_time + update_start.elapsed()))
     }
 
     /// Looks up `nodes` in the catalog, and returns those that have left the cluster.
@@ -178,15 +187,16 @@ impl Follower<'_> {
         for node in nodes {
             let target = tribune_watch::node_target(&node, &self.source.datacenter);
             let answer = self.queries.read(target).await;
-            let is_there =
+            let is_in_catalog =
                 answer.is_ok_and(|found| found.status == 200 && found.body.trim_ascii() != b"null");
-            if !is_there {
+            if !is_in_catalog {
                 left.insert(node);
             }
         }
         left
     }
 
+    /// Logs a problem, unless it is the one that was logged last.
     fn report(&mut self, problem: Problem, error: &dyn std::fmt::Display) {
         if self.problem == Some(problem) {
             return;

@@ -12,9 +12,9 @@ use crate::{Api, Call, HttpError, access};
 /// The most topics in one stream. It is limited because each change is compared with every topic.
 const TOPICS_MAX: usize = 64;
 
-const TOPICS: &str = "service:NAME, services, nodes, kv:PREFIX, key:NAME, checks, \
-    checks:node:NAME, checks:service:NAME, config, config:KIND, intentions or \
-                      ca-roots";
+/// The valid forms of the `topic` parameter, for error messages.
+const TOPIC_FORMS: &str = "service:NAME, services, nodes, kv:PREFIX, key:NAME, checks, \
+    checks:node:NAME, checks:service:NAME, config, config:KIND, intentions or ca-roots";
 
 /// Which values of a changed row an event contains: the new value, both the old and the new value,
 /// or only a hash.
@@ -55,90 +55,112 @@ impl FeedRequest {
     /// # Errors
     /// 400 for an invalid parameter; 403 if `block_endpoints` blocks a route with the same data.
     pub fn parse(api: &Api, call: &Call) -> Result<FeedRequest, HttpError> {
-        let topics = call.params.all("topic").map(|text| {
-            topic(text)
-                .ok_or_else(|| HttpError::bad(format!("unknown topic {text:?}: use {TOPICS}")))
-        });
-        let mut topics = topics.collect::<Result<Vec<_>, _>>()?;
-        topics.order();
-        topics.dedup();
-        if !(1..=TOPICS_MAX).contains(&topics.len()) {
-            return Err(HttpError::bad(format!(
-                "give topic= 1 to {TOPICS_MAX} times: {TOPICS}"
-            )));
-        }
-
-        let mut filters = Filters::default();
-        for topic in &topics {
-            let (equivalent_paths, filter_slot): (&[&str], _) = match topic {
-                FeedTopic::Key(_) | FeedTopic::Prefix(_) => (&["/v1/kv/"], None),
-                FeedTopic::Service(_) | FeedTopic::Services => (
-                    &["/v1/health/service/", "/v1/catalog/service/"],
-                    Some((&mut filters.instances, &INSTANCE)),
-                ),
-                FeedTopic::Entries(_) => (&["/v1/config/", "/v1/connect/intentions"], None),
-                FeedTopic::CaRoots => (&["/v1/connect/ca/roots"], None),
-                FeedTopic::Nodes => (&["/v1/catalog/nodes"], Some((&mut filters.nodes, &NODE))),
-                _ => (
-                    &[
-                        "/v1/health/state/",
-                        "/v1/health/node/",
-                        "/v1/health/checks/",
-                    ],
-                    Some((&mut filters.checks, &CHECK)),
-                ),
-            };
-            for path in equivalent_paths {
-                access::refuse_blocked(api, path)?;
-            }
-            if let Some((slot, model)) = filter_slot
-                && slot.is_none()
-            {
-                *slot = filter(call, model).map_err(|error| HttpError::bad(error.text))?;
-            }
-        }
-        let has_filter =
-            filters.instances.is_some() || filters.nodes.is_some() || filters.checks.is_some();
-        if !has_filter && !call.params.get("filter").is_empty() {
-            return Err(HttpError::bad(if topics.iter().any(FeedTopic::has_keys) {
-                "keys cannot be filtered: use a longer prefix"
-            } else {
-                "these topics cannot be filtered"
-            }));
-        }
-
-        let values = match call.params.get("values") {
-            "" | "new" => Values::New,
-            "both" => Values::Both,
-            "hash" => Values::Hash,
-            text => {
-                return Err(HttpError::bad(format!(
-                    "unknown values {text:?}: use new, both or hash"
-                )));
-            }
-        };
-
-        // A browser that reconnects repeats its original `from` parameter and adds the header
-        // `Last-Event-ID`, so the header takes precedence.
-        let header = call
-            .headers
-            .get("last-event-id")
-            .map(|value| String::from_utf8_lossy(value.as_bytes()));
-        let from = header
-            .filter(|id| !id.is_empty())
-            .unwrap_or(call.params.get("from").into());
-        let start = start(&from).ok_or_else(|| {
-            HttpError::bad(format!(
-                "cannot start from {from:?}: use the id of an event, an index or now"
-            ))
-        })?;
+        let topics = requested_topics(call)?;
+        let filters = check_access_and_compile_filters(api, call, &topics)?;
+        let values = requested_values(call)?;
+        let start = requested_start(call)?;
         Ok(FeedRequest {
             topics,
             start,
             values,
-            filters: has_filter.then(|| Box::new(filters)),
+            filters,
         })
     }
+}
+
+/// Parses the `topic` parameters, and returns them sorted and without duplicates.
+fn requested_topics(call: &Call) -> Result<Vec<FeedTopic>, HttpError> {
+    let topics = call.params.all("topic").map(|text| {
+        topic(text)
+            .ok_or_else(|| HttpError::bad(format!("unknown topic {text:?}: use {TOPIC_FORMS}")))
+    });
+    let mut topics = topics.collect::<Result<Vec<_>, _>>()?;
+    topics.order();
+    topics.dedup();
+    if !(1..=TOPICS_MAX).contains(&topics.len()) {
+        return Err(HttpError::bad(format!(
+            "give topic= 1 to {TOPICS_MAX} times: {TOPIC_FORMS}"
+        )));
+    }
+    Ok(topics)
+}
+
+/// Refuses a topic if `block_endpoints` blocks a route with the same data. Compiles the `filter`
+/// parameter once for each kind of row in `topics`, and returns `None` if there is no filter.
+fn check_access_and_compile_filters(
+    api: &Api,
+    call: &Call,
+    topics: &[FeedTopic],
+) -> Result<Option<Box<Filters>>, HttpError> {
+    let mut filters = Filters::default();
+    for topic in topics {
+        // `filter_slot` is the field of `filters` for the topic's rows, with the model of
+        // those rows. It is `None` if they cannot be filtered.
+        let (equivalent_paths, filter_slot): (&[&str], _) = match topic {
+            FeedTopic::Key(_) | FeedTopic::Prefix(_) => (&["/v1/kv/"], None),
+            FeedTopic::Service(_) | FeedTopic::Services => (
+                &["/v1/health/service/", "/v1/catalog/service/"],
+                Some((&mut filters.instances, &INSTANCE)),
+            ),
+            FeedTopic::Entries(_) => (&["/v1/config/", "/v1/connect/intentions"], None),
+            FeedTopic::CaRoots => (&["/v1/connect/ca/roots"], None),
+            FeedTopic::Nodes => (&["/v1/catalog/nodes"], Some((&mut filters.nodes, &NODE))),
+            FeedTopic::Checks | FeedTopic::NodeChecks(_) | FeedTopic::ServiceChecks(_) => (
+                &[
+                    "/v1/health/state/",
+                    "/v1/health/node/",
+                    "/v1/health/checks/",
+                ],
+                Some((&mut filters.checks, &CHECK)),
+            ),
+        };
+        for path in equivalent_paths {
+            access::refuse_blocked(api, path)?;
+        }
+        if let Some((slot, model)) = filter_slot
+            && slot.is_none()
+        {
+            *slot = filter(call, model).map_err(|error| HttpError::bad(error.text))?;
+        }
+    }
+    let has_filter =
+        filters.instances.is_some() || filters.nodes.is_some() || filters.checks.is_some();
+    if !has_filter && !call.params.get("filter").is_empty() {
+        return Err(HttpError::bad(if topics.iter().any(FeedTopic::has_keys) {
+            "keys cannot be filtered: use a longer prefix"
+        } else {
+            "these topics cannot be filtered"
+        }));
+    }
+    Ok(has_filter.then(|| Box::new(filters)))
+}
+
+fn requested_values(call: &Call) -> Result<Values, HttpError> {
+    match call.params.get("values") {
+        "" | "new" => Ok(Values::New),
+        "both" => Ok(Values::Both),
+        "hash" => Ok(Values::Hash),
+        text => Err(HttpError::bad(format!(
+            "unknown values {text:?}: use new, both or hash"
+        ))),
+    }
+}
+
+fn requested_start(call: &Call) -> Result<Start, HttpError> {
+    // A browser that reconnects repeats its original `from` parameter and adds the header
+    // `Last-Event-ID`, so the header takes precedence.
+    let header = call
+        .headers
+        .get("last-event-id")
+        .map(|value| String::from_utf8_lossy(value.as_bytes()));
+    let from = header
+        .filter(|id| !id.is_empty())
+        .unwrap_or(call.params.get("from").into());
+    start(&from).ok_or_else(|| {
+        HttpError::bad(format!(
+            "cannot start from {from:?}: use the id of an event, an index or now"
+        ))
+    })
 }
 
 /// Parses the name of a service. Returns `None` if it is empty.
@@ -167,6 +189,7 @@ fn topic(text: &str) -> Option<FeedTopic> {
         {
             FeedTopic::Entries(name.to_owned())
         }
+        // The remaining topics take no name.
         _ if !name.is_empty() => return None,
         ("intentions", _) => FeedTopic::Entries(tribune_mesh_model::kind::INTENTIONS.to_owned()),
         ("ca-roots", _) => FeedTopic::CaRoots,
@@ -178,6 +201,9 @@ fn topic(text: &str) -> Option<FeedTopic> {
 }
 
 /// Formats a position in the feed as an event id, in the form `INDEX[.PLACE]-ORIGIN[-PERMISSIONS]`.
+///
+/// `PLACE` numbers the changes within one write. `ORIGIN` identifies the cluster and the stretch of
+/// its log, and `PERMISSIONS` is a fingerprint of the reader's ACL rules. Both are hexadecimal.
 pub fn id(position: Position) -> String {
     let EncodedPosition {
         index,
@@ -205,9 +231,9 @@ fn start(text: &str) -> Option<Start> {
         _ => {}
     }
     let mut parts = text.splitn(3, '-');
-    let mut numbers = parts.next()?.splitn(2, '.');
-    let index = Index(parse_u64(numbers.next()?)?);
-    let place = match numbers.next() {
+    let mut index_and_place = parts.next()?.splitn(2, '.');
+    let index = Index(parse_u64(index_and_place.next()?)?);
+    let place = match index_and_place.next() {
         Some(place) => Some(parse_u64(place)?.try_into().ok()?),
         None => None,
     };

@@ -61,8 +61,8 @@ impl Annotations {
 }
 
 impl From<BTreeMap<String, String>> for Annotations {
-    fn from(all: BTreeMap<String, String>) -> Annotations {
-        let recognized = all.into_iter().filter_map(|(key, value)| {
+    fn from(annotations: BTreeMap<String, String>) -> Annotations {
+        let recognized = annotations.into_iter().filter_map(|(key, value)| {
             let name = key.strip_prefix(ANNOTATION_PREFIX)?;
             Some((name.to_owned(), value))
         });

@@ -36,13 +36,15 @@ pub struct Log(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
+    /// True if the standard output, the log file and syslog get their lines as JSON.
     json: bool,
     writer: Writer,
-    readers: RwLock<Readers>,
+    destinations: RwLock<Destinations>,
 }
 
+/// Where log lines go, and up to which level.
 #[derive(Debug)]
-struct Readers {
+struct Destinations {
     /// The log level that applies to the standard output, the log file and syslog.
     level: Level,
     /// The clients of `agent/monitor`, each of which has its own level.
@@ -118,35 +120,35 @@ impl Log {
     /// # Errors
     /// If the log file or syslog cannot be opened.
     pub fn open(config: &LogConfig) -> Result<Log, Failure> {
-        let readers = Readers {
-            level: level(config.level),
+        let destinations = Destinations {
+            level: tracing_level(config.level),
             listeners: Vec::new(),
         };
         let writer = Writer::start(Sinks::open(config)?);
         let shared = Shared {
             json: config.json,
             writer,
-            readers: RwLock::new(readers),
+            destinations: RwLock::new(destinations),
         };
         Ok(Log(Arc::new(shared)))
     }
 
     /// Changes the log level of the standard output, the log file and syslog. Clients that follow
     /// the log through `agent/monitor` keep the level that they asked for.
-    pub fn set_level(&self, to: LogLevel) {
-        self.change(|readers| readers.level = level(to));
+    pub fn set_level(&self, level: LogLevel) {
+        self.change_destinations(|destinations| destinations.level = tracing_level(level));
     }
 
     /// Subscribes to the log at a level. Returns `None` if there are too many subscriptions
     /// already.
-    pub fn listen(&self, at: LogLevel, json: bool) -> Option<Listening> {
-        let (listener, lines) = Listener::new(level(at), json);
+    pub fn listen(&self, level: LogLevel, json: bool) -> Option<Listening> {
+        let (listener, lines) = Listener::new(tracing_level(level), json);
         let listener = Arc::new(listener);
-        let is_added = self.change(|readers| {
-            if readers.listeners.len() >= LISTENERS_MAX {
+        let is_added = self.change_destinations(|destinations| {
+            if destinations.listeners.len() >= LISTENERS_MAX {
                 return false;
             }
-            readers.listeners.push(listener.clone());
+            destinations.listeners.push(listener.clone());
             true
         });
         if !is_added {
@@ -166,57 +168,57 @@ impl Log {
 
     /// Returns the most verbose level that any destination or subscription wants.
     fn level_max(&self) -> Level {
-        let readers = self.readers();
-        readers
+        let destinations = self.destinations();
+        destinations
             .listeners
             .iter()
             .map(|listener| listener.level)
-            .fold(readers.level, Level::max)
+            .fold(destinations.level, Level::max)
     }
 
     fn write(&self, line: &Line) {
-        let readers = self.readers();
-        if line.level <= readers.level {
+        let destinations = self.destinations();
+        if line.level <= destinations.level {
             self.0.writer.send(line, self.0.json);
         }
-        for listener in &readers.listeners {
+        for listener in &destinations.listeners {
             listener.send(line);
         }
     }
 
-    fn readers(&self) -> RwLockReadGuard<'_, Readers> {
+    fn destinations(&self) -> RwLockReadGuard<'_, Destinations> {
         self.0
-            .readers
+            .destinations
             .read()
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Readers) -> T) -> T {
-        let mut readers = self
+    fn change_destinations<T>(&self, change: impl FnOnce(&mut Destinations) -> T) -> T {
+        let mut destinations = self
             .0
-            .readers
+            .destinations
             .write()
             .unwrap_or_else(PoisonError::into_inner);
-        let changed = change(&mut readers);
-        drop(readers);
+        let result = change(&mut destinations);
+        drop(destinations);
         // `tracing` caches for each callsite whether it is enabled, and the levels may have
         // changed.
         tracing::callsite::rebuild_interest_cache();
-        changed
+        result
     }
 }
 
 impl Drop for Listening {
     fn drop(&mut self) {
-        self.log.change(|readers| {
-            readers
+        self.log.change_destinations(|destinations| {
+            destinations
                 .listeners
                 .retain(|other| !Arc::ptr_eq(other, &self.listener))
         });
     }
 }
 
-fn level(level: LogLevel) -> Level {
+fn tracing_level(level: LogLevel) -> Level {
     match level {
         LogLevel::Error => Level::ERROR,
         LogLevel::Warn => Level::WARN,

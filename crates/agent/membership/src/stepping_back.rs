@@ -1,6 +1,7 @@
-//! When two Tribune clusters share a pool, only the one with the stronger claim may serve Consul's
-//! agents. This module keeps a server's claim in its gossip tag and on disk, together with the
-//! cluster that it has yielded to. `tribune_replica::clusters` decides which claim wins.
+//! When two Tribune clusters share a gossip pool, only one may serve Consul's agents: the one with
+//! the higher priority, which the code calls its claim. This module keeps a server's claim in its
+//! gossip tag and on disk, together with the cluster that it has yielded to.
+//! `tribune_replica::clusters` decides which claim wins.
 
 use std::path::Path;
 
@@ -27,6 +28,7 @@ pub(crate) fn recall(data_dir: Option<&Path>) -> ClaimTag {
 /// whether another cluster has precedence.
 pub(crate) struct ClaimTracker<'a> {
     pool: &'a LanPool,
+    /// The priority, and the cluster that has precedence, as they were last saved on disk.
     stored: ClaimTag,
     /// The `serving` argument of the previous call to `update`. It is `None` if this server had not
     /// yet caught up with the Raft log then.
@@ -64,9 +66,10 @@ impl<'a> ClaimTracker<'a> {
         others: &OtherServers,
         serving: Option<ServingState>,
     ) -> Result<(), Stopped> {
-        let claim = serving.map_or(self.stored.claim, |serving| {
-            others.own_claim.next(serving, wall_ms())
-        });
+        let claim = match serving {
+            Some(serving) => others.own_claim.next(serving, wall_ms()),
+            None => self.stored.claim,
+        };
         // After a restart, this server may be waiting to hear from another cluster that Consul's
         // agents used before. An operator can end that wait with `tribune operator mode
         // -set=serving`.
@@ -77,7 +80,7 @@ impl<'a> ClaimTracker<'a> {
             _ => false,
         };
         self.last_serving = serving;
-        let shown = ClaimTag {
+        let announced = ClaimTag {
             claim,
             awaited: if is_ordered_to_serve {
                 None
@@ -86,22 +89,24 @@ impl<'a> ClaimTracker<'a> {
             },
         };
         self.pool
-            .set_tags([(SERVES_CONSUL, Some(&shown.to_string()))])
+            .set_tags([(SERVES_CONSUL, Some(&announced.to_string()))])
             .await?;
 
-        let stored = ClaimTag {
+        // After a restart, this server must wait for the cluster that has precedence now.
+        let to_store = ClaimTag {
             claim,
             awaited: others.winner,
         };
-        if stored.awaited.is_some() && self.stored.awaited.is_none() {
+        let has_just_yielded = to_store.awaited.is_some() && self.stored.awaited.is_none();
+        if has_just_yielded {
             tracing::warn!(
                 "this server leaves Consul's agents to another cluster in its gossip pool, until \
                  all servers of that cluster have left: `tribune force-leave` removes a stopped one"
             );
         }
-        if stored != self.stored {
-            self.stored = stored;
-            let write = move |dir: &Path| known_agents::write(dir, FILE, &[stored.to_string()]);
+        if to_store != self.stored {
+            self.stored = to_store;
+            let write = move |dir: &Path| known_agents::write(dir, FILE, &[to_store.to_string()]);
             use_disk(self.pool.data_dir.clone(), write).await;
         }
         Ok(())

@@ -29,16 +29,13 @@ pub enum InputError {
 /// `@file`, and otherwise the argument's own bytes.
 pub fn load(console: &mut Console, word: &str) -> Result<Vec<u8>, InputError> {
     if word == "-" {
-        let read = console.read_input();
-        return read.map_err(InputError::Stdin);
+        return console.read_input().map_err(InputError::Stdin);
     }
-    let Some(path) = console
-        .bytes_of(word)
-        .strip_prefix(b"@")
-        .map(OsStr::from_bytes)
-    else {
-        return Ok(console.bytes_of(word).to_vec());
+    let argument = console.bytes_of(word);
+    let Some(path_bytes) = argument.strip_prefix(b"@") else {
+        return Ok(argument.to_vec());
     };
+    let path = OsStr::from_bytes(path_bytes);
     let failed = |verb, error| InputError::File {
         verb,
         path: path.into(),

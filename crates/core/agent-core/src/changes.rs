@@ -15,41 +15,43 @@ pub struct ChangedField {
 
 /// Returns the fields that differ between `old` and `new`, sorted by name.
 pub fn changed_fields<T: Serialize + ?Sized>(old: &T, new: &T) -> Vec<ChangedField> {
-    let old = fields(old);
-    let new = fields(new);
+    let old = json_fields(old);
+    let new = json_fields(new);
     let names: SortedSet<&String> = old.keys().chain(new.keys()).collect();
-    let value = |fields: &Map<String, Value>, name| fields.get(name).cloned().unwrap_or_default();
-    let changed = names.into_iter().map(|name| ChangedField {
-        name: name.clone(),
-        old: value(&old, name),
-        new: value(&new, name),
-    });
-    changed.filter(|field| field.old != field.new).collect()
+    names
+        .into_iter()
+        .map(|name| ChangedField {
+            name: name.clone(),
+            old: old.get(name).cloned().unwrap_or(Value::Null),
+            new: new.get(name).cloned().unwrap_or(Value::Null),
+        })
+        .filter(|field| field.old != field.new)
+        .collect()
 }
 
 /// Returns all JSON fields of a service's or check's registration. Fields that the servers only
 /// store, and never interpret, are packed into a single string of JSON. This function unpacks them.
-fn fields<T: Serialize + ?Sized>(registration: &T) -> Map<String, Value> {
+fn json_fields<T: Serialize + ?Sized>(registration: &T) -> Map<String, Value> {
     let Ok(Value::Object(mut fields)) = serde_json::to_value(registration) else {
         return Map::new();
     };
-    if let Some(Value::String(others)) = fields.remove(OTHERS)
-        && let Ok(Value::Object(others)) = serde_json::from_slice(others.as_bytes())
+    if let Some(Value::String(packed)) = fields.remove(PACKED_FIELDS_KEY)
+        && let Ok(Value::Object(unpacked)) = serde_json::from_slice(packed.as_bytes())
     {
-        fields.extend(others);
+        fields.extend(unpacked);
     }
     fields
 }
 
 /// The JSON key under which a row stores the fields that the replicated state does not interpret.
-const OTHERS: &str = "*";
+const PACKED_FIELDS_KEY: &str = "*";
 
 impl ChangedField {
     /// Formats the change as in `Port: 80 -> 81`. Nested settings, such as a proxy's, may contain
     /// passwords, so only the name of such a field is shown.
     pub fn to_text(&self) -> String {
-        let has_settings = self.old.is_object() || self.new.is_object();
-        if has_settings && !PUBLIC.contains(&self.name.as_str()) {
+        let is_nested = self.old.is_object() || self.new.is_object();
+        if is_nested && !LOGGABLE_OBJECTS.contains(&self.name.as_str()) {
             return self.name.clone();
         }
         format!(
@@ -63,7 +65,7 @@ impl ChangedField {
 
 /// The nested fields whose values may be logged. They hold no secrets, because they are meant for
 /// every client of the catalog.
-const PUBLIC: [&str; 3] = ["Meta", "TaggedAddresses", "Weights"];
+const LOGGABLE_OBJECTS: [&str; 3] = ["Meta", "TaggedAddresses", "Weights"];
 
 /// The maximum length of one value in a log line. A service may have thousands of tags.
 const VALUE_CHARS_MAX: usize = 100;

@@ -1,4 +1,4 @@
-//! The timers of a pool, ordered by time.
+//! The timers of the gossip protocol, ordered by the time at which they are due.
 //! Invariant: each [`Timer`] has at most one time. Setting it again replaces the old time.
 
 use std::ops::Bound::Included;
@@ -18,11 +18,14 @@ pub(crate) enum Timer {
     ProbeEnd,
     /// The next probe is due.
     Probe,
-    /// A node that was probed on behalf of another node has not answered in time.
+    /// A node that was probed on behalf of another node has not answered in time. The number is
+    /// the sequence number of the ping.
     ForwardedProbe(u32),
     /// A suspected node is due for one of its final probes, or for being declared dead.
     Suspicion(NodeName),
+    /// The next round of gossip messages is due.
     Gossip,
+    /// The next exchange of the whole member list with another node is due.
     PushPull,
     /// The next attempt to reconnect to a failed member is due.
     Reconnect,
@@ -36,47 +39,49 @@ pub(crate) enum Timer {
     Absence,
 }
 
+/// The timers that are set. Both fields hold the same timers, each with its due time.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Timers {
-    order: SortedSet<(Duration, Timer)>,
-    times: SortedMap<Timer, Duration>,
+    by_time: SortedSet<(Duration, Timer)>,
+    by_timer: SortedMap<Timer, Duration>,
 }
 
 impl Timers {
     pub fn set(&mut self, timer: Timer, at: Duration) {
         self.clear(&timer);
-        self.times.insert(timer.clone(), at);
-        self.order.insert((at, timer));
+        self.by_timer.insert(timer.clone(), at);
+        self.by_time.insert((at, timer));
     }
 
     pub fn clear(&mut self, timer: &Timer) {
-        if let Some(old) = self.times.remove(timer) {
-            self.order.remove(&(old, timer.clone()));
+        if let Some(old) = self.by_timer.remove(timer) {
+            self.by_time.remove(&(old, timer.clone()));
         }
     }
 
     pub fn is_set(&self, timer: &Timer) -> bool {
-        self.times.contains_key(timer)
+        self.by_timer.contains_key(timer)
     }
 
+    /// True if a suspicion timer is set for any node.
     pub fn has_suspicion(&self) -> bool {
-        let first = Timer::Suspicion("".into());
-        matches!(
-            self.times.iter_from(Included(&first)).next(),
-            Some((Timer::Suspicion(_), _))
-        )
+        // The empty name sorts before every node's name.
+        let lowest_suspicion = Timer::Suspicion("".into());
+        let next_entry = self.by_timer.iter_from(Included(&lowest_suspicion)).next();
+        matches!(next_entry, Some((Timer::Suspicion(_), _)))
     }
 
+    /// Returns the time at which the earliest timer is due.
     pub fn next(&self) -> Option<Duration> {
-        self.order.first().map(|(at, _)| *at)
+        self.by_time.first().map(|(at, _)| *at)
     }
 
     pub fn pop_due(&mut self, now: Duration) -> Option<Timer> {
         if self.next()? > now {
             return None;
         }
-        let (_, timer) = self.order.pop_first()?;
-        self.times.remove(&timer);
+        let (_, timer) = self.by_time.pop_first()?;
+        self.by_timer.remove(&timer);
         Some(timer)
     }
 }

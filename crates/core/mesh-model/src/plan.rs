@@ -1,5 +1,9 @@
-//! What a proxy must do, in terms that belong to no particular proxy. An agent computes the plan,
-//! and streams it to the proxy with certificates and instances.
+//! The plan of a mesh proxy: its whole configuration, in terms that suit both the built-in proxy
+//! and Envoy. An agent computes the plan, and streams it to the proxy.
+//!
+//! A `Listener` is a port with one `Site` for each service behind it. A site has intentions and
+//! routes. A `Route` divides requests among weighted `Split`s, and each split names `Target`s,
+//! which are groups of instances.
 //!
 //! Invariant: a proxy refuses a plan with an unknown field, because that field may restrict access.
 //! Each proxy therefore tells its agent which format it supports. The fields that only xDS needs
@@ -129,6 +133,7 @@ pub enum Role {
     Inbound,
     /// Accepts the local application's calls to another service.
     Upstream,
+    /// Accepts calls from outside the mesh, on an ingress gateway.
     Ingress,
     TlsIngress,
     /// Exposes an HTTP path of the application to any caller, without mutual TLS.
@@ -158,6 +163,7 @@ pub struct Site {
 /// An intention, reduced to the fields that a proxy needs to enforce it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Rule {
+    /// The calling service that the rule applies to, or `*` for every caller.
     pub source: String,
     /// The name of the rule in log lines.
     pub name: String,
@@ -289,12 +295,10 @@ impl Plan {
             // Removing the listener is no alternative, because its open connections would stop
             // receiving changes to intentions.
             self.set_draining(false);
-            for site in self
-                .listeners
-                .iter_mut()
-                .flat_map(|listener| &mut listener.sites)
-            {
-                site.routes.retain(|route| !route.is_probe);
+            for listener in &mut self.listeners {
+                for site in &mut listener.sites {
+                    site.routes.retain(|route| !route.is_probe);
+                }
             }
         }
         let uses_format_2 = !self.limits.is_default() || !self.trusted_proxies.is_empty();
@@ -323,31 +327,15 @@ impl Plan {
     /// If a service is missing from `new`, all its callers are denied. The exception is a service
     /// listed in `unknown`, which keeps its current intentions.
     pub fn take_intentions(&mut self, new: &Plan, unknown: &[String]) {
-        let inbound = self
-            .listeners
-            .iter_mut()
-            .filter(|listener| listener.role == Role::Inbound);
-        for site in inbound.flat_map(|listener| &mut listener.sites) {
-            let listeners = new
-                .listeners
-                .iter()
-                .filter(|listener| listener.role == Role::Inbound);
-            let mut sites = listeners.flat_map(|listener| &listener.sites);
-            match sites.find(|current| current.service == site.service) {
-                Some(current) => {
-                    site.intentions.clone_from(&current.intentions);
-                    site.protocol = current.protocol;
-                    let splits = site.routes.iter().flat_map(|route| &route.splits);
-                    for position in splits.flat_map(|split| &split.targets) {
-                        if let Some(target) = self.targets.get_mut(*position) {
-                            target.is_http2 = current.protocol.is_http2();
-                        }
-                    }
-                }
-                None if unknown.contains(&site.service) => {}
-                None => {
-                    site.intentions = vec![Rule::for_all("the proxy has lost this service", false)]
-                }
+        for site in inbound_sites_mut(&mut self.listeners) {
+            let new_site =
+                inbound_sites(&new.listeners).find(|new_site| new_site.service == site.service);
+            if let Some(new_site) = new_site {
+                site.intentions.clone_from(&new_site.intentions);
+                site.protocol = new_site.protocol;
+                apply_protocol_to_targets(site, &mut self.targets);
+            } else if !unknown.contains(&site.service) {
+                site.intentions = deny_all("the proxy has lost this service");
             }
         }
     }
@@ -374,15 +362,8 @@ impl Plan {
     /// to load the current intentions. Keeping the old intentions could let in a caller that has
     /// since been denied.
     pub fn deny_for_lack_of_memory(&mut self) {
-        let inbound = self
-            .listeners
-            .iter_mut()
-            .filter(|listener| listener.role == Role::Inbound);
-        for site in inbound.flat_map(|listener| &mut listener.sites) {
-            site.intentions = vec![Rule::for_all(
-                "the agent has no memory for intentions",
-                false,
-            )];
+        for site in inbound_sites_mut(&mut self.listeners) {
+            site.intentions = deny_all("the agent has no memory for intentions");
         }
     }
 
@@ -396,7 +377,8 @@ impl Plan {
             version: new.version,
             ..self.clone()
         };
-        merged.take_intentions(&new, &[]);
+        let unknown_services = &[];
+        merged.take_intentions(&new, unknown_services);
         merged.set_draining(new.is_draining);
         merged
     }
@@ -437,6 +419,37 @@ impl Plan {
             .iter()
             .filter_map(|position| self.targets.get(*position))
     }
+}
+
+/// Returns the services behind the inbound listeners.
+fn inbound_sites(listeners: &[Listener]) -> impl Iterator<Item = &Site> {
+    listeners
+        .iter()
+        .filter(|listener| listener.role == Role::Inbound)
+        .flat_map(|listener| &listener.sites)
+}
+
+fn inbound_sites_mut(listeners: &mut [Listener]) -> impl Iterator<Item = &mut Site> {
+    listeners
+        .iter_mut()
+        .filter(|listener| listener.role == Role::Inbound)
+        .flat_map(|listener| &mut listener.sites)
+}
+
+/// Makes each of `targets` that `site` routes to use HTTP/2 if, and only if, the site does.
+fn apply_protocol_to_targets(site: &Site, targets: &mut [Target]) {
+    let splits = site.routes.iter().flat_map(|route| &route.splits);
+    for position in splits.flat_map(|split| &split.targets) {
+        if let Some(target) = targets.get_mut(*position) {
+            target.is_http2 = site.protocol.is_http2();
+        }
+    }
+}
+
+/// Returns intentions that deny every caller. Log lines show `reason` as the name of the rule.
+fn deny_all(reason: &str) -> Vec<Rule> {
+    let allows = false;
+    vec![Rule::for_all(reason, allows)]
 }
 
 impl Source {

@@ -1,5 +1,6 @@
-//! Reads the tags of the gossip pool's members: which ones are agents of a datacenter, and which of
-//! those are servers. Consul's agents use the same tags.
+//! The tags with which agents describe themselves in the gossip pool. This module names them, and
+//! reads from them which members are agents of a datacenter, and which of those are servers.
+//! Consul's agents use the same tags for their role, datacenter, id and port.
 //!
 //! Source: transcript status/basic.
 
@@ -133,6 +134,7 @@ pub fn is_own_tag(name: &str) -> bool {
     name.starts_with(OWN_TAG_PREFIX) || UNPREFIXED_OWN_TAGS.contains(&name)
 }
 
+/// True if the member announces that it has ACLs enabled.
 pub fn has_acl(member: &Member) -> bool {
     member.tags.get("acls") == Some("1")
 }
@@ -275,20 +277,20 @@ impl OldAgents {
 
 /// Returns the agents of a datacenter, in the form that the leader reconciles with the catalog.
 pub fn agents(members: &Members, datacenter: &str) -> PoolMembers {
-    let mut found = PoolMembers::new();
+    let mut by_name = PoolMembers::new();
     for member in members.values() {
         let is_agent = matches!(member.tags.get(ROLE), Some(ROLE_SERVER | ROLE_CLIENT));
         if !is_agent || !is_of(member, datacenter) {
             continue;
         }
         let agent = pool_member(member);
-        let name = agent.name.folded();
+        let lowercase_name = agent.name.folded();
         // If two names differ only in case, the agent that is alive wins.
-        if agent.status == PoolStatus::Alive || !found.contains_key(&name) {
-            found.insert(name, agent);
+        if agent.status == PoolStatus::Alive || !by_name.contains_key(&lowercase_name) {
+            by_name.insert(lowercase_name, agent);
         }
     }
-    found
+    by_name
 }
 
 fn pool_member(member: &Member) -> PoolMember {
@@ -323,6 +325,7 @@ pub fn server_address(member: &Member) -> Option<SocketAddr> {
     port_address(member)
 }
 
+/// Returns the member's IP address with the server port from its `port` tag.
 pub(crate) fn port_address(member: &Member) -> Option<SocketAddr> {
     let port = member.tags.get("port")?.parse().ok()?;
     Some(SocketAddr::new(member.address.ip(), port))
@@ -336,6 +339,7 @@ pub(crate) fn is_of(member: &Member, datacenter: &str) -> bool {
         .is_some_and(|tag| is_same_datacenter(tag, datacenter))
 }
 
+/// Returns the member's status. A member that is still leaving counts as alive.
 pub(crate) fn status(member: &Member) -> PoolStatus {
     match member.status {
         MemberStatus::Alive | MemberStatus::Leaving => PoolStatus::Alive,

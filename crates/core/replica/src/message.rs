@@ -1,6 +1,6 @@
-//! The messages between servers, and their bytes.
+//! The messages that servers send to each other, and their binary encoding.
 //!
-//! A message may be lost, delayed or repeated. The bytes begin with the version of their format.
+//! A message may be lost, delayed or repeated. Its encoding begins with the format's version.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -103,6 +103,7 @@ pub enum LeaderAnswer {
         /// The log index that a state must have reached to reflect this outcome.
         at: u64,
     },
+    /// The outcome of a change to data that only the leader holds, such as a session's renewal.
     Signal(SignalOutcome),
 }
 
@@ -192,14 +193,18 @@ impl ServerMessage {
     /// # Errors
     /// If the format is unknown, or the bytes are not exactly one message.
     pub fn decode(bytes: &[u8]) -> Result<ServerMessage, MessageError> {
-        match bytes.split_first() {
-            Some((&FORMAT, rest)) => match postcard::take_from_bytes(rest) {
-                Ok((message, [])) => Ok(message),
-                _ => Err(MessageError::Invalid),
-            },
-            Some((&other, _)) => Err(MessageError::Format(other)),
-            None => Err(MessageError::Invalid),
+        let Some((&format, payload)) = bytes.split_first() else {
+            return Err(MessageError::Invalid);
+        };
+        if format != FORMAT {
+            return Err(MessageError::Format(format));
         }
+        let (message, trailing_bytes) =
+            postcard::take_from_bytes(payload).map_err(|_| MessageError::Invalid)?;
+        if !trailing_bytes.is_empty() {
+            return Err(MessageError::Invalid);
+        }
+        Ok(message)
     }
 }
 

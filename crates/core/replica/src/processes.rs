@@ -21,6 +21,9 @@ const SERVERS_MAX: usize = 256;
 /// an exited process would have arrived sooner.
 const DUPLICATE_AFTER: Duration = Duration::from_secs(1);
 
+/// Stands for the address of a process whose `Hello` message has not arrived yet.
+const UNKNOWN_ADDRESS: &str = "";
+
 /// Records, for each Raft id, the one server process whose messages are accepted.
 #[derive(Debug, Default)]
 pub(crate) struct Processes {
@@ -29,12 +32,28 @@ pub(crate) struct Processes {
 
 #[derive(Debug)]
 struct Process {
+    /// The random id that the process chose at startup.
     id: u64,
     /// The address of this server process, or empty until its `Hello` message has arrived.
     address: String,
+    /// When the last message from this process arrived.
     heard_at: Duration,
-    /// The arrival time and the `Hello` message of a second process that claims the same Raft id.
-    duplicate: Option<(Duration, Hello)>,
+    duplicate: Option<Duplicate>,
+}
+
+impl Process {
+    /// True if the process has been silent for so long that it counts as gone.
+    fn is_gone(&self, now: Duration) -> bool {
+        now >= self.heard_at + GONE_AFTER
+    }
+}
+
+/// A second process that claims the Raft id of an accepted one, from another address.
+#[derive(Debug)]
+struct Duplicate {
+    /// When `hello` arrived.
+    since: Duration,
+    hello: Hello,
 }
 
 /// The explanation for a second process that claims the Raft id of a known server from another
@@ -53,30 +72,30 @@ impl Processes {
     /// ignored, because the sender's Raft id is taken by a different process.
     pub fn hear(&mut self, server: u64, process: u64, now: Duration) -> bool {
         match self.accepted.get_mut(&server) {
-            Some(known) if known.id == process => known.heard_at = now,
+            Some(current) if current.id == process => current.heard_at = now,
             // Ignore other processes while the known one is still sending. Also ignore them while a
             // duplicate is pending, even if the known process has gone silent, because `decide`
             // must first report the duplicate's address.
-            Some(known) if now < known.heard_at + GONE_AFTER || known.duplicate.is_some() => {
+            Some(current) if !current.is_gone(now) || current.duplicate.is_some() => {
                 return false;
             }
-            _ => self.accept(server, process, "", now),
+            _ => self.accept(server, process, UNKNOWN_ADDRESS, now),
         }
         true
     }
 
     /// When a server was last heard.
     pub fn heard_at(&self, server: u64) -> Option<Duration> {
-        self.accepted.get(&server).map(|known| known.heard_at)
+        self.accepted.get(&server).map(|current| current.heard_at)
     }
 
     /// Returns the random id that a server chose at startup, if the server has sent a message
     /// recently.
     pub fn heard(&self, server: u64, now: Duration) -> Option<u64> {
-        let known = self.accepted.get(&server);
-        known
-            .filter(|known| now < known.heard_at + GONE_AFTER)
-            .map(|known| known.id)
+        let current = self.accepted.get(&server);
+        current
+            .filter(|current| !current.is_gone(now))
+            .map(|current| current.id)
     }
 
     /// Handles a `Hello` message, in which a server process describes itself. `is_direct` is false
@@ -86,18 +105,22 @@ impl Processes {
         let server = hello.server.raft_id;
         let address = hello.server.address.as_str();
         match self.accepted.get_mut(&server) {
-            Some(known) if known.id == hello.process => {
-                known.address = address.to_owned();
-                known.heard_at = now;
+            Some(current) if current.id == hello.process => {
+                current.address = address.to_owned();
+                current.heard_at = now;
                 return true;
             }
-            Some(known) if now < known.heard_at + GONE_AFTER => {
+            Some(current) if !current.is_gone(now) => {
+                // A relayed message may be old, so it cannot replace a running process.
                 if !is_direct {
                     return false;
                 }
-                let is_restart = known.address.is_empty() || known.address == address;
+                let is_restart = current.address == UNKNOWN_ADDRESS || current.address == address;
                 if !is_restart {
-                    known.duplicate = Some((now, hello.clone()));
+                    current.duplicate = Some(Duplicate {
+                        since: now,
+                        hello: hello.clone(),
+                    });
                     return false;
                 }
             }
@@ -109,7 +132,10 @@ impl Processes {
 
     fn accept(&mut self, server: u64, id: u64, address: &str, now: Duration) {
         if self.accepted.len() >= SERVERS_MAX && !self.accepted.contains_key(&server) {
-            let longest_silent = self.accepted.iter().min_by_key(|(_, known)| known.heard_at);
+            let longest_silent = self
+                .accepted
+                .iter()
+                .min_by_key(|(_, current)| current.heard_at);
             if let Some((&evicted, _)) = longest_silent {
                 self.accepted.remove(&evicted);
             }
@@ -130,21 +156,24 @@ impl Processes {
     /// new address, or its data directory was copied. A case that is not clear yet is left for a
     /// later call.
     pub fn decide(&mut self, now: Duration) -> Vec<DuplicateVerdict> {
-        let mut decided = Vec::new();
-        for known in self.accepted.values_mut() {
-            let Some((since, hello)) = &known.duplicate else {
+        let mut verdicts = Vec::new();
+        for current in self.accepted.values_mut() {
+            let Some(Duplicate { since, hello }) = &current.duplicate else {
                 continue;
             };
-            if now >= known.heard_at + GONE_AFTER {
-                decided.push(DuplicateVerdict::Moved(hello.clone()));
-            } else if known.heard_at >= *since + DUPLICATE_AFTER {
-                decided.push(DuplicateVerdict::Copy(hello.clone(), known.address.clone()));
+            if current.is_gone(now) {
+                verdicts.push(DuplicateVerdict::Moved(hello.clone()));
+            } else if current.heard_at >= *since + DUPLICATE_AFTER {
+                verdicts.push(DuplicateVerdict::Copy(
+                    hello.clone(),
+                    current.address.clone(),
+                ));
             } else {
                 continue;
             }
-            known.duplicate = None;
+            current.duplicate = None;
         }
-        decided
+        verdicts
     }
 }
 

@@ -11,6 +11,7 @@ use tribune_sorted::SortedMap;
 #[derive(Debug)]
 pub struct Deadlines<K> {
     by_key: SortedMap<K, Duration>,
+    /// The same entries as in `by_key`, as a set that is ordered by deadline.
     by_time: SortedMap<(Duration, K), ()>,
 }
 
@@ -44,12 +45,13 @@ impl<K: Clone + Ord> Deadlines<K> {
 
     /// Iterates over the deadlines and their keys, starting with the latest deadline.
     pub fn latest(&self) -> impl Iterator<Item = &(Duration, K)> {
-        let last = self.last_before(None);
-        iter::successors(last, move |later| self.last_before(Some(*later)))
+        let no_limit = None;
+        let last = self.last_before(no_limit);
+        iter::successors(last, move |entry| self.last_before(Some(*entry)))
     }
 
     pub fn earliest(&self) -> Option<Duration> {
-        let ((deadline, _), _) = self.by_time.first_key_value()?;
+        let ((deadline, _key), _) = self.by_time.first_key_value()?;
         Some(*deadline)
     }
 
@@ -68,11 +70,11 @@ impl<K: Clone + Ord> Deadlines<K> {
         Some((deadline, key))
     }
 
-    /// Returns the entry just before `next` in time order, or the last entry if `next` is `None`.
-    fn last_before(&self, next: Option<&(Duration, K)>) -> Option<&(Duration, K)> {
+    /// Returns the entry just before `limit` in time order, or the last entry if `limit` is `None`.
+    fn last_before(&self, limit: Option<&(Duration, K)>) -> Option<&(Duration, K)> {
         let (entry, _) = self
             .by_time
-            .last_where(|entry| next.is_none_or(|next| entry < next))?;
+            .last_where(|entry| limit.is_none_or(|limit| entry < limit))?;
         Some(entry)
     }
 }

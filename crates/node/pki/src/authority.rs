@@ -25,6 +25,7 @@ use x509_parser::prelude::{FromDer as _, SubjectPublicKeyInfo, X509Certification
 use super::keys::to_pem;
 use super::{CertificateInfo, TlsFault};
 
+/// How far a new certificate is backdated, so that machines whose clocks are behind accept it.
 pub(super) const CLOCK_SKEW: Duration = Duration::from_secs(BACKDATING_S);
 
 #[derive(Debug, thiserror::Error)]
@@ -81,6 +82,7 @@ pub enum LeafUse {
 pub struct Authority {
     certificate: CertificateDer<'static>,
     key: CaKey,
+    /// When the CA expires, in seconds since 1970.
     not_after_s: i64,
 }
 
@@ -92,7 +94,7 @@ impl RootSpec {
     /// If a name or the key is invalid.
     pub fn create(&self, key: Option<&str>) -> Result<PemPair, AuthorityError> {
         let key = key.map_or_else(KeyPair::generate, KeyPair::from_pem)?;
-        let mut params = params(&self.common_name, self.uri.as_deref(), self.valid_for)?;
+        let mut params = common_params(&self.common_name, self.uri.as_deref(), self.valid_for)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params
             .key_usages
@@ -161,9 +163,45 @@ impl Authority {
         spec: &LeafSpec,
         key: &impl PublicKeyData,
     ) -> Result<String, AuthorityError> {
-        let mut params = params(&spec.common_name, spec.uri.as_deref(), spec.valid_for)?;
-        if let Ok(end) = OffsetDateTime::from_unix_timestamp(self.not_after_s) {
-            params.not_after = params.not_after.min(end);
+        let mut params = self.leaf_params(spec)?;
+        let key_id = self.key_id();
+        params.use_authority_key_identifier_extension = key_id.is_some();
+
+        // rcgen cannot write every issuer name or sign with every key. So it only makes a draft
+        // with a stand-in issuer, and `sign_as_issuer` then puts in the real issuer and signature.
+        // If the CA has no key identifier, the empty default below is unused, because its extension
+        // is off.
+        let mut stand_in = CertificateParams::default();
+        stand_in.key_identifier_method = KeyIdMethod::PreSpecified(key_id.unwrap_or_default());
+        let draft = params.signed_by(key, &Issuer::new(stand_in, KeyPair::generate()?))?;
+        let signed = self
+            .sign_as_issuer(draft.der())
+            .ok_or(AuthorityError::Unusable("the certificate is too large"))?;
+
+        if spec.used_by != LeafUse::Intermediate
+            && let Err(error) = self.verify(&signed, params.not_after)
+        {
+            let fault = TlsFault::of(&error).unwrap_or(TlsFault::Unusable);
+            let no_server_name = "";
+            return Err(AuthorityError::Refused(
+                fault.explain(&spec.common_name, no_server_name),
+            ));
+        }
+        Ok(to_pem("CERTIFICATE", &signed))
+    }
+
+    /// Signs the certificate of another CA, so that peers that trust only this CA accept it too.
+    pub fn cross_sign(&self, pem: &str) -> Option<String> {
+        let other = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
+        let signed = self.sign_as_issuer(&other)?;
+        Some(to_pem("CERTIFICATE", &signed))
+    }
+
+    /// Builds the names, the validity period and the allowed uses of the certificate for `spec`.
+    fn leaf_params(&self, spec: &LeafSpec) -> Result<CertificateParams, AuthorityError> {
+        let mut params = common_params(&spec.common_name, spec.uri.as_deref(), spec.valid_for)?;
+        if let Ok(ca_expiry) = OffsetDateTime::from_unix_timestamp(self.not_after_s) {
+            params.not_after = params.not_after.min(ca_expiry);
         }
         for name in &spec.dns_names {
             params
@@ -174,58 +212,38 @@ impl Authority {
             .subject_alt_names
             .extend(spec.addresses.iter().copied().map(SanType::IpAddress));
 
-        params.is_ca = IsCa::ExplicitNoCa;
-        let key_id = self.key_id();
-        params.use_authority_key_identifier_extension = key_id.is_some();
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        if spec.used_by == LeafUse::Agent {
-            params
-                .extended_key_usages
-                .push(ExtendedKeyUsagePurpose::ServerAuth);
+        match spec.used_by {
+            LeafUse::Agent => {
+                params.is_ca = IsCa::ExplicitNoCa;
+                params.extended_key_usages = vec![
+                    ExtendedKeyUsagePurpose::ClientAuth,
+                    ExtendedKeyUsagePurpose::ServerAuth,
+                ];
+            }
+            LeafUse::Command => {
+                params.is_ca = IsCa::ExplicitNoCa;
+                params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+            }
+            LeafUse::Intermediate => {
+                let cas_below_max = 0;
+                params.is_ca = IsCa::Ca(BasicConstraints::Constrained(cas_below_max));
+                params.extended_key_usages = Vec::new();
+                params
+                    .key_usages
+                    .extend([KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign]);
+            }
         }
-        if spec.used_by == LeafUse::Intermediate {
-            params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-            params.extended_key_usages = Vec::new();
-            params
-                .key_usages
-                .extend([KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign]);
-        }
-
-        // rcgen cannot write every issuer name or sign with every key. So it only makes a draft
-        // with a stand-in issuer, and `reissue` then puts in the real issuer and signature. If the
-        // CA has no key identifier, the empty default below is unused, because its extension is
-        // off.
-        let mut stand_in = CertificateParams::default();
-        stand_in.key_identifier_method = KeyIdMethod::PreSpecified(key_id.unwrap_or_default());
-        let draft = params.signed_by(key, &Issuer::new(stand_in, KeyPair::generate()?))?;
-        let signed = reissue(
-            draft.der(),
-            &self.certificate,
-            &self.key.algorithm,
-            |body| self.key.signer.sign(body).ok(),
-        );
-        let signed = signed.ok_or(AuthorityError::Unusable("the certificate is too large"))?;
-
-        if spec.used_by != LeafUse::Intermediate
-            && let Err(error) = self.verify(&signed, params.not_after)
-        {
-            let fault = TlsFault::of(&error).unwrap_or(TlsFault::Unusable);
-            return Err(AuthorityError::Refused(
-                fault.explain(&spec.common_name, ""),
-            ));
-        }
-        Ok(to_pem("CERTIFICATE", &signed))
+        Ok(params)
     }
 
-    /// Signs the certificate of another CA, so that peers that trust only this CA accept it too.
-    pub fn cross_sign(&self, pem: &str) -> Option<String> {
-        let other = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
-        let signed = reissue(&other, &self.certificate, &self.key.algorithm, |body| {
+    /// Replaces the issuer and the signature of the certificate `der` with those of this CA.
+    fn sign_as_issuer(&self, der: &[u8]) -> Option<CertificateDer<'static>> {
+        reissue(der, &self.certificate, &self.key.algorithm, |body| {
             self.key.signer.sign(body).ok()
-        })?;
-        Some(to_pem("CERTIFICATE", &signed))
+        })
     }
 
+    /// Returns the subject key identifier of the CA's certificate, if it has one.
     fn key_id(&self) -> Option<Vec<u8>> {
         let (_, ca) = x509_parser::parse_x509_certificate(&self.certificate).ok()?;
         ca.iter_extensions()
@@ -235,12 +253,14 @@ impl Authority {
             })
     }
 
+    /// Verifies `leaf` as a peer that trusts only this CA would at the time `at`.
     fn verify(&self, leaf: &CertificateDer<'_>, at: OffsetDateTime) -> Result<(), rustls::Error> {
         let mut roots = RootCertStore::empty();
         roots.add(self.certificate.clone())?;
         let at =
             UnixTime::since_unix_epoch(Duration::from_secs(at.unix_timestamp().unsigned_abs()));
-        chain::verify(leaf, &[], &roots, Role::Client, at)
+        let intermediates = &[];
+        chain::verify(leaf, intermediates, &roots, Role::Client, at)
     }
 }
 
@@ -258,7 +278,7 @@ pub fn requested_key(der: &[u8]) -> Result<rcgen::SubjectPublicKeyInfo, rcgen::E
 }
 
 /// Builds the parameters that root and leaf certificates have in common.
-fn params(
+fn common_params(
     common_name: &str,
     uri: Option<&str>,
     valid_for: Duration,

@@ -1,4 +1,5 @@
-//! Frames: the length of their content as a little-endian `u32`, then the content.
+//! Reads and writes frames, in which messages travel over an RPC connection. A frame is the length
+//! of its content as a little-endian `u32`, followed by the content.
 //! Invariant: memory grows with the bytes that arrive, never with a length that a peer claims.
 
 use std::io::{self, ErrorKind};
@@ -48,6 +49,7 @@ pub fn of_parts(head: &[u8], part: &[u8]) -> Vec<u8> {
 /// If the length exceeds the limit, or the connection failed.
 pub async fn read_length(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<usize>> {
     let mut head = [0; HEAD_BYTES];
+    // Read the first byte alone, to tell a clean end of the connection from a truncated frame.
     if from.read(&mut head[..1]).await? == 0 {
         return Ok(None);
     }
@@ -85,7 +87,7 @@ pub async fn write(into: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Re
     while !rest.is_empty() {
         let written = timeout(WRITE_STALL_MAX, into.write(rest)).await??;
         match rest.get(written..) {
-            Some(left) if written > 0 => rest = left,
+            Some(unwritten) if written > 0 => rest = unwritten,
             _ => return Err(ErrorKind::WriteZero.into()),
         }
     }

@@ -28,6 +28,9 @@ use tribune_state::Secret;
 
 use crate::lifetime::{Handshake, PeerTrust};
 
+/// An empty list of root certificates in PEM form.
+const NO_ROOTS: &str = "";
+
 /// The timeout for the test connection of `Identity::probe`.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(2);
 
@@ -39,7 +42,9 @@ pub const APPLICATION_PROBE: &str = "application.probe.invalid";
 pub struct Identity {
     pub(crate) service: String,
     pub(crate) trust_domain: String,
+    /// The service's current certificate and key, which a renewal replaces in place.
     own: Arc<OwnCertificate>,
+    /// The trusted roots. Open connections watch them, and end if their peer loses its trust.
     roots: watch::Sender<RootCertStore>,
 }
 
@@ -96,20 +101,21 @@ impl Identity {
         new: &Certificate,
     ) -> Result<Option<Arc<Identity>>, Error> {
         let key = certified_from_pem(&new.chain, &new.key)?;
-        if let Some(replaced) = old.filter(|old| old.trust_domain != new.trust_domain) {
-            replaced.distrust_all();
-        }
-        let old = old.filter(|old| old.trust_domain == new.trust_domain);
-        let identity = old.cloned().unwrap_or_else(|| {
-            Identity {
-                service: new.service.clone(),
-                ..Identity::trusting(&new.trust_domain, "")
+        if let Some(old) = old {
+            if old.trust_domain == new.trust_domain {
+                old.set_roots(&new.roots);
+                set_own_certificate(&old.own, key);
+                return Ok(None);
             }
-            .into()
+            old.distrust_all();
+        }
+        let identity = Arc::new(Identity {
+            service: new.service.clone(),
+            ..Identity::trusting(&new.trust_domain, NO_ROOTS)
         });
         identity.set_roots(&new.roots);
         set_own_certificate(&identity.own, key);
-        Ok(old.is_none().then_some(identity))
+        Ok(Some(identity))
     }
 
     /// Replaces the trusted roots, which also ends the connections of peers that they do not cover.
@@ -123,7 +129,7 @@ impl Identity {
     /// Removes all trusted roots, which closes every open connection whose peer was verified
     /// against them.
     pub(crate) fn distrust_all(&self) {
-        self.set_roots("");
+        self.set_roots(NO_ROOTS);
     }
 
     /// Describes a handshake that has just completed with a peer in the given role.
@@ -144,22 +150,26 @@ impl Identity {
     }
 
     pub(crate) fn info(&self) -> Option<CertificateInfo> {
-        CertificateInfo::parse(self.own.0.borrow().as_ref()?.cert.first()?)
+        let current = self.own.0.borrow();
+        let leaf = current.as_ref()?.cert.first()?;
+        CertificateInfo::parse(leaf)
     }
 
     /// Builds a verifier for a server of the `expected` service or, if that is `None`, for any
     /// client.
     fn verifier(self: &Arc<Self>, expected: Option<Arc<Expected>>) -> Arc<CheckVerifier> {
-        let own = self.clone();
-        CheckVerifier::new(Box::new(move |leaf, others, now| {
-            own.verify(leaf, others, expected.as_deref(), now)
+        let identity = self.clone();
+        CheckVerifier::new(Box::new(move |leaf, intermediates, now| {
+            identity.verify(leaf, intermediates, expected.as_deref(), now)
         }))
     }
 
+    /// Verifies the certificate of a server of the `expected` service or, if that is `None`, of any
+    /// client.
     pub(crate) fn verify(
         &self,
         leaf: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         expected: Option<&Expected>,
         now: UnixTime,
     ) -> Result<(), Error> {
@@ -168,9 +178,9 @@ impl Identity {
         } else {
             Role::Client
         };
-        chain::verify(leaf, others, &self.roots.borrow(), role, now)?;
-        let refusal = self.check_peer(leaf, expected);
-        refusal.map_err(|error| Error::Other(rustls::OtherError(Arc::new(error))))
+        chain::verify(leaf, intermediates, &self.roots.borrow(), role, now)?;
+        self.check_peer(leaf, expected)
+            .map_err(|error| Error::Other(rustls::OtherError(Arc::new(error))))
     }
 
     fn check_peer(
@@ -195,6 +205,8 @@ impl Identity {
         }
     }
 
+    /// Builds the TLS settings for accepting connections. With `is_mutual`, each client must
+    /// present a certificate of this trust domain.
     pub(crate) fn server(
         self: &Arc<Self>,
         is_mutual: bool,
@@ -227,11 +239,14 @@ impl Identity {
             service: watch::Sender::new(service.to_owned()),
             datacenter: String::new(),
         };
+        // Yields the result of the handshake, or `None` if no handshake could be started.
         let trial = async {
-            let config = Arc::new(self.client(expected.into(), false).ok()?);
+            let needs_tls13 = false;
+            let config = Arc::new(self.client(expected.into(), needs_tls13).ok()?);
             let server_name = ServerName::try_from(server_name.to_owned()).ok()?;
             let stream = TcpStream::connect(address).await.ok()?;
-            Some(begin_handshake(ClientConnection::new(config, server_name).ok()?, stream).await)
+            let tls = ClientConnection::new(config, server_name).ok()?;
+            Some(begin_handshake(tls, stream).await)
         };
         match tokio::time::timeout(PROBE_TIME_MAX, trial).await {
             Ok(Some(Ok(()))) => Probe::Valid,
@@ -252,12 +267,12 @@ pub(crate) struct TargetTls {
 /// Installs the certificate for future handshakes. If it differs from the current one, the
 /// connections that are already open stop taking new HTTP requests.
 pub(crate) fn set_own_certificate(own: &OwnCertificate, key: CertifiedKey) {
-    let is_known = own
+    let is_unchanged = own
         .0
         .borrow()
         .as_ref()
-        .is_some_and(|known| known.cert == key.cert);
-    if !is_known {
+        .is_some_and(|current| current.cert == key.cert);
+    if !is_unchanged {
         own.0.send_replace(Some(key.into()));
     }
 }
@@ -336,9 +351,9 @@ fn root_store(pem: &str) -> RootCertStore {
 }
 
 fn versions(needs_tls13: bool) -> &'static [&'static SupportedProtocolVersion] {
-    static NEWEST: &[&SupportedProtocolVersion] = &[&rustls::version::TLS13];
+    static ONLY_TLS13: &[&SupportedProtocolVersion] = &[&rustls::version::TLS13];
     if needs_tls13 {
-        NEWEST
+        ONLY_TLS13
     } else {
         rustls::ALL_VERSIONS
     }

@@ -62,13 +62,14 @@ pub(super) fn cannot_listen(
     error: &io::Error,
     mut own_addresses: impl Iterator<Item = SocketAddr>,
 ) -> String {
-    let in_use = error.kind() == io::ErrorKind::AddrInUse;
-    let hint = match own_addresses.find(|bound| in_use && bound.port() == address.port()) {
-        Some(bound) => format!(
+    let is_in_use = error.kind() == io::ErrorKind::AddrInUse;
+    let own_on_same_port = own_addresses.find(|own| own.port() == address.port());
+    let hint = match own_on_same_port {
+        Some(bound) if is_in_use => format!(
             ". This agent's load balancer at {bound} is using the port. To change its address, \
              restart the agent"
         ),
-        None => String::new(),
+        _ => String::new(),
     };
     format!("load_balancer: cannot listen on {address}: {error}{hint}")
 }

@@ -42,6 +42,8 @@ pub trait Environment {
     /// When the directory cannot be read.
     fn list_dir(&self, path: &Path) -> io::Result<Vec<OsString>>;
 
+    /// Returns the name of the host.
+    ///
     /// # Errors
     /// When the host has no name.
     fn hostname(&self) -> io::Result<String>;
@@ -60,6 +62,7 @@ impl Environment for Machine {
     fn read_file(&self, path: &Path) -> io::Result<Vec<u8>> {
         let limit = u64::try_from(FILE_BYTES_MAX).unwrap_or(u64::MAX);
         let mut bytes = Vec::new();
+        // Read one byte more than the limit, to detect a file that exceeds it.
         fs::File::open(path)?
             .take(limit + 1)
             .read_to_end(&mut bytes)?;
@@ -109,10 +112,13 @@ impl Environment for Machine {
         // Resolve on another thread, because the system's resolver can block for ten seconds or
         // more when a DNS server does not answer.
         std::thread::spawn(move || {
-            let found = (host.as_str(), 0).to_socket_addrs();
-            let found = found.map(|all| all.map(|address| address.ip()).collect());
+            let unused_port = 0;
+            let ips: Vec<IpAddr> = match (host.as_str(), unused_port).to_socket_addrs() {
+                Ok(addresses) => addresses.map(|address| address.ip()).collect(),
+                Err(_) => Vec::new(),
+            };
             // Sending fails if the caller has already timed out, which is harmless.
-            let _ = sender.send(found.unwrap_or_default());
+            let _ = sender.send(ips);
         });
         receiver.recv_timeout(RESOLVE_TIME_MAX).unwrap_or_default()
     }

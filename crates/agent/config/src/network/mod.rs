@@ -1,4 +1,7 @@
-//! The addresses of the agent, built from addresses, templates and ports.
+//! Computes the addresses that the agent listens on and advertises, from its address and port
+//! settings. A setting may contain a template, which selects addresses of the machine's interfaces.
+//! Mistakes are collected in `Findings`, and a default stands in for each invalid value.
+//!
 //! Invariant: no two listeners of the result have the same address and port.
 
 mod advertised;
@@ -68,33 +71,20 @@ pub struct Host<'a> {
 pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> NetworkConfig {
     let mut reader = Reader::new(settings, host, findings);
     let bind = reader.bind().unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-    let client = reader.words("client_addr");
-    let client: Vec<IpAddr> = client
+    let client_words = reader.words("client_addr");
+    let client: Vec<IpAddr> = client_words
         .iter()
         .filter_map(|word| reader.ip("client_addr", word))
         .collect();
-    let advertise = match reader.advertised("advertise_addr", "Advertise", bind) {
-        None if bind.is_unspecified() => {
-            let (chosen, warning) = detected(bind, &reader.addresses);
-            if host.is_local
-                && let Some(warning) = warning
-            {
-                reader.findings.warnings.push(warning);
-            }
-            chosen
-        }
-        given => given.unwrap_or(bind),
-    };
+    let advertise = advertise_address(&mut reader, host, bind);
     let advertise_wan = reader.advertised("advertise_addr_wan", "Advertise WAN", advertise);
     let advertise_wan = advertise_wan.unwrap_or(advertise);
     let dns = reader.dns(&client);
     let recursors = reader.recursors(&dns);
     let http = reader.listeners("http", &client);
     let https = reader.listeners("https", &client);
-    if https
-        .iter()
-        .any(|address| matches!(address, ListenAddress::Unix(_)))
-    {
+    let is_unix = |address: &ListenAddress| matches!(address, ListenAddress::Unix(_));
+    if https.iter().any(is_unix) {
         reader
             .findings
             .rule("unix sockets do not support TLS: use addresses.http");
@@ -126,6 +116,7 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Networ
         expose_ports: reader.range("ports.expose_min_port", "ports.expose_max_port"),
         unix_sockets: reader.unix_sockets(),
     };
+
     if reader.is_start {
         let warnings =
             advertised::closed_port_warnings(&network, settings.get("server"), &reader.addresses);
@@ -136,6 +127,7 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Networ
     if !reader.lacks_address {
         refuse_shared(&network, settings.get("server"), findings);
     }
+    // A reload changes only the recursors.
     match host.running {
         Some(running) => NetworkConfig {
             recursors: network.recursors,
@@ -143,6 +135,24 @@ pub fn build(settings: &Settings, host: Host, findings: &mut Findings) -> Networ
         },
         None => network,
     }
+}
+
+/// Returns `advertise_addr` if it is set, or else the bind address. If the agent binds to all
+/// addresses, one of the machine's addresses is chosen.
+fn advertise_address(reader: &mut Reader<'_>, host: Host, bind: IpAddr) -> IpAddr {
+    if let Some(configured) = reader.advertised("advertise_addr", "Advertise", bind) {
+        return configured;
+    }
+    if !bind.is_unspecified() {
+        return bind;
+    }
+    let (chosen, warning) = detect_advertise_address(bind, &reader.addresses);
+    if host.is_local
+        && let Some(warning) = warning
+    {
+        reader.findings.warnings.push(warning);
+    }
+    chosen
 }
 
 /// Expands the address templates in `retry_join` and `retry_join_wan`.
@@ -184,9 +194,10 @@ impl<'a> Reader<'a> {
     /// Reports a template that finds no address. This is an error only when the agent is starting:
     /// on a reload or in `validate`, the address may exist at the next start or on the target
     /// machine.
-    fn missing(&mut self, reason: String) {
+    fn report_missing(&mut self, reason: String) {
         if self.is_start {
-            return self.findings.rule(reason);
+            self.findings.rule(reason);
+            return;
         }
         self.lacks_address = true;
         self.findings.warn(reason);
@@ -204,7 +215,7 @@ impl<'a> Reader<'a> {
     fn expand(&mut self, key: &str, text: &str) -> Vec<String> {
         let words = self.try_expand(key, text);
         if words.as_ref().is_some_and(Vec::is_empty) && templates::is_template(text) {
-            self.missing(self.finds_nothing(key, text));
+            self.report_missing(self.no_address_message(key, text));
         }
         words.unwrap_or_default()
     }
@@ -232,7 +243,7 @@ impl<'a> Reader<'a> {
         Some(words)
     }
 
-    fn finds_nothing(&self, key: &str, text: &str) -> String {
+    fn no_address_message(&self, key: &str, text: &str) -> String {
         templates::finds_nothing(&format!("{key}: the template"), text, &self.addresses)
     }
 
@@ -260,7 +271,7 @@ impl<'a> Reader<'a> {
                 return Vec::new();
             };
             if found.is_empty() {
-                empty_templates.push(self.finds_nothing(key, text));
+                empty_templates.push(self.no_address_message(key, text));
             }
             words.extend(found);
         }
@@ -269,7 +280,7 @@ impl<'a> Reader<'a> {
         // causes only a warning.
         if words.is_empty() {
             for reason in empty_templates {
-                self.missing(reason);
+                self.report_missing(reason);
             }
         } else {
             self.findings.warnings.extend(empty_templates);
@@ -289,6 +300,7 @@ impl<'a> Reader<'a> {
         self.one("bind_addr")
     }
 
+    /// Parses `word`, a part of the setting `key`, as an IP address with or without brackets.
     fn ip(&mut self, key: &str, word: &str) -> Option<IpAddr> {
         let bare = word
             .strip_prefix('[')
@@ -302,6 +314,8 @@ impl<'a> Reader<'a> {
         address
     }
 
+    /// Reads a setting that may hold at most one IP address. Returns `None` if it is empty or
+    /// invalid.
     fn one(&mut self, key: &str) -> Option<IpAddr> {
         let words = self.words(key);
         match words.as_slice() {
@@ -317,7 +331,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads an advertise address from `key`, or else from `<key>_ipv4` or `<key>_ipv6`, whichever
-    /// matches the IP family of `family_of`.
+    /// matches the IP family of `family_of`. `name` stands for the setting in error messages.
     fn advertised(&mut self, key: &str, name: &str, family_of: IpAddr) -> Option<IpAddr> {
         let family = if family_of.is_ipv6() { "ipv6" } else { "ipv4" };
         let address = self
@@ -414,7 +428,7 @@ impl<'a> Reader<'a> {
     fn port(&mut self, key: &str) -> Option<u16> {
         let is_default = !self.settings.is_set(key);
         let number: i64 = match key {
-            "ports.grpc_tls" if is_default && self.settings.get("server") => 8503,
+            "ports.grpc_tls" if is_default && self.settings.get("server") => SERVER_GRPC_TLS_PORT,
             _ => self.settings.get(key),
         };
         if number == -1 || number == 0 {
@@ -439,13 +453,13 @@ impl<'a> Reader<'a> {
 
     fn range(&mut self, min_key: &str, max_key: &str) -> RangeInclusive<u16> {
         let (Some(min), Some(max)) = (self.port(min_key), self.port(max_key)) else {
-            return 0..=0;
+            return NO_PORTS;
         };
         if max < min {
             self.findings.rule(format!(
                 "{min_key} must be less than {max_key}. To disable, set both to zero."
             ));
-            return 0..=0;
+            return NO_PORTS;
         }
         min..=max
     }
@@ -459,10 +473,10 @@ impl<'a> Reader<'a> {
             self.findings
                 .value(format!("unix_sockets.mode: invalid mode: {mode}"));
         }
-        let text = |key| Some(self.settings.get(key)).filter(|text: &String| !text.is_empty());
+        let non_empty = |key| Some(self.settings.get(key)).filter(|text: &String| !text.is_empty());
         UnixSockets {
-            user: text("unix_sockets.user"),
-            group: text("unix_sockets.group"),
+            user: non_empty("unix_sockets.user"),
+            group: non_empty("unix_sockets.group"),
             mode: bits,
         }
     }
@@ -471,7 +485,10 @@ impl<'a> Reader<'a> {
 /// Chooses the address to advertise when the agent is bound to all addresses, with a warning if the
 /// choice is not obvious. A private IPv4 or a public IPv6 address is preferred, then any other
 /// reachable address, and finally the loopback address.
-fn detected(bind: IpAddr, addresses: &[InterfaceAddress]) -> (IpAddr, Option<String>) {
+fn detect_advertise_address(
+    bind: IpAddr,
+    addresses: &[InterfaceAddress],
+) -> (IpAddr, Option<String>) {
     let (kind, loopback): (_, IpAddr) = match bind {
         IpAddr::V4(_) => ("private IPv4", Ipv4Addr::LOCALHOST.into()),
         IpAddr::V6(_) => ("public IPv6", Ipv6Addr::LOCALHOST.into()),
@@ -487,15 +504,17 @@ fn detected(bind: IpAddr, addresses: &[InterfaceAddress]) -> (IpAddr, Option<Str
         .iter()
         .map(|found| found.address)
         .filter(|address| address.is_ipv4() == bind.is_ipv4() && is_global(*address));
-    let (wanted, others): (Vec<IpAddr>, Vec<IpAddr>) =
-        reachable.partition(|address| is_private(*address) == bind.is_ipv4());
-    let chosen = wanted
-        .iter()
-        .chain(&others)
-        .next()
+    let is_preferred = |address: &IpAddr| match bind {
+        IpAddr::V4(_) => is_private(*address),
+        IpAddr::V6(_) => !is_private(*address),
+    };
+    let (preferred, others): (Vec<IpAddr>, Vec<IpAddr>) = reachable.partition(is_preferred);
+    let chosen = preferred
+        .first()
+        .or(others.first())
         .copied()
         .unwrap_or(loopback);
-    let reason = match wanted.as_slice() {
+    let reason = match preferred.as_slice() {
         [_] => return (chosen, None),
         [] => format!("no {kind} address found"),
         several => {
@@ -513,8 +532,8 @@ fn detected(bind: IpAddr, addresses: &[InterfaceAddress]) -> (IpAddr, Option<Str
 fn is_private(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(v4) => {
-            let [a, b, ..] = v4.octets();
-            v4.is_private() || (a == 100 && (64..128).contains(&b))
+            let is_carrier_grade_nat = matches!(v4.octets(), [100, 64..=127, _, _]);
+            v4.is_private() || is_carrier_grade_nat
         }
         IpAddr::V6(v6) => v6.is_unique_local(),
     }
@@ -523,9 +542,15 @@ fn is_private(address: IpAddr) -> bool {
 /// The standard DNS port, for a recursor that is given without one.
 const DNS_PORT: u16 = 53;
 
+/// The default of `ports.grpc_tls` on a server.
+const SERVER_GRPC_TLS_PORT: i64 = 8503;
+
+/// The port range that disables the assignment of ports.
+const NO_PORTS: RangeInclusive<u16> = 0..=0;
+
 /// Refuses two listeners with one address. Otherwise one of them, at random, would fail at the
 /// start.
-fn refuse_shared(network: &NetworkConfig, server: bool, findings: &mut Findings) {
+fn refuse_shared(network: &NetworkConfig, is_server: bool, findings: &mut Findings) {
     let mut claims: Vec<(&str, ListenAddress)> = Vec::new();
     let tcp = |address: &SocketAddr| ListenAddress::Tcp(*address);
     claims.extend(network.dns.iter().map(|address| ("DNS", tcp(address))));
@@ -538,7 +563,7 @@ fn refuse_shared(network: &NetworkConfig, server: bool, findings: &mut Findings)
     for (name, addresses) in listeners {
         claims.extend(addresses.iter().map(|address| (name, address.clone())));
     }
-    if server {
+    if is_server {
         claims.push(("RPC", tcp(&network.server)));
         if let Some(address) = &network.serf_wan {
             claims.push(("Serf WAN", tcp(address)));

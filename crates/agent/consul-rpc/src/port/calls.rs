@@ -1,5 +1,6 @@
 //! Serves the calls of one stream, one after the other. For each call, the agent sends a header and
-//! the arguments, and the server sends a header and the reply.
+//! the arguments, and the server sends a header and the reply. Most connections carry many
+//! streams, which yamux multiplexes over one socket.
 //!
 //! Invariant: every call whose header can be read gets a reply, unless it is a blocking call and
 //! the agent closes the stream first.
@@ -110,7 +111,8 @@ pub(super) async fn serve_one(
     peer: &Arc<Peer>,
     stream: impl AsyncRead + AsyncWrite,
 ) -> io::Result<()> {
-    let connection = Connection::new(port.clone(), peer.clone(), None);
+    let send_credit = None;
+    let connection = Connection::new(port.clone(), peer.clone(), send_credit);
     let mut calls = Calls::new(&connection, stream);
     calls.serve_next().await?;
     calls.writer.shutdown().await
@@ -138,14 +140,16 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
         let Connection {
             port, peer, calls, ..
         } = self.connection;
-        let _call = calls.token();
+        // The call counts as unanswered until this guard is dropped.
+        let _unanswered = calls.token();
 
-        let header = self
+        let header_bytes = self
             .reader
             .value(HEADER_BYTES_MAX)
             .await?
             .map_err(invalid)?;
-        let header: Header = msgpack::decode(&header).map_err(invalid)?;
+        let header: Header = msgpack::decode(&header_bytes).map_err(invalid)?;
+        // A peer that only fetches its certificate gets a small limit.
         let bytes_max = if peer.purpose == Purpose::Certificate {
             BODY_BYTES_FREE
         } else {
@@ -159,7 +163,9 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
                 send(self.connection, &mut self.writer, header, failed).await?;
                 return Err(error);
             }
-            arguments => arguments?,
+            Err(error) => return Err(error),
+            // Arguments that are too large give an inner error, which is sent as the reply.
+            Ok(arguments) => arguments,
         };
 
         let request = arguments.and_then(|bytes| Request::new(&header.service_method, bytes, peer));
@@ -200,8 +206,8 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
 fn report(connection: &Connection, method: &str, error: Option<&RpcError>, started: Instant) {
     let Connection { port, peer, .. } = connection;
     let from = peer.address;
-    let text = error.map(tracing::field::display);
-    tracing::debug!(method, %from, error = text, latency = ?started.elapsed(), "call finished");
+    let error_field = error.map(tracing::field::display);
+    tracing::debug!(method, %from, error = error_field, latency = ?started.elapsed(), "call finished");
 
     let (warning, problem) = match error {
         Some(RpcError::UnknownMethod(_) | RpcError::UnknownService(_)) => (
@@ -246,6 +252,8 @@ async fn send(
 ) -> io::Result<()> {
     let budget = &connection.port.answers;
     let address = connection.peer.address;
+    // `transfer` is set if the reply is charged to the memory budget. It tracks the progress of the
+    // write, and aborts it if the agent reads slowly while other replies need the memory.
     let (reply, transfer) = match result.and_then(|reply| count_reply(budget, address, reply)) {
         Ok(reserved) => reserved,
         Err(error) => {
@@ -260,15 +268,17 @@ async fn send(
 
     // The first frame holds the header and as much of the reply as fits, so that a short reply
     // needs only one write.
-    let mut first = Vec::with_capacity(HEADER_BYTES_MAX + rest.len().min(FRAME_BYTES_MAX));
-    msgpack::append(&mut first, &header).map_err(invalid)?;
-    first.extend_from_slice(&start);
-    let fitting_bytes = FRAME_BYTES_MAX.saturating_sub(first.len()).min(rest.len());
-    first.extend_from_slice(rest.get(..fitting_bytes).unwrap_or_default());
+    let mut first_frame = Vec::with_capacity(HEADER_BYTES_MAX + rest.len().min(FRAME_BYTES_MAX));
+    msgpack::append(&mut first_frame, &header).map_err(invalid)?;
+    first_frame.extend_from_slice(&start);
+    let fitting_bytes = FRAME_BYTES_MAX
+        .saturating_sub(first_frame.len())
+        .min(rest.len());
+    first_frame.extend_from_slice(rest.get(..fitting_bytes).unwrap_or_default());
     rest.advance(fitting_bytes);
 
     let write = async {
-        for frame in first
+        for frame in first_frame
             .chunks(FRAME_BYTES_MAX)
             .chain(rest.chunks(FRAME_BYTES_MAX))
         {
@@ -301,12 +311,12 @@ async fn write_with_credit(
 ) -> io::Result<()> {
     while !bytes.is_empty() {
         let count = u32::try_from(bytes.len()).map_err(invalid)?;
-        let mut permits = Some(credit.acquire_many(count).await.map_err(invalid)?);
+        let mut unused_permits = Some(credit.acquire_many(count).await.map_err(invalid)?);
         let attempt = poll_fn(|context| {
             // If the first poll found the stream's window full, it returned `Pending` and released
             // the semaphore permits for `bytes`. In that case, report 0 bytes written, so that the
             // enclosing `while` loop acquires permits again.
-            let Some(mut permits) = permits.take() else {
+            let Some(mut permits) = unused_permits.take() else {
                 return Poll::Ready(Ok(0));
             };
             let written = ready!(Pin::new(&mut *writer).poll_write(context, bytes))?;

@@ -1,4 +1,5 @@
-//! MessagePack as Consul's agents write it, for serde. The types of `tribune-api` work unchanged.
+//! A serde format for the dialect of MessagePack that Consul's agents use. It encodes and decodes
+//! the types of `tribune-api` as they are.
 //!
 //! Strings and bytes are one type on the wire, nil is the zero value of any type, a duration is a
 //! number of nanoseconds, and a time is a string of 15 bytes. General libraries do none of this.
@@ -102,11 +103,9 @@ impl serde::de::Error for CodecError {
     /// Unlike serde's default message, this one does not quote a string, which may be long or
     /// secret.
     fn invalid_type(found: serde::de::Unexpected<'_>, wanted: &dyn serde::de::Expected) -> Self {
-        let is_string = matches!(found, serde::de::Unexpected::Str(_));
-        let found = if is_string {
-            "a string".to_owned()
-        } else {
-            found.to_string()
+        let found = match found {
+            serde::de::Unexpected::Str(_) => "a string".to_owned(),
+            other => other.to_string(),
         };
         CodecError::Invalid(format!("expected {wanted}, but found {found}"))
     }

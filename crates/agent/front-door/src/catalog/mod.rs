@@ -1,4 +1,5 @@
-//! Follows the instances that have routing tags, with one request however many services there are.
+//! Watches the catalog for a load balancer, which takes its routes from the tags of service
+//! instances. It needs one request, however many services there are.
 //!
 //! Invariant: a failure sends no update, so routes stay while the agent or the servers are down.
 
@@ -55,11 +56,12 @@ impl Reader {
     /// Watches the catalog, and sends its changes to `self.sender`. Never returns.
     pub async fn run(self) {
         let mut feed = CatalogFeed::default();
-        let mut tokens = self.api.tokens();
+        let mut token_changes = self.api.tokens();
         loop {
             tokio::select! {
                 () = self.read(&mut feed) => {}
-                Ok(()) = tokens.changed() => feed.close(),
+                // An open stream still uses the old ACL token, so it is restarted.
+                Ok(()) = token_changes.changed() => feed.close(),
             }
         }
     }
@@ -91,9 +93,9 @@ impl Reader {
 
     /// Publishes the current problem, and logs when a problem starts, changes or is resolved.
     fn report(&self, problem: Option<CatalogError>) {
-        let is_new = self.problem.borrow().as_deref().map(CatalogError::class)
-            != problem.as_ref().map(CatalogError::class);
-        if is_new {
+        let old_class = self.problem.borrow().as_deref().map(CatalogError::class);
+        let new_class = problem.as_ref().map(CatalogError::class);
+        if old_class != new_class {
             log_problem(problem.as_ref());
         }
         self.problem.send_replace(problem.map(Arc::new));
@@ -119,14 +121,21 @@ fn log_problem(problem: Option<&CatalogError>) {
     }
 }
 
+/// The properties by which errors count as the same problem in the log.
+#[derive(PartialEq, Eq)]
+struct ErrorClass {
+    sees_nothing: bool,
+    status: Option<u16>,
+    denial: Option<Denial>,
+}
+
 impl CatalogError {
-    /// Returns a value that is equal for errors that count as the same problem in the log.
-    fn class(&self) -> (bool, Option<u16>, Option<Denial>) {
-        (
-            matches!(self, CatalogError::SeesNothing),
-            self.status(),
-            self.denial(),
-        )
+    fn class(&self) -> ErrorClass {
+        ErrorClass {
+            sees_nothing: matches!(self, CatalogError::SeesNothing),
+            status: self.status(),
+            denial: self.denial(),
+        }
     }
 
     fn status(&self) -> Option<u16> {
@@ -136,6 +145,7 @@ impl CatalogError {
         }
     }
 
+    /// Returns the reason if the agent has refused the request with status 403.
     pub fn denial(&self) -> Option<Denial> {
         match self {
             CatalogError::Request(error) => Denial::of(error),

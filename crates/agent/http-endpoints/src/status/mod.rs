@@ -59,6 +59,7 @@ pub async fn ready(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(reply)
 }
 
+/// Asks the leader whether this server is a voter and is healthy.
 async fn is_healthy_voter(api: &Api) -> bool {
     let outcome = api
         .cluster
@@ -67,6 +68,7 @@ async fn is_healthy_voter(api: &Api) -> bool {
     let Ok(SignalOutcome::Members(members)) = outcome else {
         return false;
     };
+    // `stable_ms` is how long a member has been healthy, and is `None` for an unhealthy one.
     members
         .iter()
         .filter(|member| member.server.name.as_str() == api.config.node.name)

@@ -1,4 +1,9 @@
 //! Accepts connections, limits them, and passes requests to the [`Service`]. HTTP/1.1 only.
+//!
+//! hyper keeps its buffers for as long as it owns a connection. So `Server::keep` holds an idle
+//! connection itself, and hands it to hyper only when bytes arrive. When hyper times out waiting
+//! for the next request's headers, `keep` takes the connection back.
+//!
 //! Invariants: every task ends within `DRAIN_TIME_MAX` after the shutdown token is cancelled; a
 //! connection without a request needs a task and a socket, but no buffer.
 
@@ -93,19 +98,20 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync + 'static {
 pub struct Server<S> {
     service: Arc<S>,
     limits: ServerLimits,
+    /// Counts the open connections of each client address.
     clients: Arc<Clients>,
-    heads: Arc<MemoryBudget>,
+    /// The memory that all connections together may use for long request headers.
+    header_budget: Arc<MemoryBudget>,
     shutdown: CancellationToken,
 }
 
 impl<S: Service> Server<S> {
     pub fn new(service: Arc<S>, limits: ServerLimits, shutdown: CancellationToken) -> Arc<Self> {
-        let heads = MemoryBudget::new(HEADS_BYTES_MAX);
         Arc::new(Server {
             service,
             limits,
             clients: Arc::default(),
-            heads,
+            header_budget: MemoryBudget::new(HEADS_BYTES_MAX),
             shutdown,
         })
     }
@@ -116,6 +122,7 @@ impl<S: Service> Server<S> {
         loop {
             tokio::select! {
                 () = self.shutdown.cancelled() => break,
+                // Remove the tasks of closed connections from the set.
                 Some(_) = tasks.join_next(), if !tasks.is_empty() => {}
                 accepted = listener.accept() => match accepted {
                     Ok((socket, tls, client)) => {
@@ -152,22 +159,23 @@ impl<S: Service> Server<S> {
         };
         let socket = match tls {
             None => Some(socket),
-            Some(tls) => Box::pin(self.open(socket, tls)).await,
+            Some(tls) => Box::pin(self.handshake(socket, tls)).await,
         };
         if let Some(socket) = socket {
-            self.keep(socket, client, None).await;
+            let already_read = None;
+            self.keep(socket, client, already_read).await;
         }
     }
 
     /// Performs the TLS handshake. Returns `None` if it fails, or if the server shuts down.
-    async fn open(&self, socket: Socket, tls: Tls) -> Option<Socket> {
+    async fn handshake(&self, socket: Socket, tls: Tls) -> Option<Socket> {
         tokio::select! {
             opened = tls.open(socket, S::IDLE_TIME) => opened,
             () = self.shutdown.cancelled() => None,
         }
     }
 
-    /// Serves a connection until it is closed. `begun` holds any bytes already read from it.
+    /// Serves a connection until it is closed. `already_read` holds any bytes taken from it before.
     ///
     /// This is not an `async fn`, because such a future would store each argument twice. That would
     /// waste memory on every idle connection.
@@ -175,15 +183,17 @@ impl<S: Service> Server<S> {
         &self,
         mut stream: impl Stream,
         client: SocketAddr,
-        begun: Option<Bytes>,
+        already_read: Option<Bytes>,
     ) -> impl Future<Output = ()> {
+        // `lines` percent-encodes the characters in request targets that hyper would reject.
         let mut lines = RequestLines::new(Reader::Api);
-        let begun = begun.unwrap_or_default();
-        let mut begun = lines.encode(&begun).map_or(begun, Bytes::from);
+        let already_read = already_read.unwrap_or_default();
+        let encoded = lines.encode(&already_read);
+        let mut buffered = encoded.map_or(already_read, Bytes::from);
         async move {
             loop {
                 // Wait for a request before starting hyper, which allocates its buffer at once.
-                if begun.is_empty() {
+                if buffered.is_empty() {
                     let has_bytes = tokio::select! {
                         result = tokio::time::timeout(S::IDLE_TIME, stream.bytes_came()) => result,
                         () = self.shutdown.cancelled() => return,
@@ -193,8 +203,8 @@ impl<S: Service> Server<S> {
                     }
                 }
                 // The future is boxed so that an idle connection does not hold its memory.
-                match Box::pin(self.serve(stream, client, (lines, begun))).await {
-                    Some(idle_parts) => (stream, lines, begun) = idle_parts,
+                match Box::pin(self.serve_until_idle(stream, client, (lines, buffered))).await {
+                    Some(idle_parts) => (stream, lines, buffered) = idle_parts,
                     None => return,
                 }
             }
@@ -203,16 +213,21 @@ impl<S: Service> Server<S> {
 
     /// Serves requests until the connection is idle, and then returns the stream with any bytes of
     /// the next request that were already read. Returns `None` if the connection has ended.
-    async fn serve<T: Stream>(
+    async fn serve_until_idle<T: Stream>(
         &self,
         stream: T,
         client: SocketAddr,
-        begun: (RequestLines, Bytes),
+        read_so_far: (RequestLines, Bytes),
     ) -> Option<(T, RequestLines, Bytes)> {
         let header_bytes_max = self.limits.header_bytes_max.max(HEADER_BYTES_FLOOR);
         let transfer = Arc::new(Transfer::of(client));
-        let heads = Heads::new(self.heads.clone(), header_bytes_max);
-        let io = TokioIo::new(ClientStream::new(stream, transfer.clone(), heads, begun));
+        let heads = Heads::new(self.header_budget.clone(), header_bytes_max);
+        let io = TokioIo::new(ClientStream::new(
+            stream,
+            transfer.clone(),
+            heads,
+            read_so_far,
+        ));
         let service = self.service.clone();
         let handler_transfer = transfer.clone();
         let handler =
@@ -240,7 +255,9 @@ impl<S: Service> Server<S> {
             }
         };
 
-        let error = ended.err()?;
+        let Err(error) = ended else {
+            return None;
+        };
         if !error.is_timeout() || stopping {
             debug!(%client, %error, "HTTP connection ended");
             return None;
@@ -250,7 +267,9 @@ impl<S: Service> Server<S> {
         // hyper's header timeout runs from the end of the previous response, so it can expire just
         // after the next request has begun. In that case, hand back the connection and the bytes
         // read so far, to be served with a new timeout.
-        if parts.read_buf.is_empty() || transfer.requests() > 0 {
+        let is_idle = parts.read_buf.is_empty();
+        let had_earlier_request = transfer.requests() > 0;
+        if is_idle || had_earlier_request {
             return Some((stream, lines, parts.read_buf));
         }
         refuse(stream, HEAD_TOO_SLOW).await;
@@ -260,15 +279,16 @@ impl<S: Service> Server<S> {
 
 /// Sends a final response, then closes the connection. No other response may be under way.
 async fn refuse(mut stream: impl Stream, response: &str) {
-    let sent = async {
+    let send = async {
         let _ = stream.write_all(response.as_bytes()).await;
         let _ = stream.shutdown().await;
     };
-    let _ = tokio::time::timeout(DRAIN_TIME_MAX, sent).await;
+    let _ = tokio::time::timeout(DRAIN_TIME_MAX, send).await;
     // A socket that is closed with unread bytes is reset, and the client may not see the reason.
     let mut unread = [0; 1024];
-    let read = async { while stream.read(&mut unread).await.is_ok_and(|bytes| bytes > 0) {} };
-    let _ = tokio::time::timeout(REFUSAL_TIME_MAX, read).await;
+    let discard_input =
+        async { while stream.read(&mut unread).await.is_ok_and(|bytes| bytes > 0) {} };
+    let _ = tokio::time::timeout(REFUSAL_TIME_MAX, discard_input).await;
 }
 
 /// The response to a request whose headers are still incomplete after [`HEAD_TIME_MAX`].

@@ -50,19 +50,27 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let client = console.client(flags)?;
     let is_forced = flags.bool("force");
     let report = match change {
-        Some(change) => {
-            if change.mode == Mode::Serving && !is_forced {
-                refuse_old_data(&read_report(console, &client)?)?;
-            }
-            let params: &[_] = if is_forced { &[("force", "true")] } else { &[] };
-            let body = json!(change);
-            let put = raw::send_with(&client, "PUT", (PATH, ""), params, &body);
-            decode(console.wait(put, "Error changing the mode")?)?
-        }
+        Some(change) => change_mode(console, &client, &change, is_forced)?,
         None => read_report(console, &client)?,
     };
-    show(console, as_json, &report, text);
+    show(console, as_json, &report, report_text);
     Ok(())
+}
+
+/// Changes the mode, and returns the cluster's report after the change.
+fn change_mode(
+    console: &Console,
+    client: &Client,
+    change: &ModeChange,
+    is_forced: bool,
+) -> Result<ModeReport, Failure> {
+    if change.mode == Mode::Serving && !is_forced {
+        refuse_old_data(&read_report(console, client)?)?;
+    }
+    let params: &[_] = if is_forced { &[("force", "true")] } else { &[] };
+    let body = json!(change);
+    let put = raw::send_with(client, "PUT", (PATH, ""), params, &body);
+    decode(console.wait(put, "Error changing the mode")?)
 }
 
 fn read_report(console: &Console, client: &Client) -> Result<ModeReport, Failure> {
@@ -91,22 +99,22 @@ fn refuse_old_data(report: &ModeReport) -> Result<(), Failure> {
              current. Try again once it has one",
         ));
     }
+    let withdrawal_index = report.index;
+    let has_consul_servers = !report.consul_servers.is_empty();
     let reason = match (report.mode, report.restored_backup_index) {
         (Mode::Serving, _) => return Ok(()),
         (Mode::Withdrawn, None) => "it has received no data since it withdrew",
-        (Mode::Withdrawn, Some(restored)) if restored < report.index => {
+        (Mode::Withdrawn, Some(backup_index)) if backup_index < withdrawal_index => {
             "its data is from before it withdrew"
         }
-        (Mode::Standby, _) if !report.consul_servers.is_empty() => {
+        (Mode::Standby, _) if has_consul_servers => {
             return Err(Failure::multiline(
                 "The mode is unchanged: Consul's servers in the gossip pool may have newer data.\n\
                  If a way back is under way, continue it or undo it. If Consul has accepted no \
                  writes since this cluster was paused, add -force",
             ));
         }
-        _ if !report.consul_servers.is_empty() => {
-            "Consul's servers in its gossip pool may have newer data"
-        }
+        _ if has_consul_servers => "Consul's servers in its gossip pool may have newer data",
         _ => return Ok(()),
     };
     Err(Failure::multiline(format!(
@@ -135,7 +143,7 @@ fn requested_change(flags: &Parsed) -> Result<Option<ModeChange>, Failure> {
     Ok(Some(ModeChange { mode, stopped }))
 }
 
-fn text(report: &ModeReport) -> String {
+fn report_text(report: &ModeReport) -> String {
     let name = MODE_NAMES
         .into_iter()
         .find(|(_, mode)| *mode == report.mode)
@@ -150,6 +158,11 @@ fn text(report: &ModeReport) -> String {
         ("Accepts Writes", report.accepts_writes.to_string()),
         ("Consul Clients", report.consul_clients.to_string()),
     ]);
+    format!("{head}\n{}", table(&server_rows(report)))
+}
+
+/// Returns a header row, and one row for each of Tribune's and Consul's servers.
+fn server_rows(report: &ModeReport) -> Vec<Vec<String>> {
     let row = |cells: [&str; 5]| cells.map(str::to_owned).to_vec();
     let status = |is_alive| if is_alive { "alive" } else { "failed" };
     let mut rows = vec![row([
@@ -179,5 +192,5 @@ fn text(report: &ModeReport) -> String {
             &is_used,
         ]));
     }
-    format!("{head}\n{}", table(&rows))
+    rows
 }

@@ -11,21 +11,21 @@ pub(super) fn of_clients(old: &OldConfig) -> Vec<Finding> {
     let has_ca = old
         .rows()
         .any(|(row, _)| row.key.starts_with("tls.") && row.key.contains(".ca_"));
-    let mut found = Vec::new();
+    let mut findings = Vec::new();
     if has_ca {
-        found.push(Finding::unchecked(
+        findings.push(Finding::unchecked(
             "The certificates in the files of client agents, and their CAs. Tribune refuses RSA \
              keys below 2048 bits and signatures with SHA-1. `tribune validate` checks the files \
              of one agent.",
         ));
     }
     if old.is_on("auto_encrypt.allow_tls") {
-        found.push(Finding::unchecked(
+        findings.push(Finding::unchecked(
             "auto_encrypt.dns_san on client agents. Tribune leaves wildcards and names with the \
              label `server` out of their next certificates, so HTTPS clients cannot use those.",
         ));
     }
-    found
+    findings
 }
 
 /// Loads the certificates that the generated file at `path` names, as `tribune validate` does.

@@ -5,6 +5,9 @@ use tribune_sorted::{SortedMap, SortedSet};
 
 use crate::state::State;
 
+/// A start for the search that lies beyond every port, for when no port is free.
+const RANGE_EXHAUSTED: i64 = i64::MAX;
+
 /// The port assignments of one registration or reload. The agent's state must not change while this
 /// value is in use.
 #[derive(Default)]
@@ -31,27 +34,30 @@ impl SidecarPorts {
             return None;
         }
         let is_allowed = |port: &i64| range.contains(port) && !self.reserved.contains(port);
-        let current = state
+        let current_port = state
             .services
             .get(sidecar_id)
             .map(|service| service.row.port);
-        if let Some(port) = current.filter(is_allowed) {
+        if let Some(port) = current_port.filter(is_allowed) {
             return Some(port);
         }
+
         let user_counts = self.user_counts.get_or_insert_with(|| count_users(state));
         let mut unsearched = self.search_start.max(*range.start())..=*range.end();
         let first_free =
             unsearched.find(|port| is_allowed(port) && !user_counts.contains_key(port));
-        self.search_start = first_free.unwrap_or(i64::MAX);
+        self.search_start = first_free.unwrap_or(RANGE_EXHAUSTED);
+
         // A proxy that was registered as `sidecar_id` may still be running and listening on its old
         // port. That port can be assigned to the same sidecar again, if nothing else uses it.
-        let former = state
+        let former_port = state
             .proxies
             .ports
             .get(sidecar_id)
             .map(|port| i64::from(*port));
-        let former = former.filter(|port| is_allowed(port) && user_counts.get(port) == Some(&1));
-        first_free.into_iter().chain(former).min()
+        let has_one_user = |port: &i64| user_counts.get(port) == Some(&1);
+        let reusable = former_port.filter(|port| is_allowed(port) && has_one_user(port));
+        [first_free, reusable].into_iter().flatten().min()
     }
 }
 

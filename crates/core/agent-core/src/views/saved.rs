@@ -1,5 +1,8 @@
-//! Saves and restores the views of services and nodes, so that they survive a restart. KV entries
-//! and tokens may be secret, so no view of keys is saved, and a token is saved only as its hash.
+//! Saves and restores a client agent's cache of services and nodes, so that it survives a restart.
+//! A view is the cached data of one topic, such as the instances of a service.
+//!
+//! KV entries and tokens may be secret, so no view of keys is saved, and a token is saved only as
+//! its hash.
 
 use std::time::Duration;
 
@@ -12,6 +15,7 @@ use super::{Confirmation, Content, SealedRows, Token, TokenId, Views};
 
 #[derive(Debug, Default, Serialize, DeserializePositional)]
 pub struct SavedViews {
+    /// The time of the save, in milliseconds since 1970.
     wall_ms: u64,
     tokens: Vec<SavedToken>,
     views: Vec<SavedView>,
@@ -20,9 +24,12 @@ pub struct SavedViews {
 #[derive(Debug, Serialize, DeserializePositional)]
 struct SavedToken {
     id: TokenId,
+    /// Where in the stream of changes a server last reported on the token.
     position: Option<Position>,
     expires_ms: Option<u64>,
+    /// How stale the token's permissions were at the time of the save.
     age: Duration,
+    /// The topics that a server has allowed the token to read.
     topics: Vec<FeedTopic>,
 }
 
@@ -30,7 +37,9 @@ struct SavedToken {
 struct SavedView {
     topic: FeedTopic,
     content: Content,
+    /// The last copy of the data that a server has signed, if any.
     sealed: Option<SealedRows>,
+    /// How stale the data was at the time of the save.
     age: Duration,
 }
 
@@ -45,13 +54,13 @@ impl SavedViews {
 ///
 /// Each item is saved with its age. An item that a server is still keeping up to date has no age of
 /// its own, and is saved with `live_age`.
-pub(super) fn save(all: &Views, now: Duration, wall_ms: u64, live_age: Duration) -> SavedViews {
+pub(super) fn save(cache: &Views, now: Duration, wall_ms: u64, live_age: Duration) -> SavedViews {
     let mut tokens = Vec::new();
-    for (id, token) in all.tokens.iter() {
+    for (id, token) in cache.tokens.iter() {
         let topics: Vec<_> = token
             .topics
             .keys()
-            .filter(|topic| may_save_access(all, token, topic))
+            .filter(|topic| may_save_access(cache, token, topic))
             .cloned()
             .collect();
         if topics.is_empty() {
@@ -67,7 +76,7 @@ pub(super) fn save(all: &Views, now: Duration, wall_ms: u64, live_age: Duration)
     }
 
     let mut views = Vec::new();
-    for ((topic, _), view) in all.views.iter() {
+    for ((topic, _), view) in cache.views.iter() {
         if topic.has_keys() {
             continue;
         }
@@ -91,74 +100,74 @@ pub(super) fn save(all: &Views, now: Duration, wall_ms: u64, live_age: Duration)
 /// True if the agent may remember across a restart that `token` can read the cached data for
 /// `topic`. That is never the case for KV entries, or for data that arrived when the token may
 /// already have been revoked.
-fn may_save_access(all: &Views, token: &Token, topic: &FeedTopic) -> bool {
+fn may_save_access(cache: &Views, token: &Token, topic: &FeedTopic) -> bool {
     if topic.has_keys() {
         return false;
     }
     let Some(scope) = token.scope() else {
         return false;
     };
-    let view = all.views.get(&(topic.clone(), scope));
+    let view = cache.views.get(&(topic.clone(), scope));
     view.is_some_and(|view| token.is_confirmed_for(view))
 }
 
+/// Rebuilds the cache. Drops each view that is older than `age_max`, or that no token may read.
 pub(super) fn restore(saved: SavedViews, wall_ms: u64, age_max: Duration) -> Views {
     // If the clock was set back since the save, the age of the saved data and permissions is
     // unknown, so none of them are restored.
-    let Some(since_ms) = wall_ms.checked_sub(saved.wall_ms) else {
+    let Some(downtime_ms) = wall_ms.checked_sub(saved.wall_ms) else {
         return Views::default();
     };
-    let downtime = Duration::from_millis(since_ms);
+    let downtime = Duration::from_millis(downtime_ms);
 
-    let mut all = Views::default();
-    for SavedToken {
-        id,
-        position,
-        expires_ms,
-        age,
-        topics,
-    } in saved.tokens
-    {
-        let topics = topics
+    let mut cache = Views::default();
+    for token in saved.tokens {
+        let id = token.id;
+        cache.tokens.insert(id, restored_token(token, downtime));
+    }
+    for view in saved.views {
+        restore_view(&mut cache, view, downtime, age_max);
+    }
+    cache
+}
+
+fn restored_token(saved: SavedToken, downtime: Duration) -> Token {
+    let last_used_at = Duration::ZERO;
+    Token {
+        // The token's secret is unknown until a client sends it again.
+        caller: None,
+        position: saved.position,
+        expires_ms: saved.expires_ms,
+        stream: restored_stream(saved.age, downtime),
+        topics: saved
+            .topics
             .into_iter()
-            .map(|topic| (topic, Duration::ZERO))
-            .collect();
-        all.tokens.insert(
-            id,
-            Token {
-                caller: None,
-                position,
-                expires_ms,
-                stream: restored_stream(age, downtime),
-                topics,
-            },
-        );
+            .map(|topic| (topic, last_used_at))
+            .collect(),
     }
+}
 
-    for SavedView {
-        topic,
-        content,
-        sealed,
-        age,
-    } in saved.views
-    {
-        let scope = content.position.scope.unwrap_or_default();
-        let stream = restored_stream(age, downtime);
-        let is_read = all.tokens.values().any(|token| token.reads(&topic, scope));
-        if is_read && stream.confirmed.age <= age_max {
-            all.last_version += 1;
-            let view = TopicView {
-                content: Some(content),
-                sealed,
-                stream,
-                version: all.last_version,
-                ..TopicView::default()
-            };
-            all.bytes += view.bytes();
-            all.views.insert((topic, scope), view);
-        }
+/// Adds a saved view to `cache`, unless it is too old or none of the cache's tokens may read it.
+fn restore_view(cache: &mut Views, saved: SavedView, downtime: Duration, age_max: Duration) {
+    let scope = saved.content.position.scope.unwrap_or_default();
+    let stream = restored_stream(saved.age, downtime);
+    let has_reader = cache
+        .tokens
+        .values()
+        .any(|token| token.reads(&saved.topic, scope));
+    if !has_reader || stream.confirmed.age > age_max {
+        return;
     }
-    all
+    cache.last_version += 1;
+    let view = TopicView {
+        content: Some(saved.content),
+        sealed: saved.sealed,
+        stream,
+        version: cache.last_version,
+        ..TopicView::default()
+    };
+    cache.bytes += view.bytes();
+    cache.views.insert((saved.topic, scope), view);
 }
 
 /// Returns the update state for cached data that was loaded from disk. No server is sending updates

@@ -7,6 +7,40 @@
 
 use super::WireError;
 
+// The markers, as the specification names them. A marker is the first byte of a value. In the
+// formats named `FIX...`, a small number or length is part of the marker itself.
+const POSITIVE_FIXINT_LAST: u8 = 0x7f;
+const FIXMAP: u8 = 0x80;
+const FIXMAP_LAST: u8 = 0x8f;
+const FIXARRAY: u8 = 0x90;
+const FIXARRAY_LAST: u8 = 0x9f;
+const FIXSTR: u8 = 0xa0;
+const FIXSTR_LAST: u8 = 0xbf;
+const NIL: u8 = 0xc0;
+const FALSE: u8 = 0xc2;
+const TRUE: u8 = 0xc3;
+const BIN_8: u8 = 0xc4;
+const BIN_16: u8 = 0xc5;
+const BIN_32: u8 = 0xc6;
+const FLOAT_32: u8 = 0xca;
+const FLOAT_64: u8 = 0xcb;
+const UINT_8: u8 = 0xcc;
+const UINT_16: u8 = 0xcd;
+const UINT_32: u8 = 0xce;
+const UINT_64: u8 = 0xcf;
+const INT_8: u8 = 0xd0;
+const INT_16: u8 = 0xd1;
+const INT_32: u8 = 0xd2;
+const INT_64: u8 = 0xd3;
+const STR_8: u8 = 0xd9;
+const STR_16: u8 = 0xda;
+const STR_32: u8 = 0xdb;
+const ARRAY_16: u8 = 0xdc;
+const ARRAY_32: u8 = 0xdd;
+const MAP_16: u8 = 0xde;
+const MAP_32: u8 = 0xdf;
+const NEGATIVE_FIXINT: u8 = 0xe0;
+
 /// Reads MessagePack values from a byte slice, one after the other.
 #[derive(Clone, Copy, Debug)]
 pub struct Reader<'a> {
@@ -78,8 +112,8 @@ impl<'a> Reader<'a> {
 
     /// Reads a 64-bit float.
     pub fn float(&mut self) -> Result<f64, WireError> {
-        match self.number(1)? {
-            0xcb => Ok(f64::from_bits(self.number(8)?)),
+        match self.marker()? {
+            FLOAT_64 => Ok(f64::from_bits(self.number(8)?)),
             _ => Err(WireError::Malformed("expected a float")),
         }
     }
@@ -119,9 +153,9 @@ impl<'a> Reader<'a> {
 
     /// Skips one value, including all values that are nested in it.
     pub fn skip(&mut self) -> Result<(), WireError> {
-        let mut values = 1;
-        while values > 0 {
-            values = self.skip_head(values)?;
+        let mut pending = 1;
+        while pending > 0 {
+            pending = self.skip_head(pending)?;
         }
         Ok(())
     }
@@ -138,35 +172,39 @@ impl<'a> Reader<'a> {
     }
 
     fn token(&mut self) -> Result<Token<'a>, WireError> {
-        let marker = self.number(1)?;
-        let low = |mask: u64| usize::try_from(marker & mask).unwrap_or_default();
+        let marker = self.marker()?;
         Ok(match marker {
-            0x00..=0x7f => Token::Unsigned(marker),
-            0x80..=0x8f => Token::Map(low(0x0f)),
-            0x90..=0x9f => Token::Array(low(0x0f)),
-            0xa0..=0xbf => Token::Bytes(self.take(low(0x1f))?),
-            0xc0 => Token::Nil,
-            0xc2 | 0xc3 => Token::Boolean(marker == 0xc3),
-            0xc4 | 0xd9 => self.sized_bytes(1)?,
-            0xc5 | 0xda => self.sized_bytes(2)?,
-            0xc6 | 0xdb => self.sized_bytes(4)?,
-            0xca => self.other(4)?,
-            0xcb => self.other(8)?,
-            0xcc => Token::Unsigned(self.number(1)?),
-            0xcd => Token::Unsigned(self.number(2)?),
-            0xce => Token::Unsigned(self.number(4)?),
-            0xcf => Token::Unsigned(self.number(8)?),
-            0xd0 => self.signed(1)?,
-            0xd1 => self.signed(2)?,
-            0xd2 => self.signed(4)?,
-            0xd3 => self.signed(8)?,
-            0xdc => Token::Array(self.len(2)?),
-            0xdd => Token::Array(self.len(4)?),
-            0xde => Token::Map(self.len(2)?),
-            0xdf => Token::Map(self.len(4)?),
-            0xe0.. => Token::Other,
+            0..=POSITIVE_FIXINT_LAST => Token::Unsigned(u64::from(marker)),
+            FIXMAP..=FIXMAP_LAST => Token::Map(usize::from(marker - FIXMAP)),
+            FIXARRAY..=FIXARRAY_LAST => Token::Array(usize::from(marker - FIXARRAY)),
+            FIXSTR..=FIXSTR_LAST => Token::Bytes(self.take(usize::from(marker - FIXSTR))?),
+            NIL => Token::Nil,
+            FALSE => Token::Boolean(false),
+            TRUE => Token::Boolean(true),
+            BIN_8 | STR_8 => self.sized_bytes(1)?,
+            BIN_16 | STR_16 => self.sized_bytes(2)?,
+            BIN_32 | STR_32 => self.sized_bytes(4)?,
+            FLOAT_32 => self.skip_float(4)?,
+            FLOAT_64 => self.skip_float(8)?,
+            UINT_8 => Token::Unsigned(self.number(1)?),
+            UINT_16 => Token::Unsigned(self.number(2)?),
+            UINT_32 => Token::Unsigned(self.number(4)?),
+            UINT_64 => Token::Unsigned(self.number(8)?),
+            INT_8 => self.signed(1)?,
+            INT_16 => self.signed(2)?,
+            INT_32 => self.signed(4)?,
+            INT_64 => self.signed(8)?,
+            ARRAY_16 => Token::Array(self.len(2)?),
+            ARRAY_32 => Token::Array(self.len(4)?),
+            MAP_16 => Token::Map(self.len(2)?),
+            MAP_32 => Token::Map(self.len(4)?),
+            NEGATIVE_FIXINT.. => Token::Other,
             _ => return Err(WireError::Malformed("unknown kind of value")),
         })
+    }
+
+    fn marker(&mut self) -> Result<u8, WireError> {
+        self.take(1)?.first().copied().ok_or(WireError::Truncated)
     }
 
     /// Reads a big-endian unsigned integer of `width` bytes.
@@ -181,6 +219,7 @@ impl<'a> Reader<'a> {
         usize::try_from(self.number(width)?).map_err(|_| WireError::Malformed("too long"))
     }
 
+    /// Reads a length of `width` bytes, and then that many bytes.
     fn sized_bytes(&mut self, width: usize) -> Result<Token<'a>, WireError> {
         let len = self.len(width)?;
         Ok(Token::Bytes(self.take(len)?))
@@ -188,7 +227,8 @@ impl<'a> Reader<'a> {
 
     fn signed(&mut self, width: usize) -> Result<Token<'a>, WireError> {
         let value = self.number(width)?;
-        let is_negative = value >> (width * 8 - 1) == 1;
+        let sign_bit = value >> (width * 8 - 1);
+        let is_negative = sign_bit == 1;
         Ok(if is_negative {
             Token::Other
         } else {
@@ -196,7 +236,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    fn other(&mut self, width: usize) -> Result<Token<'a>, WireError> {
+    fn skip_float(&mut self, width: usize) -> Result<Token<'a>, WireError> {
         self.take(width)?;
         Ok(Token::Other)
     }
@@ -214,29 +254,30 @@ impl<'a> Writer<'a> {
     }
 
     pub fn nil(&mut self) -> &mut Self {
-        self.out.push(0xc0);
+        self.out.push(NIL);
         self
     }
 
     pub fn boolean(&mut self, value: bool) -> &mut Self {
-        self.out.push(0xc2 | u8::from(value));
+        self.out.push(if value { TRUE } else { FALSE });
         self
     }
 
     pub fn unsigned(&mut self, value: impl Into<u64>) -> &mut Self {
         let bytes = value.into().to_be_bytes();
+        // The more leading zero bytes the number has, the shorter its format is.
         match bytes {
-            [0, 0, 0, 0, 0, 0, 0, low @ 0..0x80] => self.out.push(low),
-            [0, 0, 0, 0, 0, 0, 0, low] => self.out.extend([0xcc, low]),
-            [0, 0, 0, 0, 0, 0, low @ ..] => self.marked(0xcd, &low),
-            [0, 0, 0, 0, low @ ..] => self.marked(0xce, &low),
-            _ => self.marked(0xcf, &bytes),
+            [0, 0, 0, 0, 0, 0, 0, low @ 0..=POSITIVE_FIXINT_LAST] => self.out.push(low),
+            [0, 0, 0, 0, 0, 0, 0, low] => self.out.extend([UINT_8, low]),
+            [0, 0, 0, 0, 0, 0, low @ ..] => self.write_with_marker(UINT_16, &low),
+            [0, 0, 0, 0, low @ ..] => self.write_with_marker(UINT_32, &low),
+            _ => self.write_with_marker(UINT_64, &bytes),
         }
         self
     }
 
     pub fn float(&mut self, value: f64) -> &mut Self {
-        self.marked(0xcb, &value.to_be_bytes());
+        self.write_with_marker(FLOAT_64, &value.to_be_bytes());
         self
     }
 
@@ -264,17 +305,17 @@ impl<'a> Writer<'a> {
     fn header(&mut self, len: usize, markers: LengthMarkers) -> &mut Self {
         match (u8::try_from(len), u16::try_from(len)) {
             (Ok(len), _) if len < markers.inline_limit => self.out.push(markers.inline | len),
-            (_, Ok(len)) => self.marked(markers.length_16, &len.to_be_bytes()),
+            (_, Ok(len)) => self.write_with_marker(markers.length_16, &len.to_be_bytes()),
             _ => {
                 let len = u32::try_from(len);
                 assert!(len.is_ok(), "a value above 4 GiB is never encoded");
-                self.marked(markers.length_32, &len.unwrap_or_default().to_be_bytes());
+                self.write_with_marker(markers.length_32, &len.unwrap_or_default().to_be_bytes());
             }
         }
         self
     }
 
-    fn marked(&mut self, marker: u8, bytes: &[u8]) {
+    fn write_with_marker(&mut self, marker: u8, bytes: &[u8]) {
         self.out.push(marker);
         self.out.extend_from_slice(bytes);
     }
@@ -293,22 +334,22 @@ struct LengthMarkers {
 }
 
 const STRING_MARKERS: LengthMarkers = LengthMarkers {
-    inline: 0xa0,
+    inline: FIXSTR,
     inline_limit: 32,
-    length_16: 0xda,
-    length_32: 0xdb,
+    length_16: STR_16,
+    length_32: STR_32,
 };
 const ARRAY_MARKERS: LengthMarkers = LengthMarkers {
-    inline: 0x90,
+    inline: FIXARRAY,
     inline_limit: 16,
-    length_16: 0xdc,
-    length_32: 0xdd,
+    length_16: ARRAY_16,
+    length_32: ARRAY_32,
 };
 const MAP_MARKERS: LengthMarkers = LengthMarkers {
-    inline: 0x80,
+    inline: FIXMAP,
     inline_limit: 16,
-    length_16: 0xde,
-    length_32: 0xdf,
+    length_16: MAP_16,
+    length_32: MAP_32,
 };
 
 #[cfg(test)]

@@ -1,4 +1,8 @@
 //! The messages of a TCP connection. Each connection carries one request and at most one answer.
+//!
+//! A message is a type byte, followed by MessagePack values and sometimes by raw bytes. The raw
+//! "user" bytes belong to serf, the protocol layer above this one. In a push/pull exchange, two
+//! nodes send each other their whole member lists.
 
 use super::message::{ACK, Alive, Message, PING, Ping, sequence};
 use super::msgpack::{Reader, Writer};
@@ -9,6 +13,7 @@ pub enum StreamMessage<'a> {
     /// A node's whole state. Both sides of a push/pull exchange send one.
     PushPull(PushPull<'a>),
     Ping(Ping<'a>),
+    /// The answer to the ping with this sequence number.
     Ack(u32),
     /// An encoded message of serf's layer, which [`super::serf`] decodes.
     User(&'a [u8]),
@@ -30,7 +35,7 @@ pub struct NodeState<'a> {
     pub state: State,
 }
 
-/// The liveness of a node, as another node sees it.
+/// The liveness of a node, as another node sees it. A variant's position is its code on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
     Alive,
@@ -55,17 +60,7 @@ impl<'a> StreamMessage<'a> {
                 let len = Header::read(reader)?.user_bytes;
                 StreamMessage::User(reader.take(len)?)
             }
-            tag::ERROR => {
-                let mut text = "";
-                reader.record(|key, value| {
-                    match key {
-                        "Error" => text = value.text()?,
-                        _ => value.skip()?,
-                    }
-                    Ok(())
-                })?;
-                StreamMessage::Error(text)
-            }
+            tag::ERROR => StreamMessage::Error(read_error_text(reader)?),
             _ => return Err(WireError::UnknownType(kind)),
         })
     }
@@ -93,16 +88,28 @@ impl<'a> StreamMessage<'a> {
     }
 }
 
+fn read_error_text<'a>(reader: &mut Reader<'a>) -> Result<&'a str, WireError> {
+    let mut text = "";
+    reader.record(|key, value| {
+        match key {
+            "Error" => text = value.text()?,
+            _ => value.skip()?,
+        }
+        Ok(())
+    })?;
+    Ok(text)
+}
+
 impl<'a> PushPull<'a> {
     fn read(reader: &mut Reader<'a>) -> Result<Self, WireError> {
         let header = Header::read(reader)?;
-        if header.nodes > NODES_MAX {
+        if header.node_count > NODES_MAX {
             return Err(WireError::Malformed("too many nodes"));
         }
         let mut nodes = Vec::new();
-        for _ in 0..header.nodes {
-            let (node, state) = Alive::read(reader)?;
-            let state = match state {
+        for _ in 0..header.node_count {
+            let (node, state_code) = Alive::read(reader)?;
+            let state = match state_code {
                 0 => State::Alive,
                 1 => State::Suspect,
                 2 => State::Dead,
@@ -127,8 +134,8 @@ impl<'a> PushPull<'a> {
         writer
             .text("UserStateLen")
             .unsigned(self.user_state.len() as u64);
-        for node in &self.nodes {
-            node.node.write(&mut out, Some(node.state as u8));
+        for NodeState { node, state } in &self.nodes {
+            node.write(&mut out, Some(*state as u8));
         }
         out.extend_from_slice(self.user_state);
         out
@@ -143,7 +150,8 @@ pub const NODES_MAX: usize = 1 << 16;
 #[derive(Default)]
 struct Header {
     is_join: bool,
-    nodes: usize,
+    node_count: usize,
+    /// The number of raw bytes that end the message.
     user_bytes: usize,
 }
 
@@ -153,7 +161,7 @@ impl Header {
         reader.record(|key, value| {
             match key {
                 "Join" => header.is_join = value.boolean()?,
-                "Nodes" => header.nodes = value.unsigned()?,
+                "Nodes" => header.node_count = value.unsigned()?,
                 "UserStateLen" | "UserMsgLen" => header.user_bytes = value.unsigned()?,
                 _ => value.skip()?,
             }
@@ -174,7 +182,7 @@ pub struct MessageEnd {
     position: usize,
     /// The number of MessagePack values that are still expected at `position`, not counting the
     /// values that are nested in them.
-    values: usize,
+    pending_values: usize,
     /// The number of opaque bytes that end the message, after its MessagePack values.
     user_bytes: usize,
 }
@@ -193,14 +201,16 @@ impl MessageEnd {
         }
     }
 
+    /// Moves `position` as far as `bytes` allows. Fails with `Truncated` if the message goes on.
     fn advance(&mut self, bytes: &[u8]) -> Result<(), WireError> {
-        if self.position == 0 {
+        let has_read_header = self.position > 0;
+        if !has_read_header {
             self.begin(bytes)?;
         }
         let rest = bytes.get(self.position..).unwrap_or_default();
         let mut reader = Reader::new(rest);
-        while self.values > 0 {
-            self.values = reader.skip_head(self.values)?;
+        while self.pending_values > 0 {
+            self.pending_values = reader.skip_head(self.pending_values)?;
             self.position = bytes.len() - reader.rest().len();
         }
         reader.take(self.user_bytes)?;
@@ -220,26 +230,29 @@ impl MessageEnd {
         }
     }
 
+    /// Reads the start of a message, and records how many values and raw bytes must follow.
     fn read_header(&mut self, bytes: &[u8]) -> Result<(), WireError> {
         let mut reader = Reader::new(bytes);
         if bytes.first() == Some(&tag::LABEL) {
-            let len = reader.take(2)?.last().copied().unwrap_or_default();
-            reader.take(len.into())?;
+            // Skip the pool's label: its type byte, one byte of length, and its text.
+            let type_and_len = reader.take(2)?;
+            let label_len = type_and_len.last().copied().unwrap_or_default();
+            reader.take(label_len.into())?;
         }
         match reader.take(1)? {
             [tag::ENCRYPTED] => {
-                let len = reader
-                    .take(4)?
+                // The length of the ciphertext follows, as four big-endian bytes.
+                let len_bytes = reader.take(4)?;
+                self.user_bytes = len_bytes
                     .iter()
-                    .fold(0, |len, byte| len << 8 | usize::from(*byte));
-                self.user_bytes = len;
+                    .fold(0, |len, byte| len * 256 + usize::from(*byte));
             }
             [tag::PUSH_PULL | tag::USER] => {
                 let header = Header::read(&mut reader)?;
-                self.values = header.nodes;
+                self.pending_values = header.node_count;
                 self.user_bytes = header.user_bytes;
             }
-            [PING | ACK | tag::ERROR | tag::COMPRESSED] => self.values = 1,
+            [PING | ACK | tag::ERROR | tag::COMPRESSED] => self.pending_values = 1,
             other => return Err(WireError::UnknownType(other.first().copied().unwrap_or(0))),
         }
         self.position = bytes.len() - reader.rest().len();

@@ -23,7 +23,9 @@ pub struct Policy(Vec<(String, Arc<Decision>)>);
 pub struct Decision {
     /// The name of the intention that determines what the caller may do.
     pub name: String,
+    /// The verdict for a request that matches none of `permissions`.
     allows: bool,
+    /// The rules for single HTTP requests. The first one that matches decides.
     permissions: Vec<RequestRule>,
 }
 
@@ -60,18 +62,20 @@ impl Policy {
 /// application may interpret the path either way.
 pub fn normal_forms(permission: &Permission) -> Vec<RequestCondition> {
     let condition = permission.condition();
-    let (normal, test): (_, fn(String) -> TextTest) = match &condition.path.test {
+    let (normal_path, make_test): (_, fn(String) -> TextTest) = match &condition.path.test {
         TextTest::Exact(whole) => (path::canonical(whole), TextTest::Exact),
         TextTest::Prefix(prefix) => (path::canonical_prefix(prefix), TextTest::Prefix),
         _ => return vec![condition],
     };
     let with_path = |path| {
         let mut form = condition.clone();
-        form.path.test = test(path);
+        form.path.test = make_test(path);
         form
     };
-    let paths = [path::merged(&normal), normal].into_iter().collect_set();
-    paths.into_iter().map(with_path).collect()
+    let distinct_paths = [path::merged(&normal_path), normal_path]
+        .into_iter()
+        .collect_set();
+    distinct_paths.into_iter().map(with_path).collect()
 }
 
 impl Decision {
@@ -96,6 +100,7 @@ impl Decision {
         }
     }
 
+    /// True if the verdict depends on the content of each HTTP request.
     pub fn reads_requests(&self) -> bool {
         !self.permissions.is_empty()
     }
@@ -113,17 +118,22 @@ impl Decision {
     /// Returns true if the caller may send this request, whose path must already be normalized. The
     /// request must be allowed under every way in which an application could interpret that path.
     pub fn allows_request(&self, request: &Request<'_>) -> bool {
-        let allows = |path: &str| {
-            let reading = Request { path, ..*request };
-            let mut rules = self.permissions.iter();
-            let found = rules.find(|rule| rule.condition.matches(&reading, rule.denies));
-            found.map_or(self.allows, |rule| !rule.denies)
-        };
-        if self.reads_requests() {
-            path::in_all_readings(request.path, allows) == Some(true)
-        } else {
-            self.allows
+        if !self.reads_requests() {
+            return self.allows;
         }
+        let allows_path = |path: &str| self.first_match_allows(&Request { path, ..*request });
+        // The verdict is `None` if the interpretations of the path lead to different results.
+        let verdict = path::in_all_readings(request.path, allows_path);
+        verdict == Some(true)
+    }
+
+    /// Applies the first permission that matches the request, or the default if none does.
+    fn first_match_allows(&self, request: &Request<'_>) -> bool {
+        let first_match = self
+            .permissions
+            .iter()
+            .find(|rule| rule.condition.matches(request, rule.denies));
+        first_match.map_or(self.allows, |rule| !rule.denies)
     }
 }
 

@@ -1,7 +1,9 @@
-//! The cluster of a client agent, and the servers that it uses.
+//! Decides which cluster a client agent belongs to, and which servers it uses.
 //!
-//! The agent keeps its cluster, even across restarts. It moves to another cluster only if that one
-//! has replaced its own.
+//! One gossip pool may contain several clusters, so each agent announces its cluster in a tag.
+//! `OwnCluster` chooses a cluster from those tags and keeps it, even across restarts. `Replacement`
+//! moves the agent to another cluster only if that one has taken the place of its own.
+//!
 //! Invariant: an agent uses no server that is known to belong to another cluster.
 
 use std::collections::BTreeSet;
@@ -22,6 +24,7 @@ use crate::leader::node_reconciliation::PoolStatus;
 /// The cluster of a client agent, and the servers that it uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OwnCluster {
+    /// The agent's cluster, or `None` until it has chosen one.
     id: Option<ClusterId>,
     /// The cluster that this agent belonged to before it switched to the cluster `id`. The agent
     /// switches back as soon as a server of the previous cluster is alive again.
@@ -105,7 +108,7 @@ impl OwnCluster {
     /// while the remaining servers are briefly down.
     fn successor(&self, members: &Members, datacenter: &str) -> Option<ClusterId> {
         let own_id = self.id?;
-        let servers = servers(members, datacenter);
+        let servers = pool_servers(members, datacenter);
         let live_servers = servers
             .iter()
             .filter(|server| server.status == PoolStatus::Alive);
@@ -121,25 +124,34 @@ impl OwnCluster {
             return None;
         }
 
-        let mut own_size = servers
+        let is_as_large = live_servers.count() >= self.size_to_match(&servers, own_id);
+        is_as_large.then_some(candidate)
+    }
+
+    /// Returns how many live servers another cluster needs to take the place of `own_id`. A server
+    /// that announces no cluster counts as one of the agent's own.
+    fn size_to_match(&self, servers: &[PoolServer], own_id: ClusterId) -> usize {
+        let size_in_pool = servers
             .iter()
             .filter(|server| server.tag == ClusterTag::Unknown || server.is_of(own_id))
             .filter(|server| server.status != PoolStatus::Left)
             .count();
-        if !has_shrunk(&servers, own_id) {
-            own_size = own_size.max(self.size);
+        if has_shrunk(servers, own_id) {
+            size_in_pool
+        } else {
+            size_in_pool.max(self.size)
         }
-        let is_as_large = live_servers.count() >= own_size;
-        is_as_large.then_some(candidate)
     }
 
     /// Moves this agent to the cluster `successor`.
     fn replace(&mut self, successor: ClusterId, members: &Members, datacenter: &str) {
         let is_still_in_pool = |cluster| {
-            servers(members, datacenter)
+            pool_servers(members, datacenter)
                 .iter()
                 .any(|server| server.is_of(cluster))
         };
+        // Remember the cluster to switch back to. One that is already remembered stays, unless the
+        // cluster that the agent is leaving still has a server in the pool.
         if self.earlier.is_none() || self.id.is_some_and(is_still_in_pool) {
             self.earlier = self.id;
         }
@@ -154,10 +166,10 @@ impl OwnCluster {
             .values()
             .filter(|member| status(member) == PoolStatus::Alive);
         self.consul_quorum = ConsulQuorum::among(live_members.map(Program::of));
-        let servers = servers(members, datacenter);
+        let servers = pool_servers(members, datacenter);
 
         if let Some(earlier) = self.earlier
-            && is_answering(&servers, earlier)
+            && has_live_server(&servers, earlier)
         {
             self.id = Some(earlier);
             self.earlier = None;
@@ -183,7 +195,7 @@ impl OwnCluster {
         let Some(id) = self.id else {
             return;
         };
-        if self.is_joining || !is_answering(servers, id) {
+        if self.is_joining || !has_live_server(servers, id) {
             return;
         }
         let size = servers
@@ -202,19 +214,22 @@ impl OwnCluster {
     /// may use, and which it must avoid because they belong to a different cluster.
     fn update_servers(&mut self, servers: &[PoolServer], has_old_server: bool) {
         let is_own = |server: &&PoolServer| match (self.id, server.tag) {
+            // A server that announces no cluster is not known to be foreign.
             (_, ClusterTag::Unknown) => true,
+            // The agent has no cluster yet, and may belong with the servers that announce none.
             (None, _) if has_old_server => false,
+            // While the agent is joining the pool, it only uses servers that have no data.
             (None, tag) => !self.is_joining || tag == ClusterTag::Empty,
             (Some(own_id), tag) => tag.cluster() == Some(own_id),
         };
         self.servers = best(servers.iter().filter(is_own));
 
-        let foreign = || servers.iter().filter(|server| !is_own(server));
-        self.foreign = foreign()
+        let foreign_servers = || servers.iter().filter(|server| !is_own(server));
+        self.foreign = foreign_servers()
             .filter(|server| server.status != PoolStatus::Left)
             .filter_map(|server| Some((server.name.clone(), server.tag.cluster()?)))
             .collect();
-        let with_cluster = foreign().filter(|server| server.tag.cluster().is_some());
+        let with_cluster = foreign_servers().filter(|server| server.tag.cluster().is_some());
         self.foreign_addresses = with_cluster.map(|server| server.address).collect_set();
         // One of the agent's own servers may have reused the address of another cluster's failed
         // server. The agent must still be able to connect to that address.
@@ -268,7 +283,7 @@ const REPLACED_AFTER: Duration = Duration::from_secs(10);
 pub struct Replacement {
     /// The names of the agents that were reached through `retry_join` since a server of this
     /// agent's own cluster was last alive.
-    found: BTreeSet<String>,
+    joined_names: BTreeSet<String>,
     /// When the agent will switch to the cluster that it has found through `retry_join`, unless its
     /// own servers come back first.
     due_at: Option<Duration>,
@@ -277,8 +292,8 @@ pub struct Replacement {
 impl Replacement {
     /// Records that `retry_join` has led to the agent with this name.
     pub fn joined(&mut self, name: &str) {
-        if self.found.len() < FOUND_MAX {
-            self.found.insert(name.to_owned());
+        if self.joined_names.len() < JOINED_NAMES_MAX {
+            self.joined_names.insert(name.to_owned());
         }
     }
 
@@ -298,19 +313,24 @@ impl Replacement {
         datacenter: &str,
     ) -> bool {
         own_cluster.update(members, datacenter);
-        let servers = servers(members, datacenter);
+        let servers = pool_servers(members, datacenter);
         // While a server of the agent's own cluster is alive, forget which agents `retry_join` has
         // reached. They are no sign that another cluster has taken over: even one without a cluster
         // id may just be a new server of the agent's own cluster.
-        if own_cluster.id.is_some_and(|id| is_answering(&servers, id)) {
-            self.found.clear();
+        if own_cluster
+            .id
+            .is_some_and(|id| has_live_server(&servers, id))
+        {
+            self.joined_names.clear();
         }
-        let is_found = |successor: &ClusterId| {
+        let was_joined = |successor: &ClusterId| {
             servers
                 .iter()
-                .any(|server| server.is_of(*successor) && self.found.contains(&server.name))
+                .any(|server| server.is_of(*successor) && self.joined_names.contains(&server.name))
         };
-        let successor = own_cluster.successor(members, datacenter).filter(is_found);
+        let successor = own_cluster
+            .successor(members, datacenter)
+            .filter(was_joined);
         let Some(successor) = successor else {
             self.due_at = None;
             return false;
@@ -325,9 +345,9 @@ impl Replacement {
     }
 }
 
-/// The maximum size of `Replacement::found`, the set of agents that were reached through
+/// The maximum size of `Replacement::joined_names`, the set of agents that were reached through
 /// `retry_join`.
-const FOUND_MAX: usize = 64;
+const JOINED_NAMES_MAX: usize = 64;
 
 /// A server in the pool.
 struct PoolServer {
@@ -369,7 +389,7 @@ impl PoolServer {
     }
 }
 
-fn servers(members: &Members, datacenter: &str) -> Vec<PoolServer> {
+fn pool_servers(members: &Members, datacenter: &str) -> Vec<PoolServer> {
     members
         .values()
         .filter_map(|member| PoolServer::of(member, datacenter))
@@ -384,8 +404,8 @@ fn has_shrunk(servers: &[PoolServer], cluster: ClusterId) -> bool {
         .any(|server| server.status == PoolStatus::Left && server.is_of(cluster))
 }
 
-/// True if a server of this cluster answers.
-fn is_answering(servers: &[PoolServer], cluster: ClusterId) -> bool {
+/// True if gossip reports a server of `cluster` as alive.
+fn has_live_server(servers: &[PoolServer], cluster: ClusterId) -> bool {
     servers
         .iter()
         .any(|server| server.status == PoolStatus::Alive && server.is_of(cluster))
@@ -394,20 +414,20 @@ fn is_answering(servers: &[PoolServer], cluster: ClusterId) -> bool {
 /// Returns the addresses of the best available servers: the live ones with a good disk, or else all
 /// live ones, or else the failed ones.
 fn best<'a>(servers: impl Iterator<Item = &'a PoolServer>) -> BTreeSet<SocketAddr> {
-    let rank = |server: &PoolServer| match (server.status, server.disk) {
-        (PoolStatus::Alive, DiskHealth::Good) => 0,
-        (PoolStatus::Alive, _) => 1,
-        (PoolStatus::Failed, _) => 2,
-        (PoolStatus::Left, _) => 3,
-    };
-    let mut ranked = SortedMap::<u8, BTreeSet<SocketAddr>>::new();
-    for server in servers.filter(|server| server.status != PoolStatus::Left) {
-        ranked
-            .entry(rank(server))
-            .or_default()
-            .insert(server.address);
+    let mut by_rank = SortedMap::<u8, BTreeSet<SocketAddr>>::new();
+    for server in servers {
+        let rank = match (server.status, server.disk) {
+            (PoolStatus::Alive, DiskHealth::Good) => 0,
+            (PoolStatus::Alive, _) => 1,
+            (PoolStatus::Failed, _) => 2,
+            (PoolStatus::Left, _) => continue,
+        };
+        by_rank.entry(rank).or_default().insert(server.address);
     }
-    ranked.pop_first().map(|(_, best)| best).unwrap_or_default()
+    by_rank
+        .pop_first()
+        .map(|(_, addresses)| addresses)
+        .unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -45,16 +45,38 @@ impl Question {
         &'a self,
         settings: &'a Settings,
     ) -> Result<(Request<'a>, &'a Listener), QuestionError> {
-        let url @ Url {
-            scheme,
-            host,
-            path,
-            query,
-            ..
-        } = self.split_url();
+        let url = self.split_url();
         if url.login.is_some() || !url.has_valid_host() {
             return Err(QuestionError::Host);
         }
+        let (listener, transport) = self.choose_listener(settings, url.scheme, url.host)?;
+
+        let accepts_plain_text = transport.accepts(false);
+        let request = Request {
+            listener: &listener.name,
+            is_tls: listener.has_tls || !accepts_plain_text,
+            method: if self.method.is_empty() {
+                "GET"
+            } else {
+                &self.method
+            },
+            host: url.host,
+            path: if url.path.is_empty() { "/" } else { url.path },
+            query: url.query,
+            headers: &self.headers,
+            client: self.client.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
+        };
+        Ok((request, listener))
+    }
+
+    /// Returns the listener for a URL with this scheme and host, and the transport over which it
+    /// would receive the request. `host` may end with a port.
+    fn choose_listener<'a>(
+        &self,
+        settings: &'a Settings,
+        scheme: &str,
+        host: &str,
+    ) -> Result<(&'a Listener, Transport), QuestionError> {
         let transports: &[Transport] = match scheme.to_ascii_lowercase().as_str() {
             "" => &[Transport::Https, Transport::Http, Transport::Tcp],
             "http" => &[Transport::Http],
@@ -78,27 +100,11 @@ impl Question {
             // `false` sorts first, so a listener on the URL's port wins over the other listeners.
             None => candidates.min_by_key(|(listener, _)| Some(listener.address.port()) != port),
         };
-        let (listener, transport) = found.ok_or_else(|| {
+        found.ok_or_else(|| {
             QuestionError::NoListener(match &self.listener {
                 Some(name) => format!("this URL that is named {name:?}"),
                 None => scheme.to_owned(),
             })
-        })?;
-
-        let request = Request {
-            listener: &listener.name,
-            is_tls: listener.has_tls || !transport.accepts(false),
-            method: if self.method.is_empty() {
-                "GET"
-            } else {
-                &self.method
-            },
-            host,
-            path: if path.is_empty() { "/" } else { path },
-            query,
-            headers: &self.headers,
-            client: self.client.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
-        };
-        Ok((request, listener))
+        })
     }
 }

@@ -1,4 +1,4 @@
-//! The roots of the built-in CA, and their table.
+//! The root certificates of the built-in CA, and the table that stores them.
 
 use std::sync::Arc;
 
@@ -109,6 +109,7 @@ impl ConnectTables {
         &self.roots
     }
 
+    /// Returns the record of what still depends on each root certificate.
     pub fn ledger(&self) -> &CaLedger {
         &self.mesh.ledger
     }
@@ -120,29 +121,36 @@ impl ConnectTables {
     /// they have signed are still in use. If the backup is from another CA, they are dropped. So
     /// are the records of which roots the certificates of client agents still need.
     pub(crate) fn reconcile_after_restore(&mut self, replaced: &[Arc<CaRoot>], index: Index) {
-        // A restored root was this datacenter's own if it is in `replaced`, or if `holds_ms` lists
-        // it as needed for agent certificates. Only the datacenter's own roots sign those, and the
-        // entry in `holds_ms` stays after its root is removed.
-        let was_own = |root: &Arc<CaRoot>| {
-            let root_use = RootUse {
-                root_id: root.id.clone(),
-                kind: LeafKind::Agent,
-            };
-            replaced.iter().any(|earlier| earlier.id == root.id)
-                || self.ledger().holds_ms.contains_key(&root_use)
-        };
-        let is_same_ca = self.roots.iter().any(was_own);
+        let is_same_ca = self
+            .roots
+            .iter()
+            .any(|restored| self.was_own_root(restored, replaced));
         if !is_same_ca {
             let holds_ms = &mut Arc::make_mut(&mut self.mesh).ledger.holds_ms;
             holds_ms.retain(|root_use, _| root_use.kind != LeafKind::Agent);
             return;
         }
+        // Put the replaced roots in front of the restored ones, in their original order.
         for root in replaced.iter().rev() {
-            if self.roots.iter().all(|restored| restored.id != root.id) {
-                self.roots
-                    .insert(0, Arc::new(PublicCaRoot::from(&**root).inherited(index)));
+            let is_restored = self.roots.iter().any(|restored| restored.id == root.id);
+            if !is_restored {
+                let without_key = PublicCaRoot::from(&**root).inherited(index);
+                self.roots.insert(0, Arc::new(without_key));
             }
         }
+    }
+
+    /// True if `root`, which comes from a backup, belonged to this datacenter before the restore.
+    /// `replaced` are the roots that the datacenter had then.
+    fn was_own_root(&self, root: &CaRoot, replaced: &[Arc<CaRoot>]) -> bool {
+        // `holds_ms` lists the roots that agent certificates need. Only the datacenter's own roots
+        // sign those, and an entry stays after its root is removed.
+        let use_by_agents = RootUse {
+            root_id: root.id.clone(),
+            kind: LeafKind::Agent,
+        };
+        replaced.iter().any(|earlier| earlier.id == root.id)
+            || self.ledger().holds_ms.contains_key(&use_by_agents)
     }
 
     /// Returns all roots without their private keys, for the answer to a query.

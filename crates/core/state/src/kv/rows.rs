@@ -1,4 +1,8 @@
 //! The rows of the key/value table. To save memory, a row has only two allocations.
+//!
+//! Rows are sorted by their full key: the tenancy (the id of the namespace and partition), followed
+//! by the key. A deleted key leaves a tombstone with the index of the delete, so that the index
+//! which a blocking query sees for a prefix never decreases.
 
 use std::borrow::Borrow;
 use std::sync::Arc;
@@ -45,6 +49,7 @@ const FLAGS_END: u8 = 8;
 const LOCK_INDEX_END: u8 = 16;
 const SESSION_END: u8 = 32;
 
+/// The size of the number at the start of a row's bytes, which says where the key ends.
 const OFFSET_BYTES: usize = size_of::<u32>();
 
 /// The length of the id of the namespace and partition, which is stored in front of each key.
@@ -154,16 +159,17 @@ impl KvRow {
     /// the field is not stored.
     fn attribute<const BYTES: usize>(&self, end: u8) -> Option<[u8; BYTES]> {
         let (attributes, _) = self.after_key();
-        attributes.get(..usize::from(end))?.last_chunk().copied()
+        let up_to_field_end = attributes.get(..usize::from(end))?;
+        up_to_field_end.last_chunk::<BYTES>().copied()
     }
 
     /// Splits the bytes that follow the key into the attributes and the value.
     #[inline]
     fn after_key(&self) -> (&[u8], &[u8]) {
-        let Some([length, rest @ ..]) = self.bytes.get(self.key_end()..) else {
+        let Some([attributes_len, rest @ ..]) = self.bytes.get(self.key_end()..) else {
             return (&[], &[]);
         };
-        rest.split_at_checked(usize::from(*length))
+        rest.split_at_checked(usize::from(*attributes_len))
             .unwrap_or_default()
     }
 }
@@ -275,6 +281,7 @@ pub struct KvTables {
     /// A lower bound for the index of every prefix. It rises when tombstones are reaped, and when a
     /// backup is restored.
     pub(crate) floor: Index,
+    /// The total size that the rows take in a backup.
     pub(crate) backup_bytes: BackupBytes,
 }
 
@@ -336,7 +343,8 @@ impl KvTables {
             && row.full_key().starts_with(&tenancy)
         {
             let name = name_of(row.key());
-            if names.last().is_some_and(|last| last.as_bytes() == name) {
+            let is_repeated = names.last().is_some_and(|last| last.as_bytes() == name);
+            if is_repeated {
                 let next_name = prefix_end(&full_key(name));
                 rows = self.rows.starting_at(next_name.as_slice());
             } else {
@@ -350,15 +358,15 @@ impl KvTables {
     /// result covers the keys that share the most leading bytes with `prefix`, and also those that
     /// share the second most, if they share any.
     pub(crate) fn shared_with_neighbours(&self, prefix: &Key) -> Key {
-        let shared = self.longest_match_outside(prefix.as_bytes(), prefix.as_bytes());
-        if shared == 0 {
+        let shared_len = self.longest_match_outside(prefix.as_bytes(), prefix.as_bytes());
+        if shared_len == 0 {
             return Key::default();
         }
-        let nearest = prefix.as_bytes().get(..shared).unwrap_or_default();
-        let next_shared = self.longest_match_outside(nearest, prefix.as_bytes());
+        let best_match = prefix.as_bytes().get(..shared_len).unwrap_or_default();
+        let second_best_len = self.longest_match_outside(best_match, prefix.as_bytes());
         // Keep at least one byte, because an empty prefix would also cover completely unrelated
         // keys.
-        Key(prefix.0.slice(..next_shared.max(1)))
+        Key(prefix.0.slice(..second_best_len.max(1)))
     }
 
     /// Compares `name` with the keys that do not start with `excluded`, and returns the length of
@@ -367,17 +375,9 @@ impl KvTables {
     /// `excluded` must be a prefix of `name`. In sorted order, the best match is then directly
     /// before or after the excluded keys, so only two keys need to be compared.
     fn longest_match_outside(&self, excluded: &[u8], name: &[u8]) -> usize {
-        let first_row = KvRow::new(
-            Tenancy::default(),
-            excluded,
-            &[],
-            0,
-            Lock::default(),
-            Index(0),
-        );
-        let start = first_row.full_key();
-        let before = self.rows.last_before(start);
-        let end = prefix_end(start);
+        let start = full_key(excluded);
+        let before = self.rows.last_before(start.as_slice());
+        let end = prefix_end(&start);
         let after = self.rows.starting_at(end.as_slice()).next();
         before
             .into_iter()
@@ -481,6 +481,7 @@ fn common_prefix_len(left: &[u8], right: &[u8]) -> usize {
 /// Returns the smallest key that sorts after every key that starts with `prefix`.
 fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
+    // Drop trailing 0xff bytes, and increment the last byte that remains.
     while let Some(last) = end.pop() {
         if last < u8::MAX {
             end.push(last + 1);

@@ -56,22 +56,22 @@ pub(crate) type LeftServers = Table<u64, Arc<LeftServer>>;
 /// Records that a server is leaving. Returns true if anything changed.
 pub(super) fn leave(
     servers: &Servers,
-    left: &mut LeftServers,
+    left_servers: &mut LeftServers,
     raft_id: u64,
     reason: LeaveReason,
     now_ms: u64,
 ) -> bool {
-    let previous = left.get(&raft_id).cloned();
+    let previous = left_servers.get(&raft_id).cloned();
     let is_member = servers.get(&raft_id).is_some();
     if reason == LeaveReason::Pruned && !is_member {
-        return left.remove(&raft_id).is_some();
+        let was_listed = left_servers.remove(&raft_id).is_some();
+        return was_listed;
     }
 
     // If the server is already recorded as having left, update the record only if the `LeaveReason`
     // differs. `Gone` never replaces a recorded reason.
-    if previous
-        .as_ref()
-        .is_some_and(|previous| previous.reason == reason || reason == LeaveReason::Gone)
+    if let Some(previous) = &previous
+        && (previous.reason == reason || reason == LeaveReason::Gone)
     {
         return false;
     }
@@ -81,7 +81,7 @@ pub(super) fn leave(
         (None, Some(previous)) => previous.server.clone(),
         (None, None) => return false,
     };
-    left.insert(
+    left_servers.insert(
         raft_id,
         Arc::new(LeftServer {
             server,
@@ -90,14 +90,18 @@ pub(super) fn leave(
         }),
     );
 
-    if left.len() > LEFT_SERVERS_MAX {
-        let oldest = left
-            .values()
-            .min_by_key(|left| (left.since_ms, left.server.raft_id));
-        let oldest_id = oldest.map(|left| left.server.raft_id);
-        if let Some(oldest_id) = oldest_id {
-            left.remove(&oldest_id);
-        }
+    if left_servers.len() > LEFT_SERVERS_MAX {
+        forget_oldest(left_servers);
     }
     true
+}
+
+fn forget_oldest(left_servers: &mut LeftServers) {
+    let oldest_id = left_servers
+        .values()
+        .min_by_key(|entry| (entry.since_ms, entry.server.raft_id))
+        .map(|entry| entry.server.raft_id);
+    if let Some(oldest_id) = oldest_id {
+        left_servers.remove(&oldest_id);
+    }
 }

@@ -1,7 +1,10 @@
 //! One resource type on an xDS stream: the names that the client wants, and the versions that it
 //! has.
 //!
-//! Invariant: a rejected resource never holds up another one, which might carry a deny.
+//! The client accepts or rejects each response as a whole. After a rejection, the resources are
+//! sent again one at a time, to find the faulty one.
+//!
+//! Invariant: a rejected resource never holds up another one, which might deny access.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,10 +21,13 @@ pub(super) const WILDCARD: &str = "*";
 /// asked for, and the resources that it already has.
 #[derive(Default)]
 pub(super) struct Subscription {
+    /// The names that the client has asked for. `*` stands for all resources.
     pub names: BTreeSet<String>,
+    /// The resources that the client has or was sent, by name.
     pub held: SortedMap<String, Held>,
     /// The nonce of the last response, until the client reacts.
     pub unanswered: Option<String>,
+    /// The client's reason for its last rejection, until it has accepted every resource in `held`.
     pub rejection: Option<String>,
     pub has_responded: bool,
     /// The names of the resources that the last response removes.
@@ -42,12 +48,18 @@ pub(super) struct Held {
 }
 
 impl Held {
+    /// Describes a resource that the client already had before this stream sent it.
     pub fn earlier(version: String) -> Held {
         Held {
             version,
             resource: None,
             status: Delivery::Accepted,
         }
+    }
+
+    /// Forgets the client's version of the resource, so that the resource is sent again.
+    fn send_again(&mut self) {
+        self.version.clear();
     }
 }
 
@@ -63,6 +75,8 @@ impl Subscription {
         self.names.contains(name) || self.names.contains(WILDCARD)
     }
 
+    /// Applies the subscriptions and unsubscriptions of a request. A state-of-the-world request
+    /// lists all wanted names, and a delta request lists only the changes.
     pub fn change_names(&mut self, protocol: Protocol, request: &Request) {
         let Request {
             subscribe,
@@ -93,22 +107,21 @@ impl Subscription {
     /// Records the client's reaction to the last response. `is_whole` is true if the protocol
     /// requires each response to list all resources.
     pub fn settle(&mut self, rejection: Option<&String>, is_whole: bool) {
-        let sent: Vec<_> = self
-            .held
-            .iter_mut()
-            .filter(|(_, held)| held.status == Delivery::Sent)
-            .collect();
-        let count = sent.len();
-        let removing = std::mem::take(&mut self.removing);
-        // After a rejection, the resources can be sent again one at a time, to find the faulty one.
-        // That is impossible if the protocol requires every response to contain all resources.
-        let isolates = rejection.is_some() && !is_whole && count > 0;
-        for (name, held) in sent {
-            held.status = if rejection.is_some() {
-                Delivery::Rejected
-            } else {
-                Delivery::Accepted
-            };
+        let removed_names = std::mem::take(&mut self.removing);
+        match rejection {
+            None => self.note_acceptance(),
+            Some(reason) => self.note_rejection(reason, removed_names, is_whole),
+        }
+        self.forget_old_rejection();
+    }
+
+    /// Marks the resources of the last response as accepted.
+    fn note_acceptance(&mut self) {
+        for held in self.held.values_mut() {
+            if held.status != Delivery::Sent {
+                continue;
+            }
+            held.status = Delivery::Accepted;
             // If Envoy has rejected a secret before, perhaps on an earlier stream, it accepts the
             // same bytes the next time without checking them. So an accepted secret is sent once
             // more in an equivalent form with different bytes (`respelled`), which Envoy does
@@ -117,33 +130,54 @@ impl Subscription {
                 .resource
                 .as_ref()
                 .is_some_and(|sent| sent.respelled.is_some());
-            if rejection.is_none() && is_unproven {
-                held.version.clear();
-            } else if isolates && count > 1 {
+            if is_unproven {
+                held.send_again();
+            }
+        }
+    }
+
+    /// Marks the resources of the last response as rejected, and prepares what is sent next.
+    /// `removed_names` are the resources that the response told the client to remove.
+    fn note_rejection(&mut self, reason: &str, removed_names: Vec<String>, is_whole: bool) {
+        let sent: Vec<_> = self
+            .held
+            .iter_mut()
+            .filter(|(_, held)| held.status == Delivery::Sent)
+            .collect();
+        let sent_count = sent.len();
+        if sent_count == 0 {
+            return;
+        }
+        self.rejection = Some(reason.to_owned());
+
+        // Resources cannot be sent one at a time if every response must contain all of them.
+        let can_send_singly = !is_whole;
+        for (name, held) in sent {
+            held.status = Delivery::Rejected;
+            if !can_send_singly {
+                continue;
+            }
+            if sent_count > 1 {
                 // A rejection does not say which resource was at fault, so each is sent again
                 // alone.
-                held.version.clear();
-            } else if isolates {
-                self.fallback = held
+                held.send_again();
+            } else {
+                let simpler = held
                     .resource
                     .as_ref()
-                    .and_then(|resource| Some((name.clone(), resource.fallback.clone()?)));
+                    .and_then(|sent| sent.fallback.clone());
+                self.fallback = simpler.map(|simpler| (name.clone(), simpler));
             }
         }
 
-        if isolates {
+        if can_send_singly {
             // The client has rejected the whole response, so it still has the resources that the
             // response told it to remove.
-            for name in removing {
-                self.held.insert(name, Held::earlier(String::new()));
+            for name in removed_names {
+                let unknown_version = String::new();
+                self.held.insert(name, Held::earlier(unknown_version));
             }
         }
-        if count > 0
-            && let Some(rejection) = rejection
-        {
-            self.rejection = Some(rejection.clone());
-        }
-        self.forget_old_rejection();
     }
 
     /// Forgets the resources that the client has rejected and that are absent from `current`. A
@@ -173,10 +207,12 @@ impl Subscription {
     /// Returns the resources that the client wants, and does not have in their current version.
     pub fn lacking<'a>(
         &self,
-        all: &'a Resources,
+        current: &'a Resources,
     ) -> impl Iterator<Item = (&'a String, &'a Arc<Resource>)> {
-        all.iter()
+        current
+            .iter()
             .filter(|(name, resource)| match self.held.get(*name) {
+                // A placeholder must not replace what the client has from an earlier stream.
                 Some(Held { resource: None, .. }) if resource.is_placeholder => false,
                 Some(held) => held.version != resource.version,
                 None => self.wants(name),

@@ -16,6 +16,7 @@ pub(in crate::proxy) const REVOKED_TEXT: &str = "access denied: the permissions 
 pub struct Refusal {
     pub status: StatusCode,
     pub(in crate::proxy) text: String,
+    /// True if the request was cancelled, which is no problem to report to the operator.
     pub(in crate::proxy) is_cancelled: bool,
     /// How the instances have failed, or `None` if they are not the cause.
     pub(in crate::proxy) failure: Option<Failure>,
@@ -55,7 +56,7 @@ impl Refusal {
         let mut response = self
             .response
             .take()
-            .unwrap_or_else(|| Box::new(self.as_text()));
+            .unwrap_or_else(|| Box::new(self.text_response()));
         response.headers_mut().insert(name, value);
         Refusal {
             response: Some(response),
@@ -100,9 +101,11 @@ impl Refusal {
 
     /// Builds the 503 response that explains why no instance of a service can take a request.
     pub fn no_instance(settings: &LoadBalancer, name: &str, selection: &Selection) -> Refusal {
-        let critical = selection.out_count();
-        let is_at_limit = selection.targets().next().is_some() && !selection.is_away();
-        let text = if is_at_limit {
+        let critical_count = selection.out_count();
+        // Instances that are "away" are unhealthy, and only kept because their agents may be
+        // restarting.
+        let has_healthy_instance = selection.targets().next().is_some() && !selection.is_away();
+        let text = if has_healthy_instance {
             format!("all instances of {name} have reached max_requests")
         } else if !selection.is_known {
             format!(
@@ -113,25 +116,15 @@ impl Refusal {
                 "the token of the load balancer is refused, or may not read {name}, or the agent's \
                  block_endpoints forbids it"
             )
-        } else if critical > 0 {
+        } else if critical_count > 0 {
             format!(
-                "all {critical} instances of {name} have a critical check; see `tribune why \
+                "all {critical_count} instances of {name} have a critical check; see `tribune why \
                  service {name}`"
             )
         } else {
-            let (tags, filter) = settings.selected(name);
-            let tags: String = tags
-                .iter()
-                .map(|tag| format!(" with the tag {tag}"))
-                .collect();
-            let filter = if filter.is_empty() {
-                ""
-            } else {
-                &format!(" for which {filter} is true")
-            };
-            format!("the catalog has no instance of {name}{tags}{filter}")
+            no_match_text(settings, name)
         };
-        let failure = if is_at_limit {
+        let failure = if has_healthy_instance {
             Failure::AtLimit
         } else {
             Failure::NoInstance
@@ -142,14 +135,15 @@ impl Refusal {
     pub(in crate::proxy) fn into_response(mut self) -> Response<Bytes> {
         self.response
             .take()
-            .map_or_else(|| self.as_text(), |response| *response)
+            .map_or_else(|| self.text_response(), |response| *response)
     }
 
-    fn as_text(&self) -> Response<Bytes> {
+    /// Builds the plain-text response from the status and the text.
+    fn text_response(&self) -> Response<Bytes> {
         let mut response = Response::new(Bytes::from([&self.text, "\n"].concat()));
         *response.status_mut() = self.status;
-        let kind = HeaderValue::from_static("text/plain; charset=utf-8");
-        response.headers_mut().insert(CONTENT_TYPE, kind);
+        let content_type = HeaderValue::from_static("text/plain; charset=utf-8");
+        response.headers_mut().insert(CONTENT_TYPE, content_type);
         if self.status == StatusCode::SERVICE_UNAVAILABLE {
             response
                 .headers_mut()
@@ -157,4 +151,19 @@ impl Refusal {
         }
         response
     }
+}
+
+/// Says that no instance of the service `name` has the tags and passes the filter in `settings`.
+fn no_match_text(settings: &LoadBalancer, name: &str) -> String {
+    let (tags, filter) = settings.selected(name);
+    let tags_clause: String = tags
+        .iter()
+        .map(|tag| format!(" with the tag {tag}"))
+        .collect();
+    let filter_clause = if filter.is_empty() {
+        String::new()
+    } else {
+        format!(" for which {filter} is true")
+    };
+    format!("the catalog has no instance of {name}{tags_clause}{filter_clause}")
 }

@@ -58,31 +58,40 @@ pub(super) async fn accept(
     time_max: Duration,
 ) -> io::Result<ClientStream> {
     let accepted = timeout(time_max, acceptor.accept(stream)).await;
-    accepted
-        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-        .map(Box::new)
-        .map(Either::Right)
+    match accepted {
+        Ok(handshake) => Ok(Either::Right(Box::new(handshake?))),
+        Err(_) => Err(io::ErrorKind::TimedOut.into()),
+    }
 }
 
 /// Returns true if ALPN has selected HTTP/2. Without TLS, the client's first bytes decide instead.
 pub(super) fn has_http2(stream: &ClientStream) -> bool {
     match stream {
         Either::Left(_) => false,
-        Either::Right(stream) => stream.get_ref().1.alpn_protocol() == Some(HTTP2),
+        Either::Right(stream) => {
+            let (_, tls) = stream.get_ref();
+            tls.alpn_protocol() == Some(HTTP2)
+        }
     }
 }
 
 pub(super) fn socket_of(stream: &ClientStream) -> &Socket {
     match stream {
         Either::Left(socket) => socket,
-        Either::Right(stream) => stream.get_ref().0,
+        Either::Right(stream) => {
+            let (socket, _) = stream.get_ref();
+            socket
+        }
     }
 }
 
 pub(super) fn instance_probe(stream: &InstanceStream) -> Probe {
     match stream {
         Either::Left(socket) => socket.probe(),
-        Either::Right(stream) => stream.get_ref().0.probe(),
+        Either::Right(stream) => {
+            let (socket, _) = stream.get_ref();
+            socket.probe()
+        }
     }
 }
 
@@ -131,10 +140,13 @@ impl InstanceTls {
         stream: Socket,
         wants_http2: bool,
     ) -> io::Result<InstanceStream> {
-        let current = self.name_source.as_ref().and_then(|source| source());
-        let name = match current.or_else(|| self.server_name.clone()) {
+        let name_from_source = self.name_source.as_ref().and_then(|source| source());
+        let name = match name_from_source.or_else(|| self.server_name.clone()) {
             Some(name) => name,
-            None => parse_server_name(address.rsplit_once(':').map_or(address, |(host, _)| host))?,
+            None => {
+                let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+                parse_server_name(host)?
+            }
         };
         let connector = if wants_http2 {
             &self.http2

@@ -41,15 +41,15 @@ pub async fn prepare(
     let current = CurrentContext::of(server);
     let caller = &read.caller;
     let context = current.context();
+    // A read that another datacenter has forwarded is marked as `Source::Agent`. Do not forward it
+    // again, because it could travel in a loop.
+    let may_forward = read.source != Source::Agent && *caller != Caller::Server;
     if let Query::Acl(AclQuery::Get(AclKind::Token, id)) = query
+        && may_forward
         && !context.is_primary()
         && context.lacks_tokens()
-        && *caller != Caller::Server
         && context.view.has_acl_copies()
         && context.view.acl().get(AclKind::Token, id).is_none()
-        // A read that another datacenter has forwarded is marked as `Source::Agent`. Do not forward
-        // it again, because it could travel in a loop.
-        && read.source != Source::Agent
     {
         return Ok(Some(link(server, context.primary()).await?));
     }
@@ -63,14 +63,14 @@ pub async fn look_up(server: &Server, caller: &Caller) {
     // Do not ask the primary datacenter for the token while ACL replication fails. The primary may
     // be down, or may have been replaced by an unrelated cluster.
     if is_needed(server, caller)
-        && is_following(server)
+        && is_acl_replication_working(server)
         && let Ok(_permit) = state(server).lookups.try_acquire()
     {
         let _ = timeout(COPY_WAIT_MAX, fetch(server, caller)).await;
     }
 }
 
-fn is_following(server: &Server) -> bool {
+fn is_acl_replication_working(server: &Server) -> bool {
     state(server)
         .status(&CopyScope::Access)
         .is_some_and(|status| status.error.is_none())
@@ -85,9 +85,10 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
         detail: CopyDetail::OwnToken,
     };
     loop {
-        let has_begun = server.view().copies().has_begun();
-        let answer = if has_begun {
-            follow::changes(server, &primary, query.clone(), caller, None)
+        let tracks_writes = server.view().copies().has_begun();
+        let answer = if tracks_writes {
+            let no_wait = None;
+            follow::changes(server, &primary, query.clone(), caller, no_wait)
                 .await
                 .ok()?
         } else {
@@ -95,20 +96,22 @@ async fn fetch(server: &Server, caller: &Caller) -> Option<()> {
         };
         // If either datacenter is too old to track which writes were replicated, fall back to the
         // query that older versions of Tribune understand.
-        let mut earlier = None;
+        let mut legacy_token = None;
         if answer.is_none() {
             let remote: Arc<dyn Cluster> = link(server, &primary).await.ok()?;
             let rows = remote
                 .read(query::acl(AclQuery::OwnToken), Read::of(caller))
                 .await
                 .ok()?;
-            earlier = rows.first().cloned();
+            legacy_token = rows.first().cloned();
         }
+
+        // Act on the primary's answer. Leaving this inner loop asks the primary again.
         loop {
             let current = CurrentContext::of(server);
             let step = match &answer {
                 Some(answer) => token_lookup::step(current.context(), answer),
-                None => token_lookup::earlier_step(current.context(), earlier.as_ref()?),
+                None => token_lookup::earlier_step(current.context(), legacy_token.as_ref()?),
             };
             match step {
                 Lookup::Done => return Some(()),

@@ -39,19 +39,20 @@ async fn roots(context: Context, (): ()) -> Result<Reply, RpcError> {
     let rows = stored.own.share();
     let meta = stored.meta.clone();
     let api = context.api.clone();
-    let ids: Vec<_> = stored
+    // The encoded reply is cached with `rows`. The key must cover every other input of `encode`.
+    let trusted_roots: Vec<_> = stored
         .trust
         .roots
         .iter()
         .map(|root| (&root.id, root.active))
         .collect();
-    let variant = format!(
-        "{} {ids:?} {}",
+    let cache_key = format!(
+        "{} {trusted_roots:?} {}",
         stored.cluster_id,
         stored.trust.chain.concat()
     );
-    let encode = move |_: &_| Ok(msgpack::encode(&for_agents(stored.shown(&api)))?);
-    let fields = context.shared_fields(&rows, &variant, encode).await?;
+    let encode = move |_rows: &_| Ok(msgpack::encode(&for_agents(stored.shown(&api)))?);
+    let fields = context.shared_fields(&rows, &cache_key, encode).await?;
     Reply::with_encoded(meta.into(), &fields)
 }
 
@@ -64,6 +65,7 @@ pub(super) async fn current_roots(context: &Context) -> Result<(QueryMeta, CaRoo
     Ok((stored.meta.into(), roots))
 }
 
+/// Adds the cluster id and the signing key's id to the roots, as Consul's agents expect them.
 fn for_agents(mut roots: CaRoots) -> CaRoots {
     let cluster_id = cluster_id(&roots);
     for root in &mut roots.roots {
@@ -82,6 +84,7 @@ fn for_agents(mut roots: CaRoots) -> CaRoots {
     roots
 }
 
+/// Extracts the cluster id from the trust domain, which has the form `ID.consul`.
 fn cluster_id(roots: &CaRoots) -> String {
     roots.trust_domain.trim_end_matches(".consul").to_owned()
 }

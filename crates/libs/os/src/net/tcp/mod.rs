@@ -1,6 +1,7 @@
 //! The options of TCP sockets, and what the system knows of the other end of a connection.
 //!
-//! Linux reports when the peer last responded. The portable form knows only how many bytes are
+//! A `Gauge` measures a connection, and has two implementations. On Linux (`linux_forms`), the
+//! system reports when the peer last responded. The portable one knows only how many bytes are
 //! queued. It can detect that the peer pauses, but relies on the system to detect a dead peer.
 
 #[cfg(linux_forms)]
@@ -78,6 +79,7 @@ pub struct PeerState {
     pub has_unsent: bool,
     /// True if the connection is over, as after a reset.
     pub is_closed: bool,
+    /// How many TCP probes in a row the peer has not answered.
     unanswered_probes: u8,
 }
 
@@ -103,9 +105,12 @@ impl PeerState {
         }
         // Unacknowledged data only counts against the peer on two conditions. It was sent after the
         // peer was last heard from, and an acknowledgement has had time to arrive.
-        let ignores_data = self.has_unacknowledged
-            && (ROUND_TRIP_MAX..self.since_heard).contains(&self.since_sent);
-        ignores_data || self.unanswered_probes > 1
+        let was_sent_after_heard = self.since_sent < self.since_heard;
+        let is_overdue = self.since_sent >= ROUND_TRIP_MAX;
+        let ignores_data = self.has_unacknowledged && was_sent_after_heard && is_overdue;
+        // The answer to the latest probe may still be on its way.
+        let ignores_probes = self.unanswered_probes > 1;
+        ignores_data || ignores_probes
     }
 
     /// Returns true if the peer has acknowledged all data, and none was sent for `quiet_time`.
