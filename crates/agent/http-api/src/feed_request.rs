@@ -285,7 +285,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn an_id_leads_to_its_position(index: u64, place: Option<u32>, origin: u32, permissions: u64) {
+        fn an_id_leads_to_its_position(
+            index: u64,
+            place: Option<u32>,
+            origin: u32,
+            permissions: u64,
+        ) {
             for permissions in [0, permissions] {
                 let scope = Some(EncodedScope { origin, permissions });
                 let encoded = EncodedPosition { index: Index(index), place, scope };

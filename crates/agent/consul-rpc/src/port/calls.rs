@@ -206,8 +206,8 @@ impl<'a, S: AsyncRead + AsyncWrite> Calls<'a, S> {
 fn report(connection: &Connection, method: &str, error: Option<&RpcError>, started: Instant) {
     let Connection { port, peer, .. } = connection;
     let from = peer.address;
-    let error_field = error.map(tracing::field::display);
-    tracing::debug!(method, %from, error = error_field, latency = ?started.elapsed(), "call finished");
+    let text = error.map(tracing::field::display);
+    tracing::debug!(method, %from, error = text, latency = ?started.elapsed(), "call finished");
 
     let (warning, problem) = match error {
         Some(RpcError::UnknownMethod(_) | RpcError::UnknownService(_)) => (
