@@ -73,7 +73,7 @@ pub async fn run(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let cause = || end_cause(&txn.ops);
     let ending_sessions = EndingSessions::before(&api, &call.notes, &call.caller, cause).await;
 
-    let reads_trees = plan
+    let reads_trees = txn
         .ops
         .iter()
         .any(|op| matches!(op, TxnOp::Kv(KvOp::GetTree(_))));

@@ -28,7 +28,7 @@ pub fn with_denies(versions: Versions<'_>) -> Option<EntryRow> {
         // If the replicating datacenter has no intention for this caller, wildcards and the default
         // policy decide there, and they may already deny the caller. So adopt only a deny, which
         // cannot widen access.
-        let copy_reach = merged.get(&caller).map_or(Reach::SomeRequests, Reach::of);
+        let copy_reach = merged.get(&caller).map_or(Reach::Partial, Reach::of);
         if Reach::of(&in_source) < copy_reach {
             merged.insert(caller, in_source);
         }
@@ -67,7 +67,7 @@ pub fn without_deleted(
     let count_before = kept.len();
     kept.retain(|caller, intention| {
         on_side.contains_key(caller)
-            || Reach::of(intention) == Reach::NoRequests
+            || Reach::of(intention) == Reach::Nothing
             || !was_deleted(&caller.name, &caller.peer)
     });
 
@@ -83,7 +83,7 @@ pub fn without_deleted(
 /// datacenter uses this when the entry has been deleted in the datacenter that it replicates from.
 pub fn only_denies(copy: &EntryRow) -> Option<EntryRow> {
     let mut kept = intentions_by_caller(Some(copy));
-    kept.retain(|_, intention| Reach::of(intention) == Reach::NoRequests);
+    kept.retain(|_, intention| Reach::of(intention) == Reach::Nothing);
     entry_of(
         Versions {
             copy: Some(copy),
@@ -98,9 +98,9 @@ pub fn summary(row: &EntryRow) -> String {
     let mut parts = Vec::new();
     for (caller, intention) in intentions_by_caller(Some(row)) {
         let action = match Reach::of(&intention) {
-            Reach::NoRequests => "deny",
-            Reach::SomeRequests => "by request",
-            Reach::AllRequests => "allow",
+            Reach::Nothing => "deny",
+            Reach::Partial => "by request",
+            Reach::Everything => "allow",
         };
         parts.push(format!("{} => {} ({action})", caller.name, row.name));
     }
@@ -110,18 +110,18 @@ pub fn summary(row: &EntryRow) -> String {
 /// Which requests an intention allows, ordered from the most to the least restrictive.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Reach {
-    NoRequests,
+    Nothing,
     /// The intention has HTTP rules that decide for each request.
-    SomeRequests,
-    AllRequests,
+    Partial,
+    Everything,
 }
 
 impl Reach {
     fn of(intention: &IntentionSource) -> Reach {
         match intention.action.known() {
-            Some(Action::Deny) => Reach::NoRequests,
-            Some(Action::Allow) => Reach::AllRequests,
-            None => Reach::SomeRequests,
+            Some(Action::Deny) => Reach::Nothing,
+            Some(Action::Allow) => Reach::Everything,
+            None => Reach::Partial,
         }
     }
 }
