@@ -20,9 +20,11 @@ use tribune_state::Caller;
 
 /// How often a server checks whether it has become the leader. Only the leader writes the
 /// configuration entries that are listed in `config_entries.bootstrap`.
-const LEADER_PAUSE: Duration = Duration::from_millis(100);
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// An entry that cannot be written is tried again after this time.
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
+/// The check-and-set index with which a write succeeds only if the entry does not exist yet.
+const ONLY_IF_ABSENT: u64 = 0;
 const DENIAL_WARNING: &str = "unless the service already has intentions, all its callers are \
     denied: fix its entry in config_entries.bootstrap, and apply it with `config write`";
 
@@ -35,17 +37,19 @@ pub async fn run(server: Server, handle: Arc<ApiHandle>) {
         log_warnings(&entries);
 
         let api = handle.api();
-        let is_needed = !entries.is_empty();
+        let has_entries = !entries.is_empty();
         let is_primary = api.config.node.primary_datacenter == api.config.node.datacenter;
-        if is_needed && !is_primary {
+        let should_write = has_entries && is_primary;
+        if has_entries && !is_primary {
             tracing::warn!("config_entries.bootstrap has an effect only in the primary datacenter");
         }
-        let write = async {
+        // The future never ends, so that only a reload starts the next round.
+        let write_then_idle = async {
             write_missing(&server, &api, entries).await;
             std::future::pending().await
         };
         tokio::select! {
-            () = write, if is_needed && is_primary => {}
+            () = write_then_idle, if should_write => {}
             changed = config.changed() => if changed.is_err() { return },
         }
     }
@@ -106,7 +110,7 @@ pub fn automatic(config: &RuntimeConfig) -> AutomaticEntries {
 /// Returns the warnings that the agent would log about `config_entries.bootstrap`. None of these
 /// problems prevents the agent from starting.
 pub fn warnings(config: &RuntimeConfig) -> Vec<String> {
-    let mut all = Vec::new();
+    let mut messages = Vec::new();
     for (number, value) in config.bootstrap_entries.expose().iter().enumerate() {
         let entry_warnings = match Entry::decode(value) {
             Err(error) if denial_for(value).is_some() => {
@@ -119,10 +123,10 @@ pub fn warnings(config: &RuntimeConfig) -> Vec<String> {
             },
         };
         for warning in entry_warnings {
-            all.push(format!("config_entries.bootstrap[{number}]: {warning}"));
+            messages.push(format!("config_entries.bootstrap[{number}]: {warning}"));
         }
     }
-    all
+    messages
 }
 
 /// Formats the warning about an invalid entry. A warning must fit on one line, so a list of errors
@@ -149,13 +153,13 @@ fn denial_for(invalid: &Value) -> Option<Entry> {
         return None;
     }
     let service = string_field(invalid, "Name")?;
-    let all = IntentionSource {
+    let deny_all = IntentionSource {
         name: WILDCARD.to_owned(),
         action: Action::Deny.into(),
         description: "Its entry in config_entries.bootstrap is invalid".to_owned(),
         ..IntentionSource::default()
     };
-    Some(Entry::from(ServiceIntentions::new(service, vec![all])).with_defaults())
+    Some(Entry::from(ServiceIntentions::new(service, vec![deny_all])).with_defaults())
 }
 
 /// Looks up a string field of a JSON object, ignoring the case of the key.
@@ -172,21 +176,22 @@ async fn write_missing(server: &Server, api: &Api, mut entries: Vec<Entry>) {
         // After another datacenter has been promoted, the configuration files may still name this
         // one as the primary, so check the server's state.
         while !api.cluster.status().is_leader || !copies::is_primary(server) {
-            sleep(LEADER_PAUSE).await;
+            sleep(LEADER_POLL_INTERVAL).await;
         }
-        let count = entries.len();
+        let missing_before = entries.len();
         let mut errors = Vec::new();
         for entry in std::mem::take(&mut entries) {
             let write = MeshCall::Write(EntryWrite::Put {
                 json: entry.to_row().json,
-                cas: Some(0),
+                cas: Some(ONLY_IF_ABSENT),
             });
             if let Err(error) = api.mesh().call(&Caller::Server, write).await {
                 errors.push(format!("{}/{}: {error}", entry.kind(), entry.name()));
                 entries.push(entry);
             }
         }
-        if entries.len() == count {
+        let has_made_progress = entries.len() < missing_before;
+        if !has_made_progress {
             tracing::error!(
                 why = errors.join("; "),
                 "cannot write config_entries.bootstrap: the leader will retry"

@@ -1,4 +1,7 @@
-//! Compares the rows of a backup file with those of a running cluster, keeping only their hashes.
+//! Compares the rows of a backup file with those of a running cluster.
+//!
+//! The caller adds every row of both sides. Each row becomes one or more named items, of which only
+//! a hash is kept for each side. An item differs if its two hashes differ or one is missing.
 //!
 //! Invariant: a changed secret is detected, but never shown.
 
@@ -34,12 +37,11 @@ const PUBLIC_CA_SETTINGS: [&str; 8] = [
 #[derive(Debug, Default)]
 pub struct Comparison {
     hasher: RandomState,
-    /// Two hashes for each compared item (a row, or a part of a row): that of its content in the
-    /// backup file, and that of its content in the running cluster.
-    hashes: BTreeMap<ItemName, [Option<u64>; 2]>,
-    /// The values to print next to a difference, as `[value in the backup file, value in the
-    /// cluster]`. Only intentions and non-secret CA settings have their values printed.
-    values: HashMap<ItemName, [Option<String>; 2]>,
+    /// The hash of the content of each compared item (a row, or a part of a row).
+    hashes: BTreeMap<ItemName, BySide<u64>>,
+    /// The values to print next to a difference. Only intentions and non-secret CA settings have
+    /// their values printed.
+    values: HashMap<ItemName, BySide<String>>,
     /// The optional categories of data, such as ACLs or the CA, that the backup file contains. A
     /// restore replaces such a category only if the file contains it.
     saved_parts: Vec<BackupPart>,
@@ -66,7 +68,14 @@ pub struct Difference {
     /// True if the row belongs to access control, such as a token or a policy.
     pub is_acl: bool,
     pub name: String,
-    values: [Option<String>; 2],
+    values: BySide<String>,
+}
+
+/// A value for the backup file and one for the cluster. A side that lacks the item has `None`.
+#[derive(Debug, Default)]
+struct BySide<T> {
+    file: Option<T>,
+    cluster: Option<T>,
 }
 
 /// What has happened to an item in the cluster since the backup file was saved.
@@ -104,12 +113,14 @@ impl Comparison {
             self.saved_parts.push(part);
         }
 
-        let data = |kind, name: &str| ItemName::new(kind, name, BackupPart::Data);
+        // An arm that returns records its row itself. The others only name the item, and the row's
+        // JSON is recorded under that name at the end.
+        let data_item = |kind, name: &str| ItemName::new(kind, name, BackupPart::Data);
         let name = match row {
             Row::Key(key) => {
                 let name = ItemName {
                     name: key.key().into(),
-                    ..data("key", "")
+                    ..data_item("key", "")
                 };
                 return self.put(side, name, (key.value(), key.flags(), key.session()));
             }
@@ -119,7 +130,7 @@ impl Comparison {
                 } else {
                     &query.name
                 };
-                let name = data("query", label);
+                let name = data_item("query", label);
                 return self.put(side, name, (content(row), query.token.expose()));
             }
             Row::CaRoot(root) => {
@@ -131,12 +142,12 @@ impl Comparison {
             Row::History(history) => return self.add_history_limits(side, history),
             Row::Entry(entry) => {
                 self.add_intentions(side, entry);
-                data("config", &format!("{}/{}", entry.kind, entry.name))
+                data_item("config", &format!("{}/{}", entry.kind, entry.name))
             }
-            Row::Session(row) => data("session", &row.id.to_string()),
-            Row::Node(row) => data("node", row.node.as_str()),
-            Row::Service(row) => data("service", &format!("{} on {}", row.id, row.node)),
-            Row::Check(row) => data("check", &format!("{} on {}", row.id, row.node)),
+            Row::Session(row) => data_item("session", &row.id.to_string()),
+            Row::Node(row) => data_item("node", row.node.as_str()),
+            Row::Service(row) => data_item("service", &format!("{} on {}", row.id, row.node)),
+            Row::Check(row) => data_item("check", &format!("{} on {}", row.id, row.node)),
             Row::Autopilot(_) => ItemName::new("setting", "autopilot", BackupPart::Autopilot),
             Row::FeatureGates(row) if !row.gates.is_empty() => {
                 ItemName::new("setting", "feature gates", BackupPart::FeatureGates)
@@ -158,10 +169,10 @@ impl Comparison {
             ..
         } = self;
         hashes.into_iter().filter_map(move |(item, hashes)| {
-            let change = match hashes {
-                [saved, live] if saved == live => return None,
-                [None, _] => Change::Added,
-                [_, None] => Change::Deleted,
+            let change = match (hashes.file, hashes.cluster) {
+                (file, cluster) if file == cluster => return None,
+                (None, _) => Change::Added,
+                (_, None) => Change::Deleted,
                 _ => Change::Changed,
             };
             let is_part_restored =
@@ -181,12 +192,13 @@ impl Comparison {
     /// their hashes are added up, so their order does not matter.
     fn put(&mut self, side: Side, name: ItemName, content: impl Hash) {
         let hash = self.hasher.hash_one(content);
-        let sum = side.select(self.hashes.entry(name).or_default());
+        let sum = self.hashes.entry(name).or_default().of_mut(side);
         *sum = Some(sum.unwrap_or(0).wrapping_add(hash));
     }
 
-    fn put_shown(&mut self, side: Side, name: ItemName, content: impl Hash, shown: String) {
-        *side.select(self.values.entry(name.clone()).or_default()) = Some(shown);
+    /// Records the hash of an item, and the text to print for it if it differs.
+    fn put_with_text(&mut self, side: Side, name: ItemName, content: impl Hash, text: String) {
+        *self.values.entry(name.clone()).or_default().of_mut(side) = Some(text);
         self.put(side, name, content);
     }
 
@@ -204,18 +216,18 @@ impl Comparison {
                 " of the peer "
             };
             let name = format!("{}{peer}{} => {}", source.name, source.peer, entry.name);
-            let shown = match source.permissions.len() {
+            let summary = match source.permissions.len() {
                 _ if needs_jwt => "needs a JWT".to_owned(),
                 0 => source.action.to_string(),
                 1 => "1 HTTP rule".to_owned(),
                 count => format!("{count} HTTP rules"),
             };
-            let content = format!("{shown} {:?}", source.permissions);
-            self.put_shown(
+            let content = format!("{summary} {:?}", source.permissions);
+            self.put_with_text(
                 side,
                 ItemName::new("intention", &name, BackupPart::Data),
                 content,
-                shown,
+                summary,
             );
         }
     }
@@ -238,7 +250,7 @@ impl Comparison {
                 .iter()
                 .find(|public| is_same_field(public, key))
             {
-                Some(public) => self.put_shown(side, name(public), text.clone(), text),
+                Some(public) => self.put_with_text(side, name(public), text.clone(), text),
                 None => self.put(side, name(key), text),
             }
         }
@@ -256,12 +268,16 @@ impl Comparison {
         let HistoryRow::Rule(Rule { prefix, limits, .. }) = row else {
             return;
         };
-        let name = match prefix.to_string() {
-            // Every cluster starts with the default limits on its history of changes, so they are
-            // not worth listing as a difference.
-            all if all.is_empty() && *limits == Limits::default() => return,
-            all if all.is_empty() => "history limits".to_owned(),
-            prefix => format!("history limits of {prefix}"),
+        let prefix = prefix.to_string();
+        // Every cluster starts with the default limits on its history of changes, so they are not
+        // worth listing as a difference.
+        if prefix.is_empty() && *limits == Limits::default() {
+            return;
+        }
+        let name = if prefix.is_empty() {
+            "history limits".to_owned()
+        } else {
+            format!("history limits of {prefix}")
         };
         let Limits {
             changes,
@@ -269,16 +285,20 @@ impl Comparison {
             bytes,
         } = *limits;
         let name = ItemName::new("setting", &name, BackupPart::History);
-        if side == Side::Cluster && changes == 0 {
+        let is_disabled = changes == 0;
+        if side == Side::Cluster && is_disabled {
             self.disabled_histories.insert(name.clone());
         }
         self.put(side, name, (changes, age_ms, bytes));
     }
 }
 
-impl Side {
-    fn select<T>(self, [saved, live]: &mut [T; 2]) -> &mut T {
-        if self == Side::File { saved } else { live }
+impl<T> BySide<T> {
+    fn of_mut(&mut self, side: Side) -> &mut Option<T> {
+        match side {
+            Side::File => &mut self.file,
+            Side::Cluster => &mut self.cluster,
+        }
     }
 }
 
@@ -290,11 +310,11 @@ impl fmt::Display for Difference {
             Change::Deleted => "deleted",
         };
         write!(out, "{change:<7}  {:<7}  {}", self.kind, self.name)?;
-        match &self.values {
-            [Some(saved), Some(live)] => write!(out, " ({saved} in the file, {live} now)"),
-            [Some(saved), None] => write!(out, " ({saved} in the file)"),
-            [None, Some(live)] => write!(out, " ({live} now)"),
-            [None, None] => Ok(()),
+        match (&self.values.file, &self.values.cluster) {
+            (Some(saved), Some(live)) => write!(out, " ({saved} in the file, {live} now)"),
+            (Some(saved), None) => write!(out, " ({saved} in the file)"),
+            (None, Some(live)) => write!(out, " ({live} now)"),
+            (None, None) => Ok(()),
         }
     }
 }
@@ -345,9 +365,12 @@ fn acl_secret(row: &AclRow) -> Value {
 /// Returns a row as JSON, without the Raft indexes and check output, which are not compared.
 fn content(row: &Row) -> Value {
     let mut content = to_json(row);
-    for part in ["", "/Service", "/Check"] {
-        if let Some(Value::Object(fields)) = content.pointer_mut(part) {
-            fields.retain(|name, _| !["CreateIndex", "ModifyIndex", "Output"].contains(&&**name));
+    // The empty JSON pointer selects the row itself.
+    for pointer in ["", "/Service", "/Check"] {
+        if let Some(Value::Object(fields)) = content.pointer_mut(pointer) {
+            fields.retain(|name, _| {
+                !matches!(name.as_str(), "CreateIndex" | "ModifyIndex" | "Output")
+            });
         }
     }
     content

@@ -36,7 +36,10 @@ pub struct AgentTls {
 }
 
 /// TLS settings that have been read from their files, but are not in use until `AgentTls::replace`.
-pub struct PreparedTls(PortTls, Vec<UsedCertificate>);
+pub struct PreparedTls {
+    port: PortTls,
+    certificates: Vec<UsedCertificate>,
+}
 
 impl AgentTls {
     /// Reads the certificate files of a configuration, without using them yet.
@@ -54,24 +57,29 @@ impl AgentTls {
                 tracing::warn!(%error, "connections between agents do not use TLS");
                 PortTls::default()
             }
-            port => port?,
+            result => result?,
         };
         if let Some(fault) = port.own_fault()
             && config.role.server
             && is_required
         {
             let running = self.port.borrow();
-            if running.has_files() && running.own_fault().is_none() {
+            let has_working_certificate = running.has_files() && running.own_fault().is_none();
+            if has_working_certificate {
                 return Err(format!("other servers would refuse this one: {fault}").into());
             }
             tracing::warn!("other servers will refuse this one: {fault}");
         }
-        Ok(PreparedTls(port, expiry::of_files(config)))
+        Ok(PreparedTls {
+            port,
+            certificates: expiry::of_files(config),
+        })
     }
 
     /// Switches to the TLS settings that `AgentTls::prepare` has read. New connections use them,
     /// and existing connections that they forbid are closed.
-    pub fn replace(&self, PreparedTls(port, certificates): PreparedTls) {
+    pub fn replace(&self, prepared: PreparedTls) {
+        let PreparedTls { port, certificates } = prepared;
         self.port.send_replace(port.into());
         self.of_files.send_replace(certificates);
     }
@@ -90,8 +98,8 @@ impl AgentTls {
     /// Returns the CAs that are trusted for connections between agents, in PEM form. Their files
     /// are read again, and anything in them that is not a certificate is skipped.
     pub fn configured_cas(&self) -> Vec<String> {
-        let used = self.of_files.borrow().clone();
-        let cas = used
+        let configured = self.of_files.borrow().clone();
+        let cas = configured
             .iter()
             .filter(|used| used.is_ca && used.usage == expiry::INTERNAL_RPC);
         let mut files: Vec<_> = cas.map(|ca| Path::new(&ca.file)).collect();
@@ -107,14 +115,15 @@ impl AgentTls {
             .collect()
     }
 
+    /// Reads the certificate files for connections between agents, and builds their TLS settings.
     fn load_port_tls(&self, config: &RuntimeConfig) -> Result<PortTls, Failure> {
         let rpc = &config.rpc_tls;
         let security = &config.security;
         let provider = tls_provider(&rpc.files, "internal_rpc")?;
         let files = TlsFiles::from(&rpc.files);
-        let gets_certificate = tribune_auth::agent_tokens::has_auto_encrypt(config);
+        let uses_auto_encrypt = tribune_auth::agent_tokens::has_auto_encrypt(config);
         let own = match identity(&files)? {
-            Some(identity) if !gets_certificate => {
+            Some(identity) if !uses_auto_encrypt => {
                 let key = certified(&identity)?;
                 Arc::new(OwnCertificate(watch::Sender::new(Some(key.into()))))
             }
@@ -136,7 +145,7 @@ impl AgentTls {
             verifies_incoming: rpc.files.verify_incoming,
             verifies_outgoing: rpc.verify_outgoing,
             verifies_server_name: rpc.verify_server_hostname,
-            has_auto_encrypt: gets_certificate || signs_certificates,
+            has_auto_encrypt: uses_auto_encrypt || signs_certificates,
         })?)
     }
 }
@@ -163,7 +172,7 @@ pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failur
         // TLS between agents is optional here, so certificates that do not work for it only cause a
         // warning. They may be meant for HTTPS alone.
         let fault = match tls.load_port_tls(config) {
-            Ok(port) if is_server => trial(&port, true),
+            Ok(port) if is_server => trial(&port, is_server),
             _ => None,
         };
         let rpc_warning =
@@ -174,9 +183,10 @@ pub fn try_certificates(config: &RuntimeConfig) -> Result<Option<String>, Failur
         return Ok(Some(warning));
     }
 
-    let is_single = config.role.bootstrap || config.role.bootstrap_expect == 1;
-    let has_peers = !is_single || config.join.agents.len() > 1;
+    let is_only_server = config.role.bootstrap || config.role.bootstrap_expect == 1;
+    let has_peers = !is_only_server || config.join.agents.len() > 1;
     let port = tls.load_port_tls(config)?;
+    // `trial` simulates a handshake with an agent that has the same settings.
     let mut fault = trial(&port, is_server);
     if fault.is_none() && is_server {
         fault = port.own_fault();
@@ -206,9 +216,9 @@ fn unreadable_file_warning(listener: &TlsListener) -> Option<String> {
 /// the configuration allows.
 fn versions(minimum: &str) -> &'static [&'static SupportedProtocolVersion] {
     match minimum {
-        "TLSv1_3" | "tls13" => NEWEST,
+        "TLSv1_3" | "tls13" => ONLY_TLS13,
         _ => ALL_VERSIONS,
     }
 }
 
-static NEWEST: &[&SupportedProtocolVersion] = &[&version::TLS13];
+static ONLY_TLS13: &[&SupportedProtocolVersion] = &[&version::TLS13];

@@ -1,7 +1,11 @@
-//! Resolves names for all probes. It has one lookup at a time for each name, caches the answer for
-//! a moment, and limits the threads that wait for the system's resolver.
-//! Invariant: no more threads than [`LOOKUPS_MAX`] wait, and for each name no more than one, even
-//! if the checks that started them have ended.
+//! Resolves host names for all health checks.
+//!
+//! The system's resolver blocks a thread, so each lookup runs in its own task and publishes its
+//! result on a watch channel. All checks that need the same name wait on that channel, and a
+//! successful result is reused for a moment.
+//!
+//! Invariant: at most [`LOOKUPS_MAX`] threads wait for the system's resolver, and at most one for
+//! each name, even if the checks that started them have ended.
 
 use std::collections::HashMap;
 use std::io;
@@ -19,6 +23,7 @@ use tribune_os::net::interfaces::index_of;
 #[derive(Clone)]
 pub(super) struct Resolver {
     lookups: Arc<Mutex<Lookups>>,
+    /// One permit for each thread that may wait for the system's resolver.
     threads: Arc<Semaphore>,
     system: Arc<SystemResolver>,
     /// True to refuse link-local addresses, where cloud providers serve a machine's credentials.
@@ -41,11 +46,12 @@ struct Lookups {
 /// One lookup, which may still be under way.
 struct Lookup {
     started: Instant,
-    found: watch::Receiver<Option<Found>>,
+    /// Holds `None` until the lookup has ended.
+    result: watch::Receiver<Option<LookupResult>>,
 }
 
 /// The result of a lookup. The list of addresses may be empty.
-type Found = Result<Vec<IpAddr>, LookupError>;
+type LookupResult = Result<Vec<IpAddr>, LookupError>;
 
 /// Why `host:port` could not be resolved. The messages are worded as in Go, without the `dial`
 /// prefix.
@@ -97,16 +103,18 @@ fn is_link_local(ip: IpAddr) -> bool {
 
 /// Parses a scoped IPv6 address such as `fe80::1%eth0`. A URL escapes the `%` as `%25`.
 /// Source: RFC 6874.
-fn with_interface(host: &str, port: u16) -> Option<SocketAddr> {
+fn parse_scoped_ipv6(host: &str, port: u16) -> Option<SocketAddr> {
     let (address, interface) = host.split_once('%')?;
     let index = index_of(interface).or_else(|| index_of(interface.strip_prefix("25")?))?;
-    Some(SocketAddrV6::new(address.parse().ok()?, port, 0, index).into())
+    let flow_info = 0;
+    Some(SocketAddrV6::new(address.parse().ok()?, port, flow_info, index).into())
 }
 
 impl Default for Resolver {
     fn default() -> Resolver {
         Resolver::asking(|host| {
-            Ok((host, 0)
+            let any_port = 0;
+            Ok((host, any_port)
                 .to_socket_addrs()?
                 .map(|address| address.ip())
                 .collect())
@@ -117,9 +125,9 @@ impl Default for Resolver {
 impl Resolver {
     /// The addresses of `host:port`, at least one.
     pub async fn find(&self, address: &str) -> Result<Vec<SocketAddr>, ResolveError> {
-        let mut found = self.find_any(address).await?;
+        let mut found = self.find_unfiltered(address).await?;
         if self.refuses_link_local {
-            found.retain(|found| !is_link_local(found.ip()));
+            found.retain(|candidate| !is_link_local(candidate.ip()));
         }
         if found.is_empty() {
             return Err(ResolveError::LinkLocal(address.to_owned()));
@@ -127,7 +135,8 @@ impl Resolver {
         Ok(found)
     }
 
-    async fn find_any(&self, address: &str) -> Result<Vec<SocketAddr>, ResolveError> {
+    /// Resolves `host:port` to at least one address, including link-local ones.
+    async fn find_unfiltered(&self, address: &str) -> Result<Vec<SocketAddr>, ResolveError> {
         if let Ok(literal) = address.parse() {
             return Ok(vec![literal]);
         }
@@ -140,7 +149,7 @@ impl Resolver {
             .parse()
             .map_err(|_| ResolveError::InvalidPort(address.to_owned()))?;
         let host = host.trim_start_matches('[').trim_end_matches(']');
-        if let Some(scoped) = with_interface(host, port) {
+        if let Some(scoped) = parse_scoped_ipv6(host, port) {
             return Ok(vec![scoped]);
         }
         let found = self.lookup(host).await?;
@@ -168,16 +177,16 @@ impl Resolver {
             host: host.to_owned(),
             cause,
         };
-        let mut found = self
+        let mut receiver = self
             .join_or_start(host)
             .ok_or_else(|| failed(LookupError::Overloaded))?;
         // The sender is gone if the resolver was dropped or its thread panicked.
-        let found = found
+        let result = receiver
             .wait_for(Option::is_some)
             .await
             .map_err(|_| failed(LookupError::UnknownHost))?;
-        match found.as_ref() {
-            Some(Ok(found)) if !found.is_empty() => Ok(found.clone()),
+        match result.as_ref() {
+            Some(Ok(addresses)) if !addresses.is_empty() => Ok(addresses.clone()),
             Some(Err(error)) => Err(failed(error.clone())),
             Some(Ok(_)) | None => Err(failed(LookupError::UnknownHost)),
         }
@@ -185,12 +194,12 @@ impl Resolver {
 
     /// Joins a pending or recent lookup of a host, or starts a new one. Returns `None` if too many
     /// lookups are pending.
-    fn join_or_start(&self, host: &str) -> Option<watch::Receiver<Option<Found>>> {
+    fn join_or_start(&self, host: &str) -> Option<watch::Receiver<Option<LookupResult>>> {
         let now = Instant::now();
         let mut lookups = self.lookups.lock().unwrap_or_else(PoisonError::into_inner);
         let Lookups { by_host, tasks } = &mut *lookups;
         if let Some(lookup) = by_host.get(host).filter(|lookup| lookup.is_usable(now)) {
-            return Some(lookup.found.clone());
+            return Some(lookup.result.clone());
         }
 
         // Remove the finished tasks, so that only pending ones count towards the limit.
@@ -202,22 +211,22 @@ impl Resolver {
             by_host.retain(|_, lookup| lookup.is_usable(now));
         }
 
-        let (answer, found) = watch::channel(None);
+        let (sender, receiver) = watch::channel(None);
         by_host.insert(
             host.to_owned(),
             Lookup {
                 started: now,
-                found: found.clone(),
+                result: receiver.clone(),
             },
         );
         let task = run_lookup(
             self.system.clone(),
             self.threads.clone(),
             host.to_owned(),
-            answer,
+            sender,
         );
         tasks.spawn(task.boxed());
-        Some(found)
+        Some(receiver)
     }
 }
 
@@ -225,8 +234,9 @@ impl Lookup {
     /// True if another check may share this lookup, because it is still pending or has succeeded
     /// recently. A failure is never cached, and reaches only the checks that were already waiting.
     fn is_usable(&self, now: Instant) -> bool {
-        match &*self.found.borrow() {
-            None => self.found.has_changed().is_ok(),
+        match &*self.result.borrow() {
+            // `has_changed` fails if the lookup's task has ended without a result.
+            None => self.result.has_changed().is_ok(),
             Some(Ok(_)) => now.duration_since(self.started) < SHARED_FOR,
             Some(Err(_)) => false,
         }
@@ -237,7 +247,7 @@ async fn run_lookup(
     system: Arc<SystemResolver>,
     threads: Arc<Semaphore>,
     host: String,
-    answer: watch::Sender<Option<Found>>,
+    sender: watch::Sender<Option<LookupResult>>,
 ) {
     let Ok(permit) = threads.acquire_owned().await else {
         return;
@@ -252,17 +262,18 @@ async fn run_lookup(
     let found = work
         .await
         .unwrap_or_else(|error| Err(io::Error::other(error)));
-    answer.send_replace(Some(found.map_err(|error| classify(&error))));
+    sender.send_replace(Some(found.map_err(|error| classify(&error))));
 }
 
 /// Decides whether a name does not exist or its lookup has failed temporarily. The standard library
 /// reports that difference only in the text of the error.
 fn classify(error: &io::Error) -> LookupError {
     let text = error.to_string();
-    let temporary = text.split_once(": ").map(|(_, rest)| rest.to_lowercase());
-    temporary
-        .filter(|text| text.contains("temporary"))
-        .map_or(LookupError::UnknownHost, LookupError::Temporary)
+    let reason = text.split_once(": ").map(|(_, rest)| rest.to_lowercase());
+    match reason {
+        Some(reason) if reason.contains("temporary") => LookupError::Temporary(reason),
+        _ => LookupError::UnknownHost,
+    }
 }
 
 /// A resolver whose lookups hang until the returned sender is dropped.

@@ -28,6 +28,7 @@ pub(crate) const METADATA_TIME_MAX: Duration = Duration::from_secs(10);
 const THROTTLE_PAUSES_MS: [u64; 4] = [500, 1000, 2000, 4000];
 /// Limits the pages of one list, in case a server keeps returning a link to another page.
 pub(crate) const PAGES_MAX: usize = 1000;
+/// The content type of a posted form.
 pub(crate) const FORM: &str = "application/x-www-form-urlencoded";
 /// The value of `Call::action` for every request that fetches a page of machines.
 pub(crate) const LIST_ACTION: &str = "list the machines";
@@ -87,10 +88,9 @@ impl Call {
 
     /// Builds a request for a page of machines, authorized by a bearer token.
     pub fn list(permission: &'static str, url: String, token: &str) -> Call {
-        let permission = Some(permission);
         let call = Call {
             action: LIST_ACTION,
-            permission,
+            permission: Some(permission),
             url,
             ..Call::default()
         };
@@ -142,6 +142,7 @@ impl Call {
         }
     }
 
+    /// Sends the request once, and turns an unsuccessful status into an error.
     async fn attempt(&self) -> Result<String, CloudError> {
         let response = self.send().await.map_err(|cause| self.failed(cause))?;
         let body = String::from_utf8_lossy(response.body());

@@ -1,5 +1,9 @@
-//! Answers a request from the agent's memory, or else asks the cluster, other datacenters or
-//! recursors. It owns no socket.
+//! Answers DNS requests. The listeners own the sockets, and pass the bytes of each request here.
+//!
+//! `answer` never waits: it looks the name up in a `Source`, the data that the agent has at hand.
+//! If that is not enough, the listener calls `answer_later`. That fetches the missing data from the
+//! servers of this or another datacenter and repeats the lookup, or forwards the request to the
+//! recursors (the upstream DNS servers).
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -37,7 +41,9 @@ use crate::server_answers::{Fetched, Need, Scope};
 const CONNECTIONS_MAX: usize = 512;
 /// Limits the requests that wait for the cluster at the same time. At the limit, the oldest request
 /// of the client that has the most is dropped without an answer.
-const ASKS_MAX: usize = 512;
+const WAITING_REQUESTS_MAX: usize = 512;
+/// A connection or a waiting request may be evicted by a new one at once, however young it is.
+const NO_EVICTION_DELAY: Duration = Duration::ZERO;
 /// How long a request may wait for the cluster. Resolvers ask again after this time.
 const ASK_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -54,11 +60,11 @@ pub struct Responder {
     /// Limits the open TCP connections across all listeners.
     pub connections: Arc<ClientSlots>,
     /// Limits the requests that wait for the cluster, across all listeners.
-    asks: Arc<ClientSlots>,
+    local_waiters: Arc<ClientSlots>,
     /// The requests that may wait for other datacenters, which have a separate limit.
-    remote_asks: Arc<ClientSlots>,
-    name_times: Sample,
-    pointer_times: Sample,
+    remote_waiters: Arc<ClientSlots>,
+    domain_query_times: Sample,
+    ptr_query_times: Sample,
     stale_answers: Counter,
 }
 
@@ -80,11 +86,11 @@ impl Responder {
             config,
             forwarder: Arc::default(),
             zones: Arc::default(),
-            connections: ClientSlots::new(CONNECTIONS_MAX, Duration::ZERO),
-            asks: ClientSlots::new(ASKS_MAX, Duration::ZERO),
-            remote_asks: ClientSlots::new(ASKS_MAX, Duration::ZERO),
-            name_times: registry.sample("dns.domain_query", vec![("node", node.clone())]),
-            pointer_times: registry.sample("dns.ptr_query", vec![("node", node)]),
+            connections: ClientSlots::new(CONNECTIONS_MAX, NO_EVICTION_DELAY),
+            local_waiters: ClientSlots::new(WAITING_REQUESTS_MAX, NO_EVICTION_DELAY),
+            remote_waiters: ClientSlots::new(WAITING_REQUESTS_MAX, NO_EVICTION_DELAY),
+            domain_query_times: registry.sample("dns.domain_query", vec![("node", node.clone())]),
+            ptr_query_times: registry.sample("dns.ptr_query", vec![("node", node)]),
             stale_answers: registry.counter("dns.stale_queries", Vec::new()),
         }
     }
@@ -117,6 +123,8 @@ impl Responder {
         }
     }
 
+    /// Looks a request up in `source` without waiting, and records the metrics for it. `sets` is a
+    /// cache of encoded records, and must be `None` for TCP.
     pub fn answer(
         &self,
         request: &[u8],
@@ -127,11 +135,12 @@ impl Responder {
     ) -> Response {
         let began = Instant::now();
         let (qtype, response) = respond(request, transport, source, shuffler, sets);
+        // The question's type is returned only if the request should be counted.
         if let Some(qtype) = qtype {
             let times = if qtype == TYPE_PTR {
-                &self.pointer_times
+                &self.ptr_query_times
             } else {
-                &self.name_times
+                &self.domain_query_times
             };
             times.record_time(began.elapsed());
             if source.is_stale && source.fetched.datacenters.is_empty() {
@@ -177,9 +186,9 @@ impl Responder {
             // up the slots for local requests.
             let is_remote = needs.iter().any(Need::is_remote);
             let slots = if is_remote {
-                &self.remote_asks
+                &self.remote_waiters
             } else {
-                &self.asks
+                &self.local_waiters
             };
             let slot = slots.take(client, CancellationToken::new());
             let wait_max = if is_optional {
@@ -187,9 +196,10 @@ impl Responder {
             } else {
                 ASK_TIME_MAX
             };
-            let until = began + wait_max;
-            let fetch = |need| self.fetch(need, subnet.unwrap_or(client), until);
+            let deadline = began + wait_max;
+            let fetch = |need| self.fetch(need, subnet.unwrap_or(client), deadline);
             let fetches = join_all(needs.into_iter().map(fetch));
+            // `slot.ended` is cancelled if a newer request evicts this one.
             for result in slot.ended.run_until_cancelled(fetches).await? {
                 fetched.add(result);
             }
@@ -208,23 +218,24 @@ impl Responder {
         Some(response)
     }
 
-    /// Fetches one piece of missing data. A result that does not arrive by `until` is a failure.
-    async fn fetch(&self, need: Need, client: IpAddr, until: tokio::time::Instant) -> Fetched {
+    /// Fetches one piece of missing data. A result that does not arrive by `deadline` is a failure.
+    async fn fetch(&self, need: Need, client: IpAddr, deadline: tokio::time::Instant) -> Fetched {
         let mut fetched = Fetched::default();
         match need {
             Need::Datacenter(label) => {
-                let scope = timeout_at(until, self.scope(&label)).await;
+                let scope = timeout_at(deadline, self.resolve_label(&label)).await;
+                // After a timeout, assume that the datacenter exists.
                 let scope = scope.unwrap_or_else(|_| Some(Scope::Remote(label.clone())));
                 fetched.datacenters.insert(label, scope);
             }
             Need::Rows(scope, query) => {
-                let answer = timeout_at(until, self.ask(&scope, &query)).await;
+                let answer = timeout_at(deadline, self.fetch_rows(&scope, &query)).await;
                 let (body, unanswered) = answer.unwrap_or_default();
                 fetched.unanswered.extend(unanswered);
                 fetched.rows.push((scope, *query, body));
             }
             Need::Execution(scope, name) => {
-                let found = timeout_at(until, self.execute(&scope, &name, client)).await;
+                let found = timeout_at(deadline, self.execute(&scope, &name, client)).await;
                 fetched
                     .executions
                     .insert((scope, name), found.ok().flatten().map(Arc::new));
@@ -234,7 +245,7 @@ impl Responder {
     }
 
     /// Resolves the datacenter label of a name. Returns `None` if there is no such datacenter.
-    async fn scope(&self, label: &str) -> Option<Scope> {
+    async fn resolve_label(&self, label: &str) -> Option<Scope> {
         match self.federation.as_ref()?.cluster(label).await {
             Err(_) if label == all_datacenters::LABEL => Some(Scope::All),
             Err(ClusterError::NoPathToDatacenter) => None,
@@ -252,13 +263,14 @@ impl Responder {
     }
 
     /// Runs a query in `scope`. Returns its rows, and the datacenters that are missing from them.
-    async fn ask(&self, scope: &Scope, query: &Query) -> (Option<Body>, Vec<String>) {
+    async fn fetch_rows(&self, scope: &Scope, query: &Query) -> (Option<Body>, Vec<String>) {
         if let (Scope::All, Some(federation)) = (scope, &self.federation) {
             return all_datacenters::ask(federation, &self.source(), query).await;
         }
         let Some(cluster) = self.cluster(scope).await else {
             return (None, Vec::new());
         };
+        // In another datacenter, `or_anonymous` retries without the token if that is unknown there.
         let ask = |caller| cluster.ask(query.clone(), Read::stale(&caller));
         let caller = self.access.dns_token();
         let uses_wan_addresses = self.config.borrow().node.uses_wan_addresses;
@@ -291,7 +303,7 @@ impl Responder {
             client: Some(client.to_canonical()),
             ..Execute::default()
         });
-        let mode = if config.dns.allow_stale {
+        let consistency = if config.dns.allow_stale {
             Consistency::Stale
         } else {
             Consistency::Default
@@ -299,13 +311,13 @@ impl Responder {
         let cluster = &cluster;
         let request = &request;
         let ask = |caller: Caller| async move {
-            let call = ServerCall::ExecuteForDns(request.clone(), mode);
+            let call = ServerCall::ExecuteForDns(request.clone(), consistency);
             match cluster.call(call, caller.clone()).await {
                 // A server of an earlier version knows only `Execute`, which does not report the
                 // datacenters that failed to answer.
                 Err(ClusterError::UnknownRequest) => {
                     cluster
-                        .call(ServerCall::Execute(request.clone(), mode), caller)
+                        .call(ServerCall::Execute(request.clone(), consistency), caller)
                         .await
                 }
                 outcome => outcome,
@@ -318,11 +330,11 @@ impl Responder {
         };
         match outcome {
             Ok(CallOutcome::ExecutedForWatch(Ok((found, dependencies)))) => {
-                let has_silent = dependencies
+                let has_unanswered_target = dependencies
                     .targets
                     .iter()
                     .any(|(_, index)| index.is_none());
-                if has_silent && found.instances.is_empty() {
+                if has_unanswered_target && found.instances.is_empty() {
                     None
                 } else {
                     Some(found)

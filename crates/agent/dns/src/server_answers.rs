@@ -26,6 +26,7 @@ pub enum Need {
     /// A label in the question's name may be the name of a datacenter. The agent must find out
     /// whether that datacenter exists.
     Datacenter(String),
+    /// The result of a query, such as the instances of a service.
     Rows(Scope, Box<Query>),
     /// The result of the prepared query with this name.
     Execution(Scope, String),
@@ -54,11 +55,13 @@ pub struct Fetched {
 }
 
 impl Fetched {
-    /// Returns the result of a query, or `None` if the query has not been sent yet.
+    /// Returns the result of a query. That is `None` if the query has not been sent yet, and
+    /// `Some(None)` if it has failed.
     pub fn rows(&self, scope: &Scope, query: &Query) -> Option<&Option<Body>> {
-        let mut rows = self.rows.iter();
-        rows.find(|(row_scope, row_query, _)| row_scope == scope && row_query == query)
-            .map(|(.., body)| body)
+        self.rows
+            .iter()
+            .find(|(row_scope, row_query, _)| row_scope == scope && row_query == query)
+            .map(|(_, _, body)| body)
     }
 
     pub fn add(&mut self, more: Fetched) {

@@ -18,6 +18,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 use tracing::debug;
+use tribune_os::net::sockets::canonical;
 
 use super::body::LINGER_TIME_MAX;
 use super::server::Stream;
@@ -47,19 +48,12 @@ impl Listener {
             Listener::Tcp(listener, tls) => {
                 let (stream, client) = listener.accept().await?;
                 let _ = stream.set_nodelay(true);
-                Ok((
-                    Either::Left(stream),
-                    tls.clone(),
-                    tribune_os::net::sockets::canonical(client),
-                ))
+                Ok((Either::Left(stream), tls.clone(), canonical(client)))
             }
             Listener::Unix(listener) => {
                 let (stream, _) = listener.accept().await?;
-                Ok((
-                    Either::Right(Either::Right(stream)),
-                    None,
-                    (Ipv4Addr::LOCALHOST, 0).into(),
-                ))
+                let client = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+                Ok((unix_socket(stream), None, client))
             }
         }
     }
@@ -77,10 +71,7 @@ impl Tls {
         let Ok(Some(first_byte)) = timeout(idle_time_max, peek_byte(&stream)).await else {
             return None;
         };
-        let client = stream
-            .peer_addr()
-            .ok()
-            .map(tribune_os::net::sockets::canonical);
+        let client = stream.peer_addr().ok().map(canonical);
         // An HTTP request begins with a capital letter, as in `GET`. A TLS record never does.
         if first_byte.is_ascii_uppercase() {
             debug!(?client, "a client sent plain HTTP to a port with TLS");
@@ -89,7 +80,7 @@ impl Tls {
         }
         let acceptor = TlsAcceptor::from(self.config.borrow().clone());
         match timeout(self.handshake_time_max, acceptor.accept(stream)).await {
-            Ok(Ok(stream)) => Some(Either::Right(Either::Left(Box::new(stream)))),
+            Ok(Ok(stream)) => Some(tls_socket(stream)),
             Ok(Err(error)) => {
                 debug!(?client, %error, "TLS handshake failed");
                 None
@@ -116,12 +107,20 @@ async fn refuse_plain_http(mut stream: TcpStream) -> io::Result<()> {
 /// A connection: plain TCP, TCP with TLS, or a unix socket.
 pub type Socket = Either<TcpStream, Either<Box<TlsStream<TcpStream>>, UnixStream>>;
 
+fn tls_socket(stream: TlsStream<TcpStream>) -> Socket {
+    Either::Right(Either::Left(Box::new(stream)))
+}
+
+fn unix_socket(stream: UnixStream) -> Socket {
+    Either::Right(Either::Right(stream))
+}
+
 impl Stream for Socket {
     async fn bytes_came(&self) -> bool {
         match self {
-            Either::Left(stream) => peek_byte(stream).await.is_some(),
-            Either::Right(Either::Left(stream)) => {
-                let (socket, tls) = stream.get_ref();
+            Either::Left(tcp_stream) => peek_byte(tcp_stream).await.is_some(),
+            Either::Right(Either::Left(tls_stream)) => {
+                let (socket, tls) = tls_stream.get_ref();
                 // Bytes that arrived with the end of the handshake are already decrypted. The
                 // socket does not become readable again for them.
                 if !tls.wants_read() {
@@ -129,9 +128,9 @@ impl Stream for Socket {
                 }
                 peek_byte(socket).await.is_some()
             }
-            Either::Right(Either::Right(stream)) => {
-                let peek = || SockRef::from(stream).peek(&mut [MaybeUninit::uninit()]);
-                let peeked = stream.async_io(Interest::READABLE, peek).await;
+            Either::Right(Either::Right(unix_stream)) => {
+                let peek = || SockRef::from(unix_stream).peek(&mut [MaybeUninit::uninit()]);
+                let peeked = unix_stream.async_io(Interest::READABLE, peek).await;
                 peeked.is_ok_and(|bytes| bytes > 0)
             }
         }

@@ -55,18 +55,19 @@ pub async fn reach(name: &str, port: u16) -> Result<SocketAddr, ReachError> {
 /// failure, or `None` if the list is empty.
 pub async fn first_reachable(addresses: Vec<SocketAddr>) -> Result<SocketAddr, Option<ReachError>> {
     let deadline = Instant::now() + REACH_TIME_MAX;
-    let mut failure = None;
+    let mut first_failure = None;
     for address in addresses {
         let why = match timeout_at(deadline, TcpStream::connect(address)).await {
             Ok(Ok(_)) => return Ok(address),
             Ok(Err(error)) => format!("connect: {}", tribune_client::io_text(&error)),
             Err(_) => "i/o timeout".to_owned(),
         };
-        failure.get_or_insert(ReachError::NoConnection { address, why });
+        first_failure.get_or_insert(ReachError::NoConnection { address, why });
     }
-    Err(failure)
+    Err(first_failure)
 }
 
+/// True for `host:port`. False for a bare IPv6 address, whose last group may look like a port.
 fn has_port(name: &str) -> bool {
     name.rsplit_once(':')
         .is_some_and(|(host, port)| !host.contains(':') && parse_u64(port).is_some())

@@ -74,6 +74,7 @@ const DERIVED_FIELDS: [(&str, &str); 3] = [
     ("/ChkType", "ProxyGRPC"),
 ];
 
+/// Decodes the file of a service.
 pub fn service(bytes: &[u8]) -> Result<Decoded<ImportedService>, FormatError> {
     let Decoded {
         item,
@@ -123,6 +124,7 @@ pub fn service(bytes: &[u8]) -> Result<Decoded<ImportedService>, FormatError> {
     })
 }
 
+/// Decodes the file of a check.
 pub fn check(bytes: &[u8]) -> Result<Decoded<ImportedCheck>, FormatError> {
     let Decoded {
         item: CheckFile {
@@ -163,6 +165,7 @@ pub fn check(bytes: &[u8]) -> Result<Decoded<ImportedCheck>, FormatError> {
     })
 }
 
+/// Decodes the file with the last status that was reported for a TTL check.
 pub fn report(bytes: &[u8]) -> Result<Decoded<TtlReport>, FormatError> {
     let Decoded {
         item,
@@ -191,10 +194,11 @@ pub fn report(bytes: &[u8]) -> Result<Decoded<TtlReport>, FormatError> {
     })
 }
 
+/// Decodes the JSON twice: first leniently for its content, then strictly to find an unknown field.
 fn decode<T: DeserializeOwned + Default>(bytes: &[u8]) -> Result<Decoded<T>, FormatError> {
     let mut json = parse(text::read(bytes)?.as_bytes()).map_err(DecodeError::from)?;
-    for (object, field) in DERIVED_FIELDS {
-        if let Some(object) = json.pointer_mut(object).and_then(Value::as_object_mut) {
+    for (pointer, field) in DERIVED_FIELDS {
+        if let Some(object) = json.pointer_mut(pointer).and_then(Value::as_object_mut) {
             object.shift_remove(field);
         }
     }
@@ -213,15 +217,19 @@ fn remove_empty_fields(json: &mut Value) {
         Value::Array(items) => items.iter_mut().for_each(remove_empty_fields),
         Value::Object(fields) => fields.retain(|_, value| {
             remove_empty_fields(value);
-            match value {
-                Value::Null => false,
-                Value::Bool(is_set) => *is_set,
-                Value::Number(number) => number.as_i64() != Some(0),
-                Value::String(text) => !text.is_empty(),
-                Value::Array(items) => !items.is_empty(),
-                Value::Object(fields) => !fields.is_empty(),
-            }
+            !is_empty_or_zero(value)
         }),
         _ => {}
+    }
+}
+
+fn is_empty_or_zero(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Bool(is_set) => !*is_set,
+        Value::Number(number) => number.as_i64() == Some(0),
+        Value::String(text) => text.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Object(fields) => fields.is_empty(),
     }
 }

@@ -1,10 +1,11 @@
-//! The metrics of an interval as lines for statsd, statsite and DogStatsD, which add them up
-//! themselves: gauges `g`, counters `c`, samples `ms`. Lines are put together into packets.
+//! Formats the metrics of one interval as lines for statsd, statsite and DogStatsD, and packs the
+//! lines into packets. A line looks like `name:value|type`, where the type is `g` for a gauge, `c`
+//! for a counter, and `ms` for a sample (a metric with many recorded values, such as timings).
 //! Invariant: no packet is longer than its limit, and no name or tag breaks a line.
 //!
 //! Source: the StatsD documentation, "Metric types" (0.9); the README of statsite (0.8); the
 //! Datadog documentation, "Datagram format", for tags; Consul 2.1 documentation, "Agent
-//! telemetry", for the names: the values of labels follow the name, as in a dump.
+//! telemetry", for the names, in which the values of labels follow the metric's name.
 
 use std::fmt::Write as _;
 
@@ -44,11 +45,11 @@ pub(super) fn lines(snapshot: &Snapshot, names: &Names, dialect: &Dialect) -> Ve
             Dialect::DogStatsd { .. } => names.dotted(gauge.name),
         };
         let series = Series::new(&name, &gauge.labels, dialect);
-        let line = series.line(gauge.value, "g", 1);
+        let line = series.line(gauge.value, "g");
         // Statsd reads a signed value as a change of the gauge, so set the gauge to 0 first.
-        let is_change = gauge.value < 0.0 && *dialect == Dialect::Statsd;
-        lines.push(if is_change {
-            format!("{}\n{line}", series.line(0.0, "g", 1))
+        let needs_reset = gauge.value < 0.0 && *dialect == Dialect::Statsd;
+        lines.push(if needs_reset {
+            format!("{}\n{line}", series.line(0.0, "g"))
         } else {
             line
         });
@@ -59,12 +60,12 @@ pub(super) fn lines(snapshot: &Snapshot, names: &Names, dialect: &Dialect) -> Ve
         .filter(|reading| reading.interval.sum > 0.0)
     {
         let series = Series::new(&names.dotted(reading.name), &reading.labels, dialect);
-        lines.push(series.line(reading.interval.sum, "c", 1));
+        lines.push(series.line(reading.interval.sum, "c"));
     }
     for reading in &snapshot.samples {
         let series = Series::new(&names.dotted(reading.name), &reading.labels, dialect);
         for (value, stands_for) in select_values(reading) {
-            lines.push(series.line(value, "ms", stands_for));
+            lines.push(series.sampled_line(value, "ms", stands_for));
         }
     }
     lines
@@ -73,21 +74,26 @@ pub(super) fn lines(snapshot: &Snapshot, names: &Names, dialect: &Dialect) -> Ve
 /// Selects values that represent the distribution of a sample, each with the number of recorded
 /// values that it stands for. The smallest and the largest value are exact.
 fn select_values(reading: &Reading) -> Vec<(f64, u64)> {
-    let count: u64 = reading.numbers.iter().map(|(_, count)| count).sum();
-    let step = count.div_ceil(LINES_PER_SAMPLE_MAX).max(1);
+    let histogram = &reading.numbers;
+    let total: u64 = histogram.iter().map(|(_, count)| count).sum();
+    let group_size_max = total.div_ceil(LINES_PER_SAMPLE_MAX).max(1);
     let mut selected = Vec::new();
 
-    // The sorted values are split into groups of `step`, and the middle value represents each
-    // group. `passed` counts the values visited so far, and `start` is the position of the next
-    // group.
-    let mut passed = 0;
-    let mut start = 0;
-    for (number, times) in &reading.numbers {
-        passed += times;
-        while start < count && start + step.min(count - start) / 2 < passed {
-            let stands_for = step.min(count - start);
-            selected.push((*number, stands_for));
-            start += stands_for;
+    // The sorted values are split into groups. Each group is represented by the histogram bucket
+    // that contains its middle value. `bucket_end` and `group_start` are positions among the
+    // values.
+    let mut bucket_end = 0;
+    let mut group_start = 0;
+    for (bucket_value, count) in histogram {
+        bucket_end += count;
+        while group_start < total {
+            let group_size = group_size_max.min(total - group_start);
+            let group_middle = group_start + group_size / 2;
+            if group_middle >= bucket_end {
+                break;
+            }
+            selected.push((*bucket_value, group_size));
+            group_start += group_size;
         }
     }
     if let Some((largest, _)) = selected.last_mut() {
@@ -108,30 +114,38 @@ struct Series {
 
 impl Series {
     fn new(name: &str, labels: &Labels, dialect: &Dialect) -> Series {
-        let Dialect::DogStatsd { tags } = dialect else {
-            let mut name = name.to_owned();
-            for (_, value) in labels.iter().filter(|(_, value)| !value.is_empty()) {
-                name.push('.');
-                name.push_str(value);
-            }
-            return Series {
-                name: cleaned(&name, ":"),
-                tags: String::new(),
-            };
-        };
-        let labels = labels
+        match dialect {
+            Dialect::Statsd => Series::with_labels_in_name(name, labels),
+            Dialect::DogStatsd { tags } => Series::with_labels_as_tags(name, labels, tags),
+        }
+    }
+
+    fn with_labels_in_name(name: &str, labels: &Labels) -> Series {
+        let mut name = name.to_owned();
+        for (_, value) in labels.iter().filter(|(_, value)| !value.is_empty()) {
+            name.push('.');
+            name.push_str(value);
+        }
+        Series {
+            name: cleaned(&name, ":"),
+            tags: String::new(),
+        }
+    }
+
+    fn with_labels_as_tags(name: &str, labels: &Labels, common_tags: &[String]) -> Series {
+        let label_tags = labels
             .iter()
             .map(|(label, value)| format!("{label}:{value}"));
-        let tags = tags
+        let all_tags: Vec<String> = common_tags
             .iter()
             .cloned()
-            .chain(labels)
-            .map(|tag| cleaned(&tag, ","));
-        let tags: Vec<String> = tags.collect();
-        let tags = if tags.is_empty() {
+            .chain(label_tags)
+            .map(|tag| cleaned(&tag, ","))
+            .collect();
+        let tags = if all_tags.is_empty() {
             String::new()
         } else {
-            format!("|#{}", tags.join(","))
+            format!("|#{}", all_tags.join(","))
         };
         Series {
             name: cleaned(name, ":"),
@@ -139,9 +153,14 @@ impl Series {
         }
     }
 
+    /// Formats the line for a single value.
+    fn line(&self, value: f64, kind: &str) -> String {
+        self.sampled_line(value, kind, 1)
+    }
+
     /// Formats one line. A value that stands for several recorded values is sent with a sample
     /// rate.
-    fn line(&self, value: f64, kind: &str, stands_for: u64) -> String {
+    fn sampled_line(&self, value: f64, kind: &str, stands_for: u64) -> String {
         let Series { name, tags } = self;
         let value = (value * PRECISION).round() / PRECISION;
         let mut line = format!("{name}:{value}|{kind}");

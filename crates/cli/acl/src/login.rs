@@ -58,30 +58,31 @@ Deletes the token of this request, if it was created by a login.
 
 fn login(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let method = required_without_usage(flags, "method")?;
-    let sink = Path::new(required_without_usage(flags, "token-sink-file")?);
-    let unwritable = |why: io::Error| {
+    let token_path = Path::new(required_without_usage(flags, "token-sink-file")?);
+    let write_failure = |why: io::Error| {
         Failure::text(format!(
             "Error writing {}: {}",
-            sink.display(),
+            token_path.display(),
             io_text(&why)
         ))
     };
-    if sink.is_dir() {
-        return Err(unwritable(io::Error::other("is a directory")));
+    if token_path.is_dir() {
+        return Err(write_failure(io::Error::other("is a directory")));
     }
     // Create the file before logging in, so that no token is created that cannot be saved.
-    let mut file =
-        tempfile::NamedTempFile::new_in(sink.parent().unwrap_or(sink)).map_err(unwritable)?;
+    let mut temporary_file =
+        tempfile::NamedTempFile::new_in(token_path.parent().unwrap_or(token_path))
+            .map_err(write_failure)?;
     let meta: Value = flags.map("meta").collect();
-    let mut login = json!({ "AuthMethod": method, "Meta": meta });
+    let mut body = json!({ "AuthMethod": method, "Meta": meta });
     let mut requests = Requests::new(console, flags)?;
     let token = if flags.given("type") == Some("oidc") {
-        super::browser::login(&mut requests, login)?
+        super::browser::login(&mut requests, body)?
     } else {
         let path = required_without_usage(flags, "bearer-token-file")?;
         let bearer = tribune_client::token_file(path).map_err(bearer_file_failure)?;
-        login["BearerToken"] = bearer.secret().into();
-        requests.send("POST", "login", &login, "Error logging in")?
+        body["BearerToken"] = bearer.secret().into();
+        requests.send("POST", "login", &body, "Error logging in")?
     };
     let secret = text(&token, "SecretID");
     if secret.is_empty() {
@@ -89,10 +90,13 @@ fn login(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             "Error logging in: the agent's response contains no token",
         ));
     }
-    file.write_all(secret.as_bytes()).map_err(unwritable)?;
-    file.persist(sink)
+    temporary_file
+        .write_all(secret.as_bytes())
+        .map_err(write_failure)?;
+    temporary_file
+        .persist(token_path)
         .map(drop)
-        .map_err(|why| unwritable(why.error))
+        .map_err(|why| write_failure(why.error))
 }
 
 /// Returns the value of a required flag. Like Consul, `login` reports a missing flag without its

@@ -57,25 +57,26 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     }
 }
 
+/// Fetches and prints the diagnosis, and returns the verdict that decides the exit code.
 fn show(console: &mut Console, flags: &Parsed) -> Result<Verdict, Failure> {
-    let allowed = allowed_areas(flags)?;
+    let may_be_unchecked = allowed_areas(flags)?;
     let as_json = wants_json(flags)?;
     let client = console.client(flags)?;
     let request = async {
-        let answer = raw::read(&client, (ROUTE, ""), &[])
+        let result = raw::read(&client, (ROUTE, ""), &[])
             .timeout(ANSWER_WAIT_MAX)
             .await;
-        answer.map_err(|error| match error.status() {
+        result.map_err(|error| match error.status() {
             Some(NOT_FOUND) => "the agent runs an older release; upgrade it".to_owned(),
             _ => error.to_string(),
         })
     };
-    let failure = "Error querying the status";
-    let value = console.wait(request, failure)?;
-    let diagnosis = decode::answer_with(&value, Diagnosis::from_json)
-        .map_err(|error| Failure::text(format!("{failure}: {error}")))?;
+    let error_prefix = "Error querying the status";
+    let answer = console.wait(request, error_prefix)?;
+    let diagnosis = decode::answer_with(&answer, Diagnosis::from_json)
+        .map_err(|error| Failure::text(format!("{error_prefix}: {error}")))?;
     if as_json {
-        json(console, &value);
+        json(console, &answer);
     } else {
         console.print(&text(&diagnosis));
     }
@@ -83,7 +84,7 @@ fn show(console: &mut Console, flags: &Parsed) -> Result<Verdict, Failure> {
         return Ok(diagnosis.status);
     }
     let mut unchecked = diagnosis.unchecked.iter().flat_map(|gap| &gap.areas);
-    if unchecked.all(|area| allowed.contains(area)) {
+    if unchecked.all(|area| may_be_unchecked.contains(area)) {
         Ok(Verdict::Well)
     } else {
         Ok(Verdict::Unknown)
@@ -109,20 +110,7 @@ fn allowed_areas(flags: &Parsed) -> Result<Vec<Area>, Failure> {
 /// Formats the diagnosis. The first line contains the whole verdict, because a monitoring system
 /// may show only that line.
 fn text(diagnosis: &Diagnosis) -> String {
-    let Diagnosis {
-        datacenter, total, ..
-    } = diagnosis;
-    let problems = if *total == 1 {
-        "1 problem".to_owned()
-    } else {
-        format!("{total} problems")
-    };
-    let mut lines = vec![match diagnosis.status {
-        Verdict::Well => format!("All is well in {datacenter}."),
-        Verdict::Warning => format!("Warning: {problems} in {datacenter}."),
-        Verdict::Critical => format!("Critical: {problems} in {datacenter}."),
-        Verdict::Unknown => format!("Unknown: not everything in {datacenter} could be checked."),
-    }];
+    let mut lines = vec![headline(diagnosis)];
     for problem in &diagnosis.problems {
         lines.push(String::new());
         lines.extend(problem_lines(problem));
@@ -157,6 +145,24 @@ fn text(diagnosis: &Diagnosis) -> String {
         .collect()
 }
 
+fn headline(diagnosis: &Diagnosis) -> String {
+    let Diagnosis {
+        datacenter, total, ..
+    } = diagnosis;
+    let problems = if *total == 1 {
+        "1 problem".to_owned()
+    } else {
+        format!("{total} problems")
+    };
+    match diagnosis.status {
+        Verdict::Well => format!("All is well in {datacenter}."),
+        Verdict::Warning => format!("Warning: {problems} in {datacenter}."),
+        Verdict::Critical => format!("Critical: {problems} in {datacenter}."),
+        Verdict::Unknown => format!("Unknown: not everything in {datacenter} could be checked."),
+    }
+}
+
+/// Formats a problem as its summary, followed by one line for each detail that is not empty.
 fn problem_lines(problem: &Problem) -> Vec<String> {
     let flapping = if problem.is_flapping {
         ", flapping"
@@ -166,11 +172,8 @@ fn problem_lines(problem: &Problem) -> Vec<String> {
     let since = problem.since.0.map(|time| format!("{time}{flapping}"));
     // The line "Down" is omitted for a problem of a service, because the summary already says that
     // the service is down.
-    let unavailable = problem
-        .subject
-        .service
-        .is_empty()
-        .then(|| problem.unavailable.to_string());
+    let is_about_service = !problem.subject.service.is_empty();
+    let unavailable = (!is_about_service).then(|| problem.unavailable.to_string());
     let nodes = (problem.nodes.count > 1).then(|| problem.nodes.to_string());
     let details = [
         ("Cause:", problem.cause.replace('\n', " ")),
@@ -184,8 +187,11 @@ fn problem_lines(problem: &Problem) -> Vec<String> {
         ("Next:", problem.next_step.clone()),
         ("Run:", problem.command.clone()),
     ];
-    let details = details.into_iter().filter(|(_, value)| !value.is_empty());
-    let details = details.map(|(label, value)| format!("  {label:<9}{value}"));
-    let head = format!("[{}] {}", problem.severity.name(), problem.summary);
-    [head].into_iter().chain(details).collect()
+    let mut lines = vec![format!("[{}] {}", problem.severity.name(), problem.summary)];
+    for (label, value) in details {
+        if !value.is_empty() {
+            lines.push(format!("  {label:<9}{value}"));
+        }
+    }
+    lines
 }

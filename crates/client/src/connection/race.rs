@@ -21,11 +21,11 @@ const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(300);
 pub async fn connect(
     addresses: impl IntoIterator<Item = SocketAddr>,
 ) -> Result<TcpStream, Option<(SocketAddr, io::Error)>> {
-    let mut rest = alternating(addresses).into_iter();
+    let mut untried = alternating(addresses).into_iter();
     let mut attempts = FuturesUnordered::new();
     let mut last_failure = None;
     loop {
-        if let Some(address) = rest.next() {
+        if let Some(address) = untried.next() {
             attempts.push(async move {
                 TcpStream::connect(address)
                     .await
@@ -35,6 +35,7 @@ pub async fn connect(
         match timeout(NEXT_ADDRESS_AFTER, attempts.next()).await {
             Ok(Some(Ok(stream))) => return Ok(stream),
             Ok(Some(Err(failure))) => last_failure = Some(failure),
+            // No attempt is pending, and no address is left.
             Ok(None) => return Err(last_failure),
             // The pending attempts are slow, so the next address is tried alongside them.
             Err(_) => {}
@@ -46,18 +47,19 @@ pub async fn connect(
 fn alternating(addresses: impl IntoIterator<Item = SocketAddr>) -> Vec<SocketAddr> {
     let mut v4_count = 0_usize;
     let mut v6_count = 0_usize;
-    let mut all = Vec::new();
+    // Each address is numbered within its family. A stable sort by that number interleaves them.
+    let mut numbered = Vec::new();
     for address in addresses {
         let count = if address.is_ipv4() {
             &mut v4_count
         } else {
             &mut v6_count
         };
-        all.push((*count, address));
+        numbered.push((*count, address));
         *count += 1;
     }
-    all.sort_by_key(|(turn, _)| *turn);
-    all.into_iter().map(|(_, address)| address).collect()
+    numbered.sort_by_key(|(number, _)| *number);
+    numbered.into_iter().map(|(_, address)| address).collect()
 }
 
 #[cfg(test)]

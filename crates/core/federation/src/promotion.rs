@@ -5,6 +5,10 @@
 //! has the last change. There is thus never more than one owner, and no write is lost. If the old
 //! primary is lost, the new one takes over at once. When the old one returns, it reports the rows
 //! that only it has as conflicts.
+//!
+//! To *copy* means to replicate, and a *peer* is another datacenter. A *scope* is a kind of
+//! replicated data: ACL objects or mesh entries. A *stream* is the replication of one scope, and
+//! its *cursor* is the position that it has reached in the other datacenter's log.
 
 use tribune_api::operator::copies::Promotion;
 use tribune_state::copies::{
@@ -55,36 +59,13 @@ pub fn check(
     if context.settings.has_acl && context.has_only_some_tokens() {
         report.obstacles.push(lacks_tokens(context));
     }
-    for (scope, rows, setting) in [
-        (CopyScope::Access, "tokens", "acl.enabled"),
-        (CopyScope::Entries, "mesh entries", "connect.enabled"),
-    ] {
-        let mut others = answered(peers).filter(|(_, status)| status.primary == previous);
-        let user = others.find(|(_, status)| status.scopes.contains(&scope));
-        if let Some((user, _)) = user
-            && !context.owned_scopes().any(|owned| owned == scope)
-        {
-            report.obstacles.push(format!(
-                "{user} uses {rows}, but {setting} is off in {name}"
-            ));
-        }
-    }
+    add_disabled_features(context, peers, &mut report.obstacles);
 
     let is_planned = is_planned(context, peers);
     if let Some(obstacle) = unfinished_first_copy(context, is_planned) {
         report.obstacles.push(obstacle);
     }
-    for scope in context.owned_scopes() {
-        let Some(summary) = differences::summary(context.view, &scope, true) else {
-            continue;
-        };
-        let obstacle = if is_planned {
-            summary
-        } else {
-            format!("{summary}. If {previous} is lost, use -force, which keeps these rows")
-        };
-        report.obstacles.push(obstacle);
-    }
+    add_differing_rows(context, is_planned, &mut report.obstacles);
 
     if is_planned && let Some(error) = copy_error {
         report
@@ -103,6 +84,43 @@ pub fn check(
         ));
     }
     report
+}
+
+/// Adds an obstacle for each feature, ACLs or the mesh, that is off here although a datacenter with
+/// the same primary uses it.
+fn add_disabled_features(context: ServerContext<'_>, peers: &[Peer], obstacles: &mut Vec<String>) {
+    let name = context.name();
+    let previous = context.primary();
+    for (scope, data_name, setting) in [
+        (CopyScope::Access, "tokens", "acl.enabled"),
+        (CopyScope::Entries, "mesh entries", "connect.enabled"),
+    ] {
+        let is_enabled_here = context.owned_scopes().any(|owned| owned == scope);
+        let peer_with_feature = answered(peers)
+            .find(|(_, status)| status.primary == previous && status.scopes.contains(&scope));
+        if !is_enabled_here && let Some((peer, _)) = peer_with_feature {
+            obstacles.push(format!(
+                "{peer} uses {data_name}, but {setting} is off in {name}"
+            ));
+        }
+    }
+}
+
+/// Adds an obstacle for each kind of data in which this datacenter differs from its primary.
+fn add_differing_rows(context: ServerContext<'_>, is_planned: bool, obstacles: &mut Vec<String>) {
+    let previous = context.primary();
+    let shows_names = true;
+    for scope in context.owned_scopes() {
+        let Some(summary) = differences::summary(context.view, &scope, shows_names) else {
+            continue;
+        };
+        let obstacle = if is_planned {
+            summary
+        } else {
+            format!("{summary}. If {previous} is lost, use -force, which keeps these rows")
+        };
+        obstacles.push(obstacle);
+    }
 }
 
 /// Returns a message that blocks promotion to primary if this datacenter has not finished its first
@@ -207,7 +225,7 @@ pub fn compare(
     (peer, scope): (&str, &CopyScope),
     answer: &SourceChanges,
 ) -> Result<(), CopyError> {
-    let before = report.missing.count;
+    let missing_before = report.missing.count;
     let changes = CopyPlan::new(context, scope, peer, answer)?.rows;
     for change in &changes {
         let (id, state, source) = match change {
@@ -221,12 +239,12 @@ pub fn compare(
             RowChange::Delete(id) => (id.clone(), "deleted since", None),
             _ => continue,
         };
-        let held = context.view.copied_row(&id).map(|held| held.row);
+        let own_row = context.view.copied_row(&id).map(|stored| stored.row);
         let sides = Sides {
             id: &id,
             state,
             source_name: peer,
-            copy: held.as_ref(),
+            copy: own_row.as_ref(),
             source,
         };
         differences::add(&mut report.missing, context.view, permissions, sides);
@@ -236,7 +254,7 @@ pub fn compare(
         "{} lags behind {peer}: promote {peer} instead",
         context.name()
     );
-    if report.missing.count > before && !report.obstacles.contains(&obstacle) {
+    if report.missing.count > missing_before && !report.obstacles.contains(&obstacle) {
         report.obstacles.push(obstacle);
     }
     Ok(())
@@ -266,7 +284,8 @@ pub fn catch_up(
     }
 
     let mut plan = CopyPlan::new(context, &query.scope, peer, answer)?;
-    if plan.learned.is_none() {
+    let shares_history = plan.learned.is_some();
+    if !shares_history {
         return Ok(Vec::new());
     }
     // This datacenter is becoming the primary, and a primary cannot record differences from other
@@ -305,9 +324,9 @@ fn has_reached(cursor: EpochIndex, query: &CopyQuery, target: EpochIndex) -> boo
 /// Returns the announcement that makes this datacenter the primary. Returns `None` if it already is
 /// the primary, and every reachable datacenter in the federation agrees.
 pub fn claim(context: ServerContext<'_>, peers: &[Peer]) -> Option<Claim> {
-    let is_followed = context.is_primary()
+    let is_accepted_as_primary = context.is_primary()
         && related_peers(context, peers).all(|(_, status)| status.primary == context.name());
-    if is_followed {
+    if is_accepted_as_primary {
         return None;
     }
     Some(new_claim(context, peers))

@@ -1,8 +1,9 @@
-//! Decides when a replaced root is no longer trusted.
+//! Decides when a CA root that has been replaced is retired, which means no longer trusted.
 //!
 //! A root is retired once no datacenter has unexpired certificates that depend on it (see the
-//! module `holds`). A datacenter that does not answer, or has not learned the active root yet, may
-//! need any root.
+//! module `holds`). The primary asks each other datacenter for a `RootReport`, which lists the
+//! roots that it trusts and needs. A datacenter that does not answer, or has not learned the active
+//! root yet, may need any root.
 
 use std::collections::BTreeSet;
 
@@ -29,12 +30,12 @@ pub fn datacenters_to_ask(context: CaContext<'_>, wan: &WanDatacenters) -> Vec<S
     if !context.has_ledger() || !context.owns_mesh_roots() {
         return Vec::new();
     }
-    let active = context.view.connect().active().map(|root| root.id.clone());
-    let mut known = datacenters::known(context, wan);
+    let active_root = context.view.connect().active().map(|root| root.id.clone());
+    let mut confirmed_roots = datacenters::known(context, wan);
     if unused_here(context).is_empty() {
-        known.retain(|_, confirmed_root| *confirmed_root != active);
+        confirmed_roots.retain(|_, confirmed_root| *confirmed_root != active_root);
     }
-    known.into_keys().collect()
+    confirmed_roots.into_keys().collect()
 }
 
 /// Returns the datacenters that must say which roots they still need before an old root can be

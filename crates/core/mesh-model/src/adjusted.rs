@@ -3,46 +3,51 @@
 use crate::codec::{DurationForm, Field, Shape};
 use crate::plan::{DURATION_S_MAX, RETRIES_MAX, RING_SIZE_MAX};
 
+const NANOS_PER_SECOND: i64 = 1_000_000_000;
+
 /// Returns a warning for each field within `root` whose value proxies replace with another one.
 /// `path` is the prefix of the field paths in the warnings.
 pub(crate) fn find(root: &dyn Field, path: &str) -> Vec<String> {
-    let mut found = Vec::new();
-    root.visit_fields(path, &mut |path, key, field| {
-        let given = || field.encode(DurationForm::Nanos);
-        if let Some((min, max)) = bounds(key.name) {
-            if let Some(number) = given().as_u64()
-                && !(min..=max).contains(&number)
-            {
-                let used = number.clamp(min, max);
-                found.push(format!("{path} is {number}, but proxies use {used}"));
-            }
-        } else if key.name == "RingHashConfig" {
-            let sizes = given();
-            let size = |name| sizes.get(name)?.as_u64();
-            if let (Some(min), Some(max)) = (size("MinimumRingSize"), size("MaximumRingSize"))
-                && min > max
-            {
-                found.push(format!(
-                    "{path}.MinimumRingSize is {min}, but proxies use {max}"
-                ));
-            }
-        } else if key.name == "TLSMinVersion" {
-            if let Some(version @ ("TLSv1_0" | "TLSv1_1")) = given().as_str() {
-                found.push(format!("{path} is {version}, but proxies use TLSv1_2"));
-            }
-        } else if key.name == "CipherSuites" && field.is_set() {
-            found.push(format!(
-                "{path} is set: the list is ignored, and proxies require TLS 1.3"
-            ));
-        } else if matches!(field.shape(), Shape::Duration)
-            && given()
-                .as_i64()
-                .is_some_and(|nanos| nanos / 1_000_000_000 > DURATION_S_MAX)
-        {
-            found.push(format!("{path} is too long, so Envoy uses ten years"));
+    let mut warnings = Vec::new();
+    root.visit_fields(path, &mut |field_path, key, field| {
+        if let Some(warning) = warning_for(field_path, key.name, field) {
+            warnings.push(warning);
         }
     });
-    found
+    warnings
+}
+
+/// Returns a warning if proxies do not use the value of this field as it is.
+fn warning_for(path: &str, name: &str, field: &dyn Field) -> Option<String> {
+    let json = || field.encode(DurationForm::Nanos);
+    if let Some((min, max)) = bounds(name) {
+        let number = json().as_u64()?;
+        let used = number.clamp(min, max);
+        return (used != number).then(|| format!("{path} is {number}, but proxies use {used}"));
+    }
+    match name {
+        "RingHashConfig" => {
+            let sizes = json();
+            let min = sizes.get("MinimumRingSize")?.as_u64()?;
+            let max = sizes.get("MaximumRingSize")?.as_u64()?;
+            (min > max).then(|| format!("{path}.MinimumRingSize is {min}, but proxies use {max}"))
+        }
+        "TLSMinVersion" => {
+            let value = json();
+            let version = value.as_str()?;
+            let is_too_old = matches!(version, "TLSv1_0" | "TLSv1_1");
+            is_too_old.then(|| format!("{path} is {version}, but proxies use TLSv1_2"))
+        }
+        "CipherSuites" if field.is_set() => Some(format!(
+            "{path} is set: the list is ignored, and proxies require TLS 1.3"
+        )),
+        _ if matches!(field.shape(), Shape::Duration) => {
+            let seconds = json().as_i64()? / NANOS_PER_SECOND;
+            let is_too_long = seconds > DURATION_S_MAX;
+            is_too_long.then(|| format!("{path} is too long, so Envoy uses ten years"))
+        }
+        _ => None,
+    }
 }
 
 /// Returns the minimum and the maximum for the field with this key. Zero means that the field is

@@ -18,21 +18,23 @@ pub struct PoolChanges {
     pub datacenter: String,
 }
 
-/// Keeps `list` up to date with the identity of this agent's cluster and the addresses of its
+/// Keeps `published` up to date with the identity of this agent's cluster and the addresses of its
 /// servers. Runs until this agent has left the gossip pool.
-pub async fn follow_pool(pool: PoolChanges, list: watch::Sender<OwnCluster>) {
+pub async fn follow_pool(pool: PoolChanges, published: watch::Sender<OwnCluster>) {
     let PoolChanges {
         mut members,
         mut knows_pool,
         mut found,
         datacenter,
     } = pool;
-    let mut is_reported = false;
+    let mut is_problem_logged = false;
+    // `replacement` decides when to switch to another cluster, because all servers of this agent's
+    // own cluster are gone. It measures time from `start`.
     let mut replacement = Replacement::default();
     let start = Instant::now();
     loop {
-        let mut own_cluster = list.borrow().clone();
-        let before = own_cluster.id();
+        let mut own_cluster = published.borrow().clone();
+        let previous_id = own_cluster.id();
         // Read `knows_pool` before `members`: the member list is complete before the flag is set.
         own_cluster.is_joining = !*knows_pool.borrow_and_update();
         let is_replaced = replacement.update(
@@ -42,33 +44,32 @@ pub async fn follow_pool(pool: PoolChanges, list: watch::Sender<OwnCluster>) {
             &datacenter,
         );
 
+        let has_returned = match (previous_id, own_cluster.id()) {
+            (Some(previous), Some(current)) => !previous.is_temporary && current.id != previous.id,
+            _ => false,
+        };
         if is_replaced {
             tracing::warn!(
-                cluster = before.map(tracing::field::display),
+                cluster = previous_id.map(tracing::field::display),
                 successor = own_cluster.id().map(tracing::field::display),
                 "no server of this agent's cluster answers, and retry_join leads to another one: \
                  the agent uses that cluster until a server of its cluster is back"
             );
-        } else if let Some(before) = before
-            && !before.is_temporary
-            && own_cluster
-                .id()
-                .is_some_and(|current| current.id != before.id)
-        {
+        } else if has_returned {
             tracing::warn!("a server of this agent's cluster is back: the agent returns to it");
         }
         let problem = own_cluster.why_no_server();
-        if !is_reported && let Some(problem) = &problem {
+        if !is_problem_logged && let Some(problem) = &problem {
             tracing::error!("{problem}");
         }
-        is_reported = problem.is_some();
+        is_problem_logged = problem.is_some();
 
-        list.send_if_modified(|list| {
-            let has_changed = *list != own_cluster;
-            *list = own_cluster;
+        published.send_if_modified(|current| {
+            let has_changed = *current != own_cluster;
+            *current = own_cluster;
             has_changed
         });
-        let due = replacement.next_deadline().map(|due| start + due);
+        let switch_at = replacement.next_deadline().map(|delay| start + delay);
         tokio::select! {
             changed = members.changed() => if changed.is_err() { return },
             Ok(()) = knows_pool.changed() => {}
@@ -80,7 +81,8 @@ pub async fn follow_pool(pool: PoolChanges, list: watch::Sender<OwnCluster>) {
                 Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,
             },
-            () = sleep_until(due.unwrap_or(start)), if due.is_some() => {}
+            // Without a deadline, this branch is disabled and `start` is only a placeholder.
+            () = sleep_until(switch_at.unwrap_or(start)), if switch_at.is_some() => {}
         }
     }
 }

@@ -44,45 +44,40 @@ impl Log {
     }
 
     pub fn notice(&mut self, notice: &Notice) {
-        if let Notice::NotAllowed { address, setting } = notice {
-            return self.not_allowed(*address, setting);
-        }
-        let last = match notice {
-            Notice::NameConflict { .. } => &mut self.name_conflict_at,
-            Notice::Accused { .. } => &mut self.accused_at,
-            Notice::Refused { .. } => &mut self.refused_at,
-            // `Paused` reports that this process was stalled. Other agents cannot trigger that
-            // warning, so it needs no rate limit. `NotAllowed` was handled above.
-            Notice::Paused(_) | Notice::NotAllowed { .. } => &mut None,
-        };
-        if last.is_some_and(|at| at.elapsed() < REPEAT_INTERVAL) {
-            debug!(?notice, "the last warning of this kind applies again");
-            return;
-        }
-        *last = Some(Instant::now());
         match notice {
             Notice::NameConflict {
                 name,
                 address,
                 other,
-            } => warn!(
-                node = &**name, %address, %other,
-                "two agents have the same node name: the other one is ignored until the first one \
-                 fails or leaves. If both are meant to run, rename one"
-            ),
-            Notice::Accused { by } => warn!(
-                node = &**by,
-                "another agent got no answer from this one: the machine or its network is \
-                 overloaded"
-            ),
+            } => {
+                if may_warn(&mut self.name_conflict_at, notice) {
+                    warn!(
+                        node = &**name, %address, %other,
+                        "two agents have the same node name: the other one is ignored until the \
+                         first one fails or leaves. If both are meant to run, rename one"
+                    );
+                }
+            }
+            Notice::Accused { by } => {
+                if may_warn(&mut self.accused_at, notice) {
+                    warn!(
+                        node = &**by,
+                        "another agent got no answer from this one: the machine or its network is \
+                         overloaded"
+                    );
+                }
+            }
+            Notice::Refused { from, error } => {
+                if may_warn(&mut self.refused_at, notice) {
+                    warn!(%from, %error, "ignored a gossip message");
+                }
+            }
+            // Other agents cannot cause a stall of this process, so its warning needs no limit.
             Notice::Paused(time) => warn!(
                 ?time,
                 "gossip did not run for some time: the machine is overloaded or was suspended"
             ),
-            Notice::Refused { from, error } => {
-                warn!(%from, %error, "ignored a gossip message");
-            }
-            Notice::NotAllowed { .. } => {}
+            Notice::NotAllowed { address, setting } => self.not_allowed(*address, setting),
         }
     }
 
@@ -99,4 +94,15 @@ impl Log {
              its network there on each agent, and restart them"
         );
     }
+}
+
+/// Returns true, and updates `last_warned_at`, if it is time for another warning of this kind.
+/// Otherwise, logs the notice at DEBUG.
+fn may_warn(last_warned_at: &mut Option<Instant>, notice: &Notice) -> bool {
+    if last_warned_at.is_some_and(|at| at.elapsed() < REPEAT_INTERVAL) {
+        debug!(?notice, "the last warning of this kind applies again");
+        return false;
+    }
+    *last_warned_at = Some(Instant::now());
+    true
 }

@@ -1,6 +1,9 @@
 //! The history of a cluster and its services over the last hour, kept in the memory of one server.
 //!
-//! Services share one ring of changes, so a service that stays the same needs no history.
+//! For services, only the current instance counts are stored, plus one shared ring buffer of
+//! changes. Each change holds the counts from before it, so a service's history is rebuilt by
+//! walking backwards from the present. A service that stays the same needs no history.
+//!
 //! Invariant: every change after `ServiceHistory::since_s` is in the ring. When the ring is full,
 //! the history gets shorter, but never wrong.
 
@@ -11,6 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tribune_api::listing::HealthCounts;
 use tribune_api::operator::trends::{ClusterPoint, ServicePoint};
 
+/// How far back the history reaches, in seconds.
 const SPAN_S: u64 = 3600;
 /// The most points in the cluster's history: one for each ten-second interval of an hour.
 const TREND_POINTS_MAX: usize = 360;
@@ -30,7 +34,9 @@ pub struct Trends {
 struct ServiceHistory {
     /// The time since which the history is complete; `None` until services are first recorded.
     since_s: Option<u64>,
+    /// The latest counts of each service, by the hash of its name.
     current: HashMap<u64, Counts>,
+    /// The recent changes of all services, oldest first.
     changes: VecDeque<Change>,
 }
 
@@ -43,6 +49,7 @@ struct Counts {
 #[derive(Debug)]
 struct Change {
     time_s: u64,
+    /// The hash of the service's name.
     service: u64,
     before: Counts,
 }
@@ -64,16 +71,16 @@ impl Trends {
     }
 
     /// Records the instance counts of all services. A service that is not listed has no instances.
-    pub fn record_services(&self, time_s: u64, all: &BTreeMap<&str, HealthCounts>) {
-        let narrow = |count| u32::try_from(count).unwrap_or(u32::MAX);
-        let counts = all.iter().map(|(name, health)| {
+    pub fn record_services(&self, time_s: u64, services: &BTreeMap<&str, HealthCounts>) {
+        let to_u32 = |count| u32::try_from(count).unwrap_or(u32::MAX);
+        let hashed_counts = services.iter().map(|(name, health)| {
             let counts = Counts {
-                passing: narrow(health.passing),
-                total: narrow(health.passing + health.warning + health.critical),
+                passing: to_u32(health.passing),
+                total: to_u32(health.passing + health.warning + health.critical),
             };
             (self.hasher.hash_one(name), counts)
         });
-        let new: HashMap<u64, Counts> = counts.collect();
+        let new: HashMap<u64, Counts> = hashed_counts.collect();
 
         let ServiceHistory {
             since_s,
@@ -81,20 +88,21 @@ impl Trends {
             changes,
         } = &mut *lock(&self.services);
         let old = std::mem::replace(current, new);
-        let Some(since_s) = since_s else {
+        let Some(complete_since_s) = since_s else {
+            // This is the first recording, so there is nothing to compare it with.
             *since_s = Some(time_s);
             return;
         };
 
-        let changed = old
+        let changed_or_removed = old
             .iter()
             .filter(|(service, counts)| current.get(service) != Some(counts));
         let added = current.keys().filter(|service| !old.contains_key(service));
-        for &service in changed.map(|(service, _)| service).chain(added) {
+        for &service in changed_or_removed.map(|(service, _)| service).chain(added) {
             if changes.len() == TREND_CHANGES_MAX
                 && let Some(dropped) = changes.pop_front()
             {
-                *since_s = dropped.time_s;
+                *complete_since_s = dropped.time_s;
             }
             let before = old.get(&service).copied().unwrap_or_default();
             changes.push_back(Change {
@@ -122,12 +130,12 @@ impl Trends {
         let mut counts = history.current.get(&service).copied().unwrap_or_default();
         let mut points = Vec::new();
         let mut time_s = now_s;
-        let recent = history
+        let newest_first = history
             .changes
             .iter()
             .rev()
             .take_while(|change| change.time_s > start_s);
-        for change in recent.filter(|change| change.service == service) {
+        for change in newest_first.filter(|change| change.service == service) {
             // The points stay sorted even if the clock was set back.
             time_s = time_s.min(change.time_s);
             points.push(point(time_s, counts));

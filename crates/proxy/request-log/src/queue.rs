@@ -18,9 +18,12 @@ pub(crate) struct Queue {
 #[repr(align(128))]
 pub(crate) struct Shard(Mutex<Batch>);
 
+/// The items that wait in one shard.
 #[derive(Default)]
 pub(crate) struct Batch {
+    /// The encoded items, one after the other.
     pub bytes: Vec<u8>,
+    /// The number of items in `bytes`.
     pub count: u64,
     /// The number of items that were dropped because the shard was full.
     pub dropped: u64,
@@ -47,25 +50,25 @@ impl Queue {
     /// system call, so this happens only for the first item of a batch and when the batch reaches
     /// `BATCH_BYTES`.
     pub fn push(&self, item: &[u8], worker: &Worker) -> bool {
-        static THREADS: AtomicUsize = AtomicUsize::new(0);
-        thread_local!(static THREAD: usize = THREADS.fetch_add(1, Relaxed));
-        let position = THREAD.with(|thread| thread % self.shards.len());
+        let position = thread_number() % self.shards.len();
         let Some(Shard(batch)) = self.shards.get(position) else {
             return false;
         };
         let mut batch = lock(batch);
-        let before = batch.bytes.len();
-        let after = batch.bytes.len() + item.len();
-        if after > SHARD_BYTES_MAX {
+        let bytes_before = batch.bytes.len();
+        let bytes_after = batch.bytes.len() + item.len();
+        if bytes_after > SHARD_BYTES_MAX {
             batch.dropped += 1;
             return false;
         }
         batch.bytes.extend_from_slice(item);
         batch.count += 1;
         drop(batch);
-        if before < BATCH_BYTES && after >= BATCH_BYTES {
+        let has_filled_batch = bytes_before < BATCH_BYTES && bytes_after >= BATCH_BYTES;
+        let is_first_item = bytes_before == 0;
+        if has_filled_batch {
             worker.wake(WakePriority::Now);
-        } else if before == 0 {
+        } else if is_first_item {
             worker.wake(WakePriority::Soon);
         }
         true
@@ -74,6 +77,13 @@ impl Queue {
     pub fn shards(&self) -> &[Shard] {
         &self.shards
     }
+}
+
+/// Returns the number of the calling thread. Threads are numbered in the order of their first call.
+fn thread_number() -> usize {
+    static NEXT_NUMBER: AtomicUsize = AtomicUsize::new(0);
+    thread_local!(static NUMBER: usize = NEXT_NUMBER.fetch_add(1, Relaxed));
+    NUMBER.with(|number| *number)
 }
 
 impl Shard {

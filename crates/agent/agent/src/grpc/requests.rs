@@ -1,4 +1,8 @@
-//! The requests of one xDS stream, and the memory that they take.
+//! Reads the requests of one xDS stream, and accounts for the memory that they take.
+//!
+//! Two limits apply. Each stream reserves its memory from the mesh's budget. Until its first
+//! request is complete, a stream also takes one permit for each received byte from a semaphore that
+//! all streams share.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -23,15 +27,17 @@ pub(super) const OPENING_BYTES_MAX: usize = 128 << 20;
 pub(super) struct Requests {
     pub protocol: Protocol,
     body: RecvStream,
+    /// The received bytes that have not been decoded into requests yet.
     received: BytesMut,
     /// How many of the received bytes still count against the client's flow-control window.
     unreleased_bytes: usize,
     /// The memory for the stream itself, the client's token and the service names that it sent.
     client_bytes: usize,
+    /// The memory of the xDS session, as of the last call of `count_session`.
     session_bytes: usize,
     memory: Reservation,
     /// This stream's share of [`OPENING_BYTES_MAX`], or `None` once its first request is complete.
-    opening: Option<OwnedSemaphorePermit>,
+    opening_permits: Option<OwnedSemaphorePermit>,
 }
 
 impl Requests {
@@ -39,7 +45,7 @@ impl Requests {
         protocol: Protocol,
         body: RecvStream,
         token: &str,
-        opening: &Arc<Semaphore>,
+        opening_budget: &Arc<Semaphore>,
     ) -> Result<Requests, Status> {
         let client_bytes = STREAM_BYTES + token.len();
         Ok(Requests {
@@ -50,16 +56,18 @@ impl Requests {
             client_bytes,
             session_bytes: 0,
             memory: memory::reserve(Holder::Connection, client_bytes)?,
-            opening: Some(take_opening(opening, 0)?),
+            // The stream starts with no permits. `add` takes more as bytes arrive.
+            opening_permits: Some(take_opening_permits(opening_budget, 0)?),
         })
     }
 
     /// Waits for the next request. This is cancel safe: dropping the future loses no data.
     pub async fn next(&mut self) -> Result<Request, Status> {
+        // Let other tasks run, even if many requests are already buffered.
         tokio::task::consume_budget().await;
         loop {
             if let Some(request) = self.protocol.take_request(&mut self.received)? {
-                self.opening = None;
+                self.opening_permits = None;
                 return Ok(request);
             }
             let consumed_bytes = std::mem::take(&mut self.unreleased_bytes);
@@ -78,6 +86,7 @@ impl Requests {
             tokio::select! {
                 biased;
                 result = &mut work => return Ok(result),
+                // After an error or the end of the body, only `work` is awaited.
                 Some(Ok(part)) = self.body.data() => self.add(&part)?,
             }
         }
@@ -94,26 +103,33 @@ impl Requests {
     /// Accounts for the session's memory. Call this each time the session has received a request.
     pub fn count_session(&mut self, session: &Session) -> Result<(), Status> {
         self.session_bytes = session.bytes();
-        self.reserve()
+        self.update_reservation()
     }
 
+    /// Buffers received bytes, and counts them against the memory limits.
     fn add(&mut self, part: &[u8]) -> Result<(), Status> {
-        if let Some(opening) = &mut self.opening {
-            opening.merge(take_opening(opening.semaphore(), part.len())?);
+        if let Some(permits) = &mut self.opening_permits {
+            let more_permits = take_opening_permits(permits.semaphore(), part.len())?;
+            permits.merge(more_permits);
         }
         self.unreleased_bytes += part.len();
         self.received.extend_from_slice(part);
-        self.reserve()
+        self.update_reservation()
     }
 
-    fn reserve(&mut self) -> Result<(), Status> {
+    fn update_reservation(&mut self) -> Result<(), Status> {
         let bytes = self.client_bytes + self.session_bytes + self.received.capacity();
         Ok(self.memory.resize(bytes)?)
     }
 }
 
-fn take_opening(all: &Arc<Semaphore>, bytes: usize) -> Result<OwnedSemaphorePermit, Status> {
-    all.clone()
+/// Takes `bytes` from the budget of the streams whose first request is incomplete.
+fn take_opening_permits(
+    budget: &Arc<Semaphore>,
+    bytes: usize,
+) -> Result<OwnedSemaphorePermit, Status> {
+    budget
+        .clone()
         .try_acquire_many_owned(bytes.try_into().unwrap_or(u32::MAX))
         .map_err(|_| {
             let mib = OPENING_BYTES_MAX >> 20;

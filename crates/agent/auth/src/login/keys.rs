@@ -29,6 +29,16 @@ const VERIFIERS: [&dyn VerificationAlgorithm; 9] = [
     &signature::ED25519,
 ];
 
+/// The lengths of the supported keys, in the encoding that `ring` expects.
+const ED25519_BYTES: usize = 32;
+const P256_BYTES: usize = 65;
+const P384_BYTES: usize = 97;
+/// The shortest encoding of an RSA key with 2048 bits.
+const RSA_BYTES_MIN: usize = 268;
+const RSA_MODULUS_BYTES_MIN: usize = 2048 / 8;
+/// The first byte of an uncompressed point on an elliptic curve.
+const UNCOMPRESSED_POINT: u8 = 4;
+
 /// A public key in the encoding that `ring` expects. Its algorithm is not stored, because a key's
 /// encoding and length are valid for only one family of algorithms, such as RSA.
 #[derive(Debug)]
@@ -37,7 +47,8 @@ pub(super) struct PublicKey(Vec<u8>);
 impl PublicKey {
     /// Returns `None` unless `pem` contains exactly one supported public key or certificate.
     pub fn from_pem(pem: &str) -> Option<PublicKey> {
-        let pem = pem.trim_start_matches('\u{feff}');
+        let byte_order_mark = '\u{feff}';
+        let pem = pem.trim_start_matches(byte_order_mark);
         if pem.matches("-----BEGIN").count() != 1 {
             return None;
         }
@@ -47,16 +58,16 @@ impl PublicKey {
                 .subject_public_key_info(),
             Err(_) => SubjectPublicKeyInfoDer::from_pem_slice(pem.as_bytes()).ok()?,
         };
-        let bits = yasna::parse_der(&der, |reader| {
+        let parsed = yasna::parse_der(&der, |reader| {
             reader.read_sequence(|fields| {
-                fields.next().read_der()?;
+                let _algorithm = fields.next().read_der()?;
                 fields.next().read_bitvec_bytes()
             })
         });
-        // The accepted lengths are those of Ed25519, P-256, P-384, and RSA with 2048 bits or more.
-        bits.ok()
-            .map(|(bytes, _)| PublicKey(bytes))
-            .filter(|key| matches!(key.0.len(), 32 | 65 | 97 | 268..))
+        let (bytes, _bit_count) = parsed.ok()?;
+        let is_supported = matches!(bytes.len(), ED25519_BYTES | P256_BYTES | P384_BYTES)
+            || bytes.len() >= RSA_BYTES_MIN;
+        is_supported.then_some(PublicKey(bytes))
     }
 
     /// Parses a JSON Web Key. Returns `None` for an unsupported key, or one meant for encryption.
@@ -67,17 +78,20 @@ impl PublicKey {
         let number = |name| decode(text(key, name));
         let bytes = match (text(key, "/kty"), text(key, "/crv")) {
             ("RSA", _) => {
-                let modulus = number("/n").filter(|modulus| modulus.len() >= 2048 / 8)?;
+                let modulus =
+                    number("/n").filter(|modulus| modulus.len() >= RSA_MODULUS_BYTES_MIN)?;
                 let exponent = number("/e")?;
+                let is_positive = true;
                 yasna::construct_der(|writer| {
                     writer.write_sequence(|fields| {
-                        fields.next().write_bigint_bytes(&modulus, true);
-                        fields.next().write_bigint_bytes(&exponent, true);
+                        fields.next().write_bigint_bytes(&modulus, is_positive);
+                        fields.next().write_bigint_bytes(&exponent, is_positive);
                     })
                 })
             }
-            // The leading 4 marks an uncompressed point on the elliptic curve.
-            ("EC", "P-256" | "P-384") => [vec![4], number("/x")?, number("/y")?].concat(),
+            ("EC", "P-256" | "P-384") => {
+                [vec![UNCOMPRESSED_POINT], number("/x")?, number("/y")?].concat()
+            }
             ("OKP", "Ed25519") => number("/x")?,
             _ => return None,
         };
@@ -97,6 +111,7 @@ impl PublicKey {
     }
 }
 
+/// Decodes URL-safe Base64, with or without padding.
 pub(super) fn decode(text: &str) -> Option<Vec<u8>> {
     BASE64_URL_SAFE_NO_PAD
         .decode(text.trim_end_matches('='))

@@ -28,6 +28,7 @@ use super::{find, linked_rows, not_found};
 const QUESTIONS_MAX: usize = 64;
 const QUESTIONS_BYTES_MAX: usize = 64 << 10;
 
+/// Answers, for each permission listed in the body, whether the caller has it.
 pub async fn authorize(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let mut questions: Vec<wire::Authorization> = json_body(call.body, QUESTIONS_BYTES_MAX).await?;
@@ -42,10 +43,10 @@ pub async fn authorize(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .recovery_permissions(&call.caller, &api.config.node.name)
     {
         Some(permissions) => permissions,
-        None => compiled(&api, own_rules(&api, &call.caller).await?),
+        None => permissions_from(&api, own_rules(&api, &call.caller).await?),
     };
     for question in &mut questions {
-        let need = need(&question.resource, &question.access, &question.segment)?;
+        let need = parse_need(&question.resource, &question.access, &question.segment)?;
         question.allow = permissions.allows(need);
     }
     Ok(Reply::json(&questions, api.layout(&call.params)))
@@ -70,11 +71,15 @@ pub async fn who_can(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let need = requested_permission(&api, &call)?;
     let allows_by_default = own_rules(&api, &call.caller).await?.allows_by_default;
     let tables = linked_rows(&api, &call.caller).await?.with_rules_for(need);
-    let all = query::acl(AclQuery::List(AclKind::Token));
-    let tokens = api.cluster.read(all, Read::of(&call.caller)).await?;
+    let list_tokens = query::acl(AclQuery::List(AclKind::Token));
+    let tokens = api
+        .cluster
+        .read(list_tokens, Read::of(&call.caller))
+        .await?;
 
     // Many tokens have the same relevant grants, so the decision is cached for each set of grants.
-    let mut by_grants = HashMap::new();
+    // The cache holds the reason for allowing, or `None` for a denial.
+    let mut reason_by_grants = HashMap::new();
     let mut allowed = Vec::new();
     for token in unexpired(&tokens) {
         let grants: Vec<_> = token
@@ -82,7 +87,7 @@ pub async fn who_can(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             .iter()
             .map(|grant| RelevantGrant::of(grant, need))
             .collect();
-        let reason = by_grants.entry(grants).or_insert_with(|| {
+        let reason = reason_by_grants.entry(grants).or_insert_with(|| {
             let rules = tables.rules_of(token, &api.config.node.datacenter, allows_by_default);
             let authorizer = Authorizer::new(&rules.policies, allows_by_default);
             authorizer.allows(need).then(|| authorizer.reason(need))
@@ -148,26 +153,32 @@ pub async fn usage(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     } else {
         Vec::new()
     };
-    let all = || {
+    let all_uses = || {
         reports
             .iter()
             .flat_map(|report| report.uses.iter().map(move |used| (report, used)))
     };
-    let mut decided: Vec<_> = all()
+    // A use with a client address comes from a request without a token. Its rule is only an
+    // estimate, so it is left out.
+    let mut used_rules: Vec<_> = all_uses()
         .filter(|(_, used)| used.client.is_none())
         .map(|(_, used)| used.rule.clone())
         .collect();
-    decided.order();
-    decided.dedup();
-    let narrowed = Authorizer::new(&rules.policies, rules.allows_by_default).narrowed_to(&decided);
-    let uses = all().map(|(report, used)| Use {
+    used_rules.order();
+    used_rules.dedup();
+    let authorizer = Authorizer::new(&rules.policies, rules.allows_by_default);
+    let minimal_rules = authorizer.narrowed_to(&used_rules);
+    let uses = all_uses().map(|(report, used)| Use {
         node: report.node.to_string(),
         client: used.client.map(|ip| ip.to_string()).unwrap_or_default(),
         rule: used.rule.to_string(),
         count: used.count,
     });
     let usage = Usage {
-        rules: narrowed.iter().map(|rule| format!("{rule}\n")).collect(),
+        rules: minimal_rules
+            .iter()
+            .map(|rule| format!("{rule}\n"))
+            .collect(),
         uses: uses.collect(),
         ..agent_coverage(&api, &reports)
     };
@@ -211,7 +222,7 @@ fn agent_coverage(api: &Api, reports: &[UsageReport]) -> Usage {
 }
 
 fn explanation(api: &Api, rules: TokenRules, need: Need<'_>) -> Explanation {
-    let permissions = compiled(api, rules);
+    let permissions = permissions_from(api, rules);
     Explanation {
         accessor_id: permissions.accessor().to_owned(),
         description: String::new(),
@@ -220,13 +231,14 @@ fn explanation(api: &Api, rules: TokenRules, need: Need<'_>) -> Explanation {
     }
 }
 
-fn compiled(api: &Api, rules: TokenRules) -> Permissions {
+fn permissions_from(api: &Api, rules: TokenRules) -> Permissions {
     api.security
         .access
         .resolver
         .compile(&Caller::Anonymous, rules)
 }
 
+/// Reads the rules of the caller's own token.
 async fn own_rules(api: &Api, caller: &Caller) -> Result<TokenRules, HttpError> {
     let rules = api
         .cluster
@@ -235,18 +247,22 @@ async fn own_rules(api: &Api, caller: &Caller) -> Result<TokenRules, HttpError> 
     Ok(rules.clone().ok_or(Denial::Disabled)?)
 }
 
+/// Reads the rules of the token `accessor`, using the caller's permission to read ACLs.
 async fn rules_of(api: &Api, caller: &Caller, accessor: &str) -> Result<TokenRules, HttpError> {
     let found = find(api, caller, AclKind::Token, accessor).await?;
     let token = found.ok_or_else(|| not_found(AclKind::Token))?;
-    let allows = own_rules(api, caller).await?.allows_by_default;
-    Ok(linked_rows(api, caller)
-        .await?
-        .rules_of(&token, &api.config.node.datacenter, allows))
+    let allows_by_default = own_rules(api, caller).await?.allows_by_default;
+    Ok(linked_rows(api, caller).await?.rules_of(
+        &token,
+        &api.config.node.datacenter,
+        allows_by_default,
+    ))
 }
 
+/// Parses the permission that the request's parameters ask about.
 fn requested_permission<'a>(api: &Api, call: &'a Call) -> Result<Need<'a>, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
-    let need = need(
+    let need = parse_need(
         call.params.get("resource"),
         call.params.get("access"),
         call.params.get("name"),
@@ -258,7 +274,8 @@ fn requested_permission<'a>(api: &Api, call: &'a Call) -> Result<Need<'a>, HttpE
     })
 }
 
-fn need<'a>(resource: &str, access: &str, name: &'a str) -> Result<Need<'a>, HttpError> {
+/// Parses a permission, such as read access to the key `name`.
+fn parse_need<'a>(resource: &str, access: &str, name: &'a str) -> Result<Need<'a>, HttpError> {
     let unknown = || HttpError::bad(format!("Invalid ACL resource requested: {resource:?}"));
     let resource = Resource::parse(resource).ok_or_else(unknown)?;
     match Access::parse(access, resource) {

@@ -1,7 +1,9 @@
-//! `/v1/feed`: the changes of some topics, as one stream of events.
+//! `/v1/feed`: streams the changes of some topics, such as a key prefix, as server-sent events.
 //!
-//! The connection asks for the next part only after it has sent the previous one, so a slow reader
-//! holds just one batch in memory. If it falls behind the server's journal, it gets a reset event.
+//! Changes arrive from the cluster in batches, and each batch is sent in one or more parts. The
+//! connection asks for the next part only after it has sent the previous one, so a slow client
+//! holds just one batch in memory. A client that falls behind the recent changes that the server
+//! keeps gets a reset event. A periodic bookmark event tells the client its position in the feed.
 
 mod events;
 
@@ -13,7 +15,7 @@ use hyper::header::{CACHE_CONTROL, HeaderName, HeaderValue};
 use tokio::time::{Instant, sleep_until};
 use tribune_cluster::feed::{BOOKMARK_INTERVAL, FeedReader, ReaderStart};
 use tribune_cluster::shared_answer::Rows;
-use tribune_cluster::{Read, feed};
+use tribune_cluster::{Contact, Read, feed};
 use tribune_http_api::api::reports::{ListenerKey, Listening};
 use tribune_http_api::feed_request::{FeedRequest, Filters, Start, Values};
 use tribune_http_api::options::Options;
@@ -55,16 +57,14 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         }
         Start::After(position) => Some(position),
     };
-    let listen = |topic: &FeedTopic| {
+    let report_watched_key = |topic: &FeedTopic| {
         let (FeedTopic::Key(key) | FeedTopic::Prefix(key)) = topic else {
             return None;
         };
-        let address = call.transfer.client;
-        let recurse = matches!(topic, FeedTopic::Prefix(_));
         api.reports.listen(ListenerKey {
             key: key.clone(),
-            address,
-            recurse,
+            address: call.transfer.client,
+            recurse: matches!(topic, FeedTopic::Prefix(_)),
             feed: true,
         })
     };
@@ -73,22 +73,24 @@ pub async fn stream(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         after,
         is_for_view: false,
     };
-    let first = feed::read(&*api.cluster, query.clone(), read).await?;
+    let first_batch = feed::read(&*api.cluster, query.clone(), read).await?;
     let mut feed = Box::new(Feed {
-        _listening: query.topics.iter().filter_map(listen).collect(),
+        _listening: query.topics.iter().filter_map(report_watched_key).collect(),
         api,
         transfer: call.transfer,
         values,
         filters,
-        reader: Reader::New(query, call.caller, ReaderStart::after(&first)),
+        reader: Reader::New(query, call.caller, ReaderStart::after(&first_batch)),
         sending: None,
         bookmark_at: Instant::now(),
     });
-    feed.begin(first).await?;
+    feed.start_sending(first_batch).await?;
+    // The state becomes `None` after an error event, which ends the stream.
     let parts = stream::unfold(Some(feed), |feed| async move {
         let mut feed = feed?;
         match feed.next().await {
-            Ok(part) => Some((part?, Some(feed))),
+            Ok(Some(part)) => Some((part, Some(feed))),
+            Ok(None) => None,
             Err(error) => Some((events::error(&error).into(), None)),
         }
     });
@@ -106,7 +108,9 @@ struct Feed {
     filters: Option<Box<Filters>>,
     reader: Reader,
     sending: Option<Sending>,
+    /// When the client is next told its position in the feed.
     bookmark_at: Instant,
+    /// While these guards exist, the agent reports the client as watching the stream's KV keys.
     _listening: Vec<Listening>,
 }
 
@@ -125,6 +129,7 @@ enum Sending {
     Whole(Bytes),
     Parts {
         batch: Box<Batch>,
+        /// The position in `batch` of the row or change with which the next part starts.
         next: usize,
         _memory: Option<Reservation>,
     },
@@ -154,33 +159,37 @@ impl Feed {
                 batch = reader.next() => Some(batch?),
             };
             let Some(batch) = batch else {
+                // The bookmark timer has fired.
                 self.bookmark_at = Instant::now() + BOOKMARK_INTERVAL;
-                return Ok(Some(
-                    events::bookmark(reader.position(), self.api.cluster.contact()).into(),
-                ));
+                let bookmark = events::bookmark(reader.position(), self.api.cluster.contact());
+                return Ok(Some(bookmark.into()));
             };
-            Box::pin(self.begin(batch)).await?;
+            Box::pin(self.start_sending(batch)).await?;
         }
     }
 
-    async fn begin(&mut self, shared: Rows<Batch>) -> Result<(), HttpError> {
-        let bytes = shared.rows().map(Row::bytes).sum::<usize>();
+    /// Prepares a batch that all streams of these topics have received, and puts it in `sending`.
+    async fn start_sending(&mut self, shared: Rows<Batch>) -> Result<(), HttpError> {
+        let batch_bytes = shared.rows().map(Row::bytes).sum::<usize>();
         let values = self.values;
         let translates = self.api.translates_addresses();
-        let is_short = bytes <= SHARED_BYTES_MAX;
-        if self.filters.is_none() && shared.snapshot.is_none() && is_short && !translates {
-            let bytes = shared.shared().encoded(values as usize, |_: &_| {
-                encode_whole(&shared, values).into()
-            });
-            self.sending = Some(Sending::Whole(bytes));
+        let is_same_for_all_clients = self.filters.is_none() && !translates;
+        let is_small_change = shared.snapshot.is_none() && batch_bytes <= SHARED_BYTES_MAX;
+        if is_same_for_all_clients && is_small_change {
+            // Each way of showing values has its own cached encoding.
+            let cache_slot = values as usize;
+            let encoded = shared
+                .shared()
+                .encoded(cache_slot, |_: &_| encode_whole(&shared, values).into());
+            self.sending = Some(Sending::Whole(encoded));
             return Ok(());
         }
 
-        let bytes = bytes.min(COUNTED_BYTES_MAX);
+        let reserved_bytes = batch_bytes.min(COUNTED_BYTES_MAX);
         let mut memory = self
             .api
             .budgets
-            .reserve_answer(&self.transfer, bytes)
+            .reserve_answer(&self.transfer, reserved_bytes)
             .await?;
         let mut batch = match self.filters.clone() {
             None => Batch::clone(&shared),
@@ -193,7 +202,7 @@ impl Feed {
             translate_addresses(&mut batch);
         }
         if let Some(memory) = &mut memory {
-            memory.server_is_done(bytes);
+            memory.server_is_done(reserved_bytes);
         }
         self.sending = Some(Sending::Parts {
             batch: Box::new(batch),
@@ -203,6 +212,7 @@ impl Feed {
         Ok(())
     }
 
+    /// Returns the next bytes of the batch that is being sent, or `None` if there are no more.
     fn next_part(&mut self) -> Option<Bytes> {
         let part = match self.sending.take()? {
             Sending::Whole(bytes) => bytes,
@@ -211,12 +221,12 @@ impl Feed {
                 next,
                 _memory,
             } => {
-                let (part, next) =
+                let (part, after_part) =
                     events::part(&batch, next, self.values, self.api.cluster.contact());
-                if next < events::count(&batch) {
+                if after_part < events::count(&batch) {
                     self.sending = Some(Sending::Parts {
                         batch,
-                        next,
+                        next: after_part,
                         _memory,
                     });
                 }
@@ -232,7 +242,7 @@ fn encode_whole(batch: &Batch, values: Values) -> Vec<u8> {
     let mut encoded = Vec::new();
     let mut next = 0;
     while next < events::count(batch) {
-        let (part, after_part) = events::part(batch, next, values, Default::default());
+        let (part, after_part) = events::part(batch, next, values, Contact::default());
         encoded.extend(part);
         next = after_part;
     }

@@ -1,4 +1,5 @@
-//! Reads and writes the instances on the sync's node.
+//! Reads and writes the service instances that the Kubernetes sync keeps in the catalog. They are
+//! all registered on one node, which has no agent.
 
 use futures_util::future::join_all;
 use tribune_api::catalog::{CatalogDeregistration, CatalogRegistration, TextMap};
@@ -50,10 +51,10 @@ impl<'a> Catalog<'a> {
 
         let mut added = 0;
         let mut removed = 0;
-        for batch in registrations
+        let batches = registrations
             .chunks(WRITES_AT_ONCE)
-            .chain(removals.chunks(WRITES_AT_ONCE))
-        {
+            .chain(removals.chunks(WRITES_AT_ONCE));
+        for batch in batches {
             let writes: Vec<_> = batch.iter().map(|change| self.write(change)).collect();
             for (change, result) in batch.iter().zip(join_all(writes).await) {
                 match (change, result) {
@@ -102,16 +103,16 @@ impl<'a> Catalog<'a> {
                 node: self.node.to_owned(),
             });
         }
-        let rows = self
+        let services = self
             .client
             .catalog()
             .node(self.node)
             .await?
             .services
             .unwrap_or_default();
-        Ok(rows
+        Ok(services
             .into_iter()
-            .map(|row| (row.id.clone(), Instance::from(row)))
+            .map(|service| (service.id.clone(), Instance::from(service)))
             .collect())
     }
 

@@ -87,7 +87,9 @@ pub(super) enum Remark {
 /// a service is registered) when it first appears, and not again while it lasts.
 #[derive(Default)]
 pub(super) struct ProblemLog {
+    /// The messages of the problems in the previous report.
     reported: BTreeSet<String>,
+    /// The remarks in the previous report, each with the service that it is about.
     remarks: SortedSet<(ObjectName, Remark)>,
 }
 

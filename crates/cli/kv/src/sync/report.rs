@@ -1,5 +1,7 @@
-//! The connection of `sync` and `run` to their agent: they read from it, and tell it what they have
-//! applied. The agent forgets a status that is not repeated.
+//! Connects the commands `sync` and `run` to their agent. They read keys from it, and tell it which
+//! version of the keys they have applied, so that a rollout of new values can wait for them.
+//! The agent forgets a status after its time to live (TTL), so a background task keeps repeating
+//! it.
 
 use std::io::{Write as _, stderr};
 use std::sync::Arc;
@@ -18,7 +20,16 @@ use tribune_file_sync::inputs::Fetch;
 /// How often the agent is told again which version of the keys this process has applied, so that a
 /// restarted agent soon learns it.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// How long the agent keeps a status while this process runs, after it has failed, and after it has
+/// ended normally.
+const TTL_WHILE_RUNNING: &str = "15s";
+const TTL_AFTER_FAILURE: &str = "5s";
+const TTL_AFTER_SUCCESS: &str = "0s";
 
+const FORBIDDEN: u16 = 403;
+const TOO_MANY_REQUESTS: u16 = 429;
+
+/// Returns the function with which a file sync reads its data from the agent.
 pub(super) fn fetch(client: &Client) -> Fetch {
     let client = client.clone();
     Arc::new(move |target| {
@@ -37,21 +48,8 @@ pub(super) struct Reporter {
 
 impl Reporter {
     pub fn start(client: &Client) -> Reporter {
-        let (statuses, mut changes) = watch::channel(Vec::new());
-        let sender = client.clone();
-        let task = tokio::spawn(boxed(async move {
-            let mut has_warned = false;
-            loop {
-                let statuses = changes.borrow_and_update().clone();
-                let refusal = send(&sender, &statuses, "15s").await;
-                if !has_warned && let Some(error) = refusal {
-                    has_warned = true;
-                    let text = visible::line(&error.to_string()).into_owned();
-                    let _ = writeln!(stderr(), "Pushes will not wait for this node: {text}");
-                }
-                let _ = timeout(REPEAT_INTERVAL, changes.changed()).await;
-            }
-        }));
+        let (statuses, changes) = watch::channel(Vec::new());
+        let task = tokio::spawn(boxed(keep_reporting(client.clone(), changes)));
         Reporter {
             client: client.clone(),
             statuses,
@@ -69,8 +67,28 @@ impl Reporter {
     pub async fn end(self, has_failed: bool) {
         self.task.abort();
         let statuses = self.statuses.borrow().clone();
-        let ttl = if has_failed { "5s" } else { "0s" };
+        let ttl = if has_failed {
+            TTL_AFTER_FAILURE
+        } else {
+            TTL_AFTER_SUCCESS
+        };
         let _ = timeout(REPEAT_INTERVAL, send(&self.client, &statuses, ttl)).await;
+    }
+}
+
+/// Sends the statuses each time they change, and at least every `REPEAT_INTERVAL`. Warns once if
+/// the agent refuses them.
+async fn keep_reporting(client: Client, mut changes: watch::Receiver<Vec<SyncStatus>>) {
+    let mut has_warned = false;
+    loop {
+        let statuses = changes.borrow_and_update().clone();
+        let refusal = send(&client, &statuses, TTL_WHILE_RUNNING).await;
+        if !has_warned && let Some(error) = refusal {
+            has_warned = true;
+            let text = visible::line(&error.to_string()).into_owned();
+            let _ = writeln!(stderr(), "Pushes will not wait for this node: {text}");
+        }
+        let _ = timeout(REPEAT_INTERVAL, changes.changed()).await;
     }
 }
 
@@ -83,7 +101,7 @@ async fn send(client: &Client, statuses: &[SyncStatus], ttl: &str) -> Option<Err
         let path = ("/v1/agent/sync", "");
         let sent = raw::send_with(client, "PUT", path, &[("ttl", ttl)], &json!(status)).await;
         if let Err(error) = sent
-            && matches!(error.status(), Some(403 | 429))
+            && matches!(error.status(), Some(FORBIDDEN | TOO_MANY_REQUESTS))
         {
             refusal.get_or_insert(error);
         }

@@ -39,24 +39,24 @@ impl Thresholds {
     }
 
     /// Counts a result and returns the new status, or `None` if no threshold is reached yet.
-    pub fn judge(&self, streak: &mut Streak, found: &CheckStatus) -> Option<CheckStatus> {
-        if !is_failure(found) {
+    pub fn judge(&self, streak: &mut Streak, result: &CheckStatus) -> Option<CheckStatus> {
+        if !is_failure(result) {
             streak.failures = 0;
             streak.successes = streak.successes.saturating_add(1);
             if streak.successes < self.success_before_passing {
                 return None;
             }
-            return Some(found.clone());
+            return Some(result.clone());
         }
         streak.successes = 0;
         streak.failures = streak.failures.saturating_add(1);
-        let before_warning = match self.failures_before_warning {
+        let failures_before_warning = match self.failures_before_warning {
             0 => self.failures_before_critical,
             given => given,
         };
         if streak.failures >= self.failures_before_critical {
             Some(CheckStatus::Critical)
-        } else if streak.failures >= before_warning {
+        } else if streak.failures >= failures_before_warning {
             Some(CheckStatus::Warning)
         } else {
             None

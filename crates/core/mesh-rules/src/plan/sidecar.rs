@@ -1,4 +1,8 @@
-//! The listeners of a sidecar: one for its callers, its exposed paths, and one for each upstream.
+//! Adds the listeners of a sidecar to its plan, the configuration that its agent computes for it.
+//!
+//! A sidecar has one listener for its callers, listeners for its exposed paths, and one for each
+//! upstream. A `Site` is one service behind a listener, with its routes and intentions.
+//! `reserve_site` counts a site against the memory limit of the plan, and fails at that limit.
 
 use tribune_api::address::host_and_port;
 use tribune_api::proxy::{ExposePath, Upstream};
@@ -40,7 +44,8 @@ pub(super) fn add_listeners(builder: &mut Builder<'_>) {
     }
     let paths = builder.proxy.expose.paths.clone().unwrap_or_default();
     for path in paths.iter().chain(&registration.exposed_checks) {
-        if builder.reserve_site(&[]).is_ok() {
+        let no_intentions = &[];
+        if builder.reserve_site(no_intentions).is_ok() {
             add_exposed(builder, path);
         }
     }
@@ -54,6 +59,7 @@ pub(super) fn add_listeners(builder: &mut Builder<'_>) {
     }
 }
 
+/// Adds the listener that accepts calls from the mesh and passes them to the application.
 fn add_inbound(builder: &mut Builder<'_>) {
     let service = &builder.registration.service;
     let port = builder.proxy.local_service_port;
@@ -73,13 +79,13 @@ fn add_inbound(builder: &mut Builder<'_>) {
 
 /// Adds a route for an exposed path. Paths with the same port and role share one listener.
 fn add_exposed(builder: &mut Builder<'_>, path: &ExposePath) {
-    let given = builder
+    let configured_protocol = builder
         .findings
         .protocol(&Keyword::parse(&path.protocol), "Expose.Paths.Protocol");
     // Always use HTTP. A TCP listener cannot match paths, so it would expose the whole application.
-    let protocol = given
+    let protocol = configured_protocol
         .known()
-        .filter(|known| known.is_http())
+        .filter(|protocol| protocol.is_http())
         .unwrap_or(Protocol::Http);
     let route = Route {
         condition: HttpMatch {
@@ -96,10 +102,10 @@ fn add_exposed(builder: &mut Builder<'_>, path: &ExposePath) {
         Role::ExposedPath
     };
     let listeners = &mut builder.plan.listeners;
-    let known = listeners
+    let existing = listeners
         .iter_mut()
-        .find(|known| known.address == address && known.role == role);
-    match known.and_then(|listener| listener.sites.first_mut()) {
+        .find(|listener| listener.address == address && listener.role == role);
+    match existing.and_then(|listener| listener.sites.first_mut()) {
         Some(site) => site.routes.push(route),
         None => {
             let service = builder.registration.service.clone();
@@ -119,6 +125,7 @@ fn add_exposed(builder: &mut Builder<'_>, path: &ExposePath) {
     }
 }
 
+/// Builds a route to `port` of the application next to which the sidecar runs.
 fn application_route(builder: &mut Builder<'_>, port: i64, protocol: Protocol) -> Route {
     let name = host_and_port(or(&builder.proxy.local_service_address, LOOPBACK), port);
     builder.routing.route_to(Target {
@@ -152,7 +159,8 @@ pub fn check_upstream(upstream: &Upstream) -> Result<(), ClosedUpstream> {
 
 fn add_upstream(builder: &mut Builder<'_>, upstream: &Upstream) -> Result<(), ClosedUpstream> {
     check_upstream(upstream)?;
-    builder.reserve_site(&[])?;
+    let no_intentions = &[];
+    builder.reserve_site(no_intentions)?;
 
     let findings = &mut builder.findings;
     let config = UpstreamConfig::read(&upstream.config.clone().unwrap_or_default(), findings);

@@ -1,4 +1,5 @@
-//! Checks `service-defaults`, `proxy-defaults` and `mesh`.
+//! Validates the configuration entries of the kinds `service-defaults`, `proxy-defaults` and
+//! `mesh`. `require!` returns its message as an error if its condition is false.
 
 use tribune_mesh_model::codec::{Field as _, Keyword, Word};
 use tribune_mesh_model::entry::{LogSinkType, Mesh, ProxyDefaults, ServiceDefaults, TlsVersion};
@@ -18,19 +19,19 @@ pub(super) fn service_defaults(entry: &ServiceDefaults) -> Result<(), InvalidEnt
         .map(|upstream| &upstream.protocol);
     let default_protocol = upstreams.defaults.iter().map(|upstream| &upstream.protocol);
     let mut errors = Vec::new();
-    for name in override_protocols
+    let protocols = override_protocols
         .chain([&entry.protocol])
-        .chain(default_protocol)
-    {
-        if let Err(InvalidEntry(error)) = protocol(name) {
+        .chain(default_protocol);
+    for name in protocols {
+        if let Err(InvalidEntry(error)) = check_protocol(name) {
             errors.push(error);
         }
     }
-    if upstreams
+    let has_unnamed_override = upstreams
         .overrides
         .iter()
-        .any(|upstream| upstream.name.is_empty() || upstream.name == WILDCARD)
-    {
+        .any(|upstream| upstream.name.is_empty() || upstream.name == WILDCARD);
+    if has_unnamed_override {
         errors.push("each of UpstreamConfig.Overrides needs the Name of one service".to_owned());
     }
     if let Keyword::Unknown(balance) = &entry.balance_inbound {
@@ -47,7 +48,7 @@ pub(super) fn service_defaults(entry: &ServiceDefaults) -> Result<(), InvalidEnt
     InvalidEntry::unless_empty(&errors)
 }
 
-fn protocol(name: &Keyword<Protocol>) -> Result<(), InvalidEntry> {
+fn check_protocol(name: &Keyword<Protocol>) -> Result<(), InvalidEntry> {
     require!(
         !name.to_lowercase().is_unknown(),
         "invalid value for protocol: {name}"
@@ -68,11 +69,12 @@ pub(super) fn proxy_defaults(entry: &ProxyDefaults) -> Result<(), InvalidEntry> 
         "invalid access log type: {}",
         access_logs.sink
     );
+    let logs_to_file = access_logs.sink == LogSinkType::File;
     require!(
-        (access_logs.sink == LogSinkType::File) == access_logs.path.is_set(),
+        logs_to_file == access_logs.path.is_set(),
         "AccessLogs needs a Path if its Type is \"file\", and only then"
     );
-    protocol(&entry.protocol())
+    check_protocol(&entry.protocol())
 }
 
 pub(super) fn mesh(entry: &Mesh) -> Result<(), InvalidEntry> {
@@ -84,14 +86,14 @@ pub(super) fn mesh(entry: &Mesh) -> Result<(), InvalidEntry> {
         })?;
     }
     let normalization = entry.http.clone().unwrap_or_default().normalization();
-    one_of("HeadersWithUnderscoresAction", &normalization.underscores)?;
-    one_of(
+    check_keyword("HeadersWithUnderscoresAction", &normalization.underscores)?;
+    check_keyword(
         "PathWithEscapedSlashesAction",
         &normalization.escaped_slashes,
     )
 }
 
-fn one_of<T: Word>(name: &str, given: &Keyword<T>) -> Result<(), InvalidEntry> {
+fn check_keyword<T: Word>(name: &str, given: &Keyword<T>) -> Result<(), InvalidEntry> {
     require!(!given.is_unknown(), "{name} must be one of {}", T::listed());
     Ok(())
 }

@@ -30,6 +30,7 @@ pub struct RequestId(pub u64);
     reason = "nearly all values are of the large variant"
 )]
 pub enum LeaderWork {
+    /// Append a command to the log, with these options.
     Write(Command, Write),
     /// Change the data that only the leader holds in memory.
     Signal(Signal),
@@ -80,7 +81,7 @@ impl Write {
         Write {
             caller,
             note,
-            ..source.into()
+            ..Write::from(source)
         }
     }
 
@@ -110,6 +111,7 @@ enum SentWrite {
     Http,
     Agent,
     WithCaller(Source, Caller),
+    /// A write with a note. Its source is not sent, and is decoded as `Source::Http`.
     WithNote(Caller, Box<WriteNote>),
 }
 
@@ -135,12 +137,12 @@ impl From<SentWrite> for Write {
             SentWrite::Agent => Source::Agent.into(),
             SentWrite::WithCaller(source, caller) => Write {
                 caller,
-                ..source.into()
+                ..Write::from(source)
             },
             SentWrite::WithNote(caller, note) => Write {
                 caller,
                 note: Some(note),
-                ..Source::Http.into()
+                ..Write::from(Source::Http)
             },
         }
     }

@@ -1,6 +1,13 @@
-//! Decides the steps of one read, from its arrival to its answer. Most reads need only the
-//! published state, but some must wait: for the leader's confirmation, or for a change. The core
-//! cannot block, so a read is a small state machine that tells its driver what to wait for next.
+//! Decides the steps of one read, from its arrival to its answer. This crate cannot block, so a
+//! read is a state machine: each `ReadStep` tells the driver (the calling code) what to wait for.
+//!
+//! 1. `begin` decides whether this server's state, its `View`, is new enough. If it is not, the
+//!    read waits for the server to catch up, or for the leader to confirm or answer the read.
+//! 2. `try_answer` checks the caller's permissions and computes the answer.
+//! 3. A blocking query without a new answer is parked: `park` registers it, and `woken` continues
+//!    after a change or a timeout.
+//!
+//! A server is *stuck* if it cannot apply log entries because of its disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,9 +43,10 @@ pub struct ReadRequest {
     /// True if this read must not ask the leader again about an unknown ACL token. It is set once
     /// the leader has been asked to confirm the read, or if the leader may be too old to decode the
     /// query.
-    is_confirmed: bool,
+    skips_token_recheck: bool,
     /// The log position of the newest state in which this read has looked for its answer.
     seen_at: LogIndex,
+    /// The query's registration among the waiting queries, while it is parked.
     ticket: Option<Ticket>,
 }
 
@@ -68,7 +76,7 @@ impl ReadRequest {
             query,
             read,
             permissions: Permissions::All,
-            is_confirmed: false,
+            skips_token_recheck: false,
             seen_at: LogIndex(0),
             ticket: None,
         }
@@ -88,30 +96,31 @@ impl ReadRequest {
         // may be too old to decode the query. No data in that format can exist yet either, so
         // answer locally.
         if needs_higher_level(&self.query, &view) && role.caught_up {
-            self.is_confirmed = true;
-            return self.check(server, &view);
+            self.skips_token_recheck = true;
+            return self.try_answer(server, &view);
         }
 
         match self.read.consistency {
-            Consistency::Default if is_current => self.check(server, &view),
+            Consistency::Default if is_current => self.try_answer(server, &view),
             Consistency::Stale if role.caught_up && role.leader_has_newer(&view) => {
-                self.confirm(server, &view)
+                self.ask_leader(server, &view)
             }
             // Agents ask which cluster this server belongs to before they use it. The cluster id
             // never changes, so `Query::System` need not wait for this server to catch up.
             Consistency::Stale if role.caught_up || self.query == Query::System => {
-                self.check(server, &view)
+                self.try_answer(server, &view)
             }
             Consistency::Stale => ReadStep::AwaitCaughtUp(server.now() + server.leader_wait()),
-            // `confirm` attaches the encoded query even if this server is the leader. If a bad disk
-            // makes this server give up the leadership, the query can then be sent to the next
+            // `ask_leader` attaches the encoded query even if this server is the leader. If a bad
+            // disk makes this server give up the leadership, the query can then be sent to the next
             // leader.
-            _ => self.confirm(server, &view),
+            _ => self.ask_leader(server, &view),
         }
     }
 
-    fn confirm<S: ServerAccess>(&mut self, server: &S, view: &View) -> ReadStep<S::Shared> {
-        self.is_confirmed = true;
+    /// Returns the step that asks the leader to confirm the read.
+    fn ask_leader<S: ServerAccess>(&mut self, server: &S, view: &View) -> ReadStep<S::Shared> {
+        self.skips_token_recheck = true;
         let level = view.system().level.max(server.role().leader_level);
         let caller = server.acl().for_peer(level, &self.read.caller);
         ReadStep::Confirm(encode_query(&self.query, &caller))
@@ -120,7 +129,7 @@ impl ReadRequest {
     /// Resumes the read after [`ReadStep::AwaitCaughtUp`], the wait for a restarted server to catch
     /// up with the log. The read uses the current state, even if that wait has timed out.
     pub fn caught_up<S: ServerAccess>(&mut self, server: &S) -> ReadStep<S::Shared> {
-        self.check(server, &server.view())
+        self.try_answer(server, &server.view())
     }
 
     /// Continues after [`ReadStep::Confirm`] with the answer of the replica.
@@ -130,20 +139,24 @@ impl ReadRequest {
         result: Result<ConfirmedRead, ClusterError>,
     ) -> ReadStep<S::Shared> {
         let is_stale = self.read.consistency == Consistency::Stale;
-        let answer = match result {
+        let leader_answer = match result {
             // By the time the replica confirms a read, `server.view()` already includes every entry
             // that the read must see.
-            Ok(ConfirmedRead::State(_)) => return self.check(server, &server.view()),
+            Ok(ConfirmedRead::State(_)) => return self.try_answer(server, &server.view()),
             Ok(ConfirmedRead::Answer(bytes)) => decode_answer(&bytes).ok(),
             Ok(ConfirmedRead::NoAnswer) => None,
             Err(ClusterError::NoLeader) if is_stale => None,
             Err(error) => return ReadStep::Done(Err(error)),
         };
-        match answer {
+        match leader_answer {
             // The leader's answer has nothing new for this blocking query, so the query waits for a
             // change on this server. This server is far behind, so the query sees changes late, but
             // it misses none.
-            Some(answer) if self.wait().is_some_and(|wait| answer.index <= wait.index) => {
+            Some(answer)
+                if self
+                    .blocking_wait()
+                    .is_some_and(|wait| answer.index <= wait.index) =>
+            {
                 match authorize(server, &server.view(), &self.read.caller, &self.query) {
                     Ok(permissions) => self.permissions = permissions,
                     Err(_) => {
@@ -153,7 +166,7 @@ impl ReadRequest {
                 ReadStep::Park
             }
             Some(answer) => ReadStep::Done(Ok(Arc::new(CountedAnswer::from(answer).into()))),
-            None if is_stale => self.check(server, &server.view()),
+            None if is_stale => self.try_answer(server, &server.view()),
             None if server.role().is_stuck() => {
                 let denial =
                     authorize(server, &server.view(), &self.read.caller, &self.query).err();
@@ -166,23 +179,24 @@ impl ReadRequest {
         }
     }
 
-    fn check<S: ServerAccess>(&mut self, server: &S, view: &View) -> ReadStep<S::Shared> {
+    /// Authorizes the read and answers it from `view`, unless it is a blocking query that must
+    /// wait.
+    fn try_answer<S: ServerAccess>(&mut self, server: &S, view: &View) -> ReadStep<S::Shared> {
         self.seen_at = view.at();
-        let is_follower = |role: Role| role.leader != 0 && !role.is_leader;
         self.permissions = match authorize(server, view, &self.read.caller, &self.query) {
             Ok(permissions) => permissions,
             // A follower may not have applied the entry that creates the token yet, so it checks
             // with the leader before it denies the read.
             Err(Denial::UnknownToken | Denial::NotBootstrapped)
-                if !self.is_confirmed && is_follower(server.role()) =>
+                if !self.skips_token_recheck && follows_a_leader(&server.role()) =>
             {
-                return self.confirm(server, view);
+                return self.ask_leader(server, view);
             }
             Err(denial) => return ReadStep::Done(Err(denial.into())),
         };
-        match self.wait() {
+        match self.blocking_wait() {
             None => ReadStep::Done(Ok(self.answer(server, view))),
-            Some(wait) => match self.answer_past(server, view, wait) {
+            Some(wait) => match self.newer_answer(server, view, wait) {
                 Some(answer) => ReadStep::Done(Ok(answer)),
                 None => ReadStep::Park,
             },
@@ -197,7 +211,7 @@ impl ReadRequest {
     }
 
     /// The index and time limit, if this is a blocking query.
-    fn wait(&self) -> Option<Wait> {
+    fn blocking_wait(&self) -> Option<Wait> {
         self.read
             .wait
             .filter(|wait| wait.index.0 > 0 && self.query.can_wait())
@@ -210,21 +224,22 @@ impl ReadRequest {
     /// Returns the answer if its index is above the one that the blocking query waits for. If the
     /// state's indexes already show that nothing has changed, returns `None` without computing the
     /// answer.
-    fn answer_past<S: ServerAccess>(
+    fn newer_answer<S: ServerAccess>(
         &self,
         server: &S,
         view: &View,
         wait: Wait,
     ) -> Option<Arc<S::Shared>> {
-        if view
+        let is_unchanged = view
             .indexes(&self.query)
-            .is_some_and(|indexes| indexes.change <= wait.index)
-        {
+            .is_some_and(|indexes| indexes.change <= wait.index);
+        if is_unchanged {
             return None;
         }
         let answer = self.answer(server, view);
-        let is_past = answer.as_ref().as_ref().answer().index > wait.index;
-        is_past.then_some(answer)
+        let shared: &S::Shared = &answer;
+        let is_newer = shared.as_ref().answer().index > wait.index;
+        is_newer.then_some(answer)
     }
 
     /// Registers this blocking query so that changes wake it, and then checks the state again so
@@ -236,8 +251,8 @@ impl ReadRequest {
         waker: S::Waker,
         random: u64,
     ) -> ReadStep<S::Shared> {
-        let Some(wait) = self.wait() else {
-            return self.check(server, &server.view());
+        let Some(wait) = self.blocking_wait() else {
+            return self.try_answer(server, &server.view());
         };
         let key = (self.query.clone(), self.permissions.clone());
         let (view, ticket) = server.with_waiters(|waiters| {
@@ -256,11 +271,12 @@ impl ReadRequest {
         }
         let has_newer_state = view.at() > self.seen_at;
         self.seen_at = view.at();
-        if has_newer_state && let Some(answer) = self.answer_past(server, &view, wait) {
+        if has_newer_state && let Some(answer) = self.newer_answer(server, &view, wait) {
             self.leave(server);
             return ReadStep::Done(Ok(answer));
         }
 
+        // Free the query's compiled filter while it waits.
         self.query.unload();
         let wait_max = if server.role().is_stuck() {
             STUCK_WAIT_MAX
@@ -270,23 +286,23 @@ impl ReadRequest {
         // The wait ends early if the caller's token expires first.
         let token_expires_ms = self.permissions.expires_ms().unwrap_or(u64::MAX);
         let token_lifetime = Duration::from_millis(token_expires_ms.saturating_sub(wall_ms));
-        let time = wait_time(wait.max.min(wait_max), random).min(token_lifetime);
-        ReadStep::Wait(server.now() + time)
+        let timeout = wait_time(wait.max.min(wait_max), random).min(token_lifetime);
+        ReadStep::Wait(server.now() + timeout)
     }
 
-    /// Continues after [`ReadStep::Wait`]. `woken` is `None` if the wait has timed out. The query
+    /// Continues after [`ReadStep::Wait`]. `wakeup` is `None` if the wait has timed out. The query
     /// then gets the current answer, from the leader if this server cannot apply entries.
     pub fn woken<S: ServerAccess>(
         &mut self,
         server: &S,
-        woken: Option<Wakeup<S::Shared>>,
+        wakeup: Option<Wakeup<S::Shared>>,
     ) -> ReadStep<S::Shared> {
         self.leave(server);
-        match woken {
+        match wakeup {
             Some(Wakeup::Answer(answer)) => ReadStep::Done(Ok(answer)),
             Some(Wakeup::Change) => {
                 self.read.wait = None;
-                self.check(server, &server.view())
+                self.try_answer(server, &server.view())
             }
             Some(Wakeup::Restart) | None => {
                 self.read.wait = None;
@@ -331,6 +347,12 @@ fn needs_higher_level(query: &Query, view: &View) -> bool {
     }
 }
 
+fn follows_a_leader(role: &Role) -> bool {
+    // The id 0 stands for no leader.
+    let has_leader = role.leader != 0;
+    has_leader && !role.is_leader
+}
+
 fn holds_lease(role: &Role, now: Duration) -> bool {
     role.is_leader && now < role.lease_until
 }
@@ -339,5 +361,6 @@ fn holds_lease(role: &Role, now: Duration) -> bool {
 /// that `random` determines.
 pub fn wait_time(wait: Duration, random: u64) -> Duration {
     let jitter_us_max = u64::try_from((wait / JITTER_FRACTION).as_micros()).unwrap_or(u64::MAX);
-    wait + Duration::from_micros(random.checked_rem(jitter_us_max).unwrap_or(0))
+    let jitter_us = random.checked_rem(jitter_us_max).unwrap_or(0);
+    wait + Duration::from_micros(jitter_us)
 }

@@ -73,15 +73,16 @@ fn hides(first: &Route, second: &Route) -> bool {
     let covers_both_schemes =
         first.transport == Transport::HttpOrHttps && !second.transport.is_tcp();
     let covers_transport = first.transport == second.transport || covers_both_schemes;
+    // A route that names no listeners is on all of them.
     let covers_listeners = if second.listeners.is_empty() {
         first.listeners.is_empty()
     } else {
         second.listeners.iter().all(|name| first.is_on(name))
     };
-    let may_yield = matches!(first.action, Action::Redirect(_));
+    let may_pass_request_on = matches!(first.action, Action::Redirect(_));
     covers_transport
         && covers_listeners
-        && !may_yield
+        && !may_pass_request_on
         && covers(&first.condition, &second.condition)
 }
 
@@ -94,6 +95,7 @@ fn covers(wide: &Condition, narrow: &Condition) -> bool {
         (_, Any(parts)) => parts.iter().all(|part| covers(wide, part)),
         (_, All(parts)) => parts.iter().any(|part| covers(wide, part)),
         (Any(parts), _) => parts.iter().any(|part| covers(part, narrow)),
+        // If the narrow host has a wildcard or the wide one a port, the hosts must be equal.
         (Host(pattern), Host(name)) if !name.contains('*') && !pattern.contains(':') => {
             host::matches(pattern, name)
         }

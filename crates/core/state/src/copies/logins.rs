@@ -1,9 +1,12 @@
 //! Revokes the global tokens of an auth method when that method is deleted.
 //!
 //! An auth method stays in its datacenter, but its global tokens belong to whichever datacenter is
-//! the primary now. A token stores only its method's name, so its lineage identifies the issuer.
-//! Invariant: a secondary that removes such a token records a conflict for it. These conflicts are
-//! its queue of the revocations that the primary must still make.
+//! the primary now. A token stores only its method's name, so the issuer is found from the log
+//! position of the token's creation. That position includes an era: a stretch of one datacenter's
+//! log between two restores or recoveries. The datacenter that has this era issued the token.
+//!
+//! A secondary that removes such a token records a conflict, which is a known difference from the
+//! primary. These conflicts are its queue of the revocations that the primary must still make.
 
 use std::sync::Arc;
 
@@ -29,17 +32,15 @@ fn was_issued_here(copies: &CopyTables, token: &VersionedRow) -> bool {
     }
     // A secondary that was restored from a backup of the primary also has the primary's writes in
     // its own history. So first rule out that the primary has created the token.
-    let cursor = copies
+    let position_in_primary = copies
         .streams
         .get(&CopyScope::Access)
         .and_then(|stream| stream.cursor);
-    let is_from_source = cursor.is_some_and(|cursor| cursor.era() == created.era());
-    !is_from_source
-        && copies
-            .lines
-            .of(RowFamily::Access)
-            .epochs
-            .has_era(created.era())
+    if position_in_primary.is_some_and(|position| position.era() == created.era()) {
+        return false;
+    }
+    let own_epochs = &copies.lines.of(RowFamily::Access).epochs;
+    own_epochs.has_era(created.era())
 }
 
 /// Returns the locally stored global tokens that came from a login to this datacenter's auth method
@@ -103,6 +104,7 @@ pub(crate) fn queue_revocations(writer: &mut Writer<'_>, method: &str) -> Vec<St
         if let RowId::Acl(_, accessor) = &id {
             accessors.push(accessor.clone());
         }
+        // The token is about to be removed here, so only the primary will still have it.
         let conflict = Conflict {
             kind: ConflictKind::OnlyThere,
             other: Some(token),
@@ -114,6 +116,8 @@ pub(crate) fn queue_revocations(writer: &mut Writer<'_>, method: &str) -> Vec<St
     accessors
 }
 
+/// True until all servers can record deleted auth methods, and the cluster has begun to track its
+/// writes for replication.
 fn ignores_deleted_methods(writer: &Writer<'_>) -> bool {
     writer.tables.system.level < LEVEL_EXPIRY || !writer.tables.copies.has_begun()
 }
@@ -162,17 +166,16 @@ pub(super) fn keep_issuers(writer: &mut Writer<'_>, before: &Table<RowId, (RowVe
     let copies = Arc::make_mut(&mut writer.tables.copies);
     for row in login_tokens(&writer.tables.acl) {
         let id = RowId::acl(AclKind::Token, &row.id);
-        if let Some((earlier, _)) = before.get(&id)
+        if let Some((version_before, _)) = before.get(&id)
             && !copies.versions.contains_key(&id)
         {
             let restored = copies.with_version(CopiedRow::Acl(row.clone())).version;
             let version = RowVersion {
-                created: earlier.created,
+                created: version_before.created,
                 ..restored
             };
-            copies
-                .versions
-                .insert(id, (version, row.modify_index.max(row.create_index)));
+            let stored_at = row.modify_index.max(row.create_index);
+            copies.versions.insert(id, (version, stored_at));
         }
     }
 }
@@ -181,6 +184,7 @@ fn login_tokens(acl: &AclTables) -> impl Iterator<Item = &Arc<AclRow>> {
     acl.list(AclKind::Token).filter(|row| is_login_token(row))
 }
 
+/// True for a global token that was created by a login with an auth method.
 fn is_login_token(row: &AclRow) -> bool {
     row.kind() == AclKind::Token && row.is_global() && !row.method().is_empty()
 }

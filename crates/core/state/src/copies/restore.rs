@@ -1,4 +1,11 @@
-//! Updates the lineage after a restore or a recovery, each of which begins a new epoch.
+//! Updates the bookkeeping of replication between datacenters after a restore or a recovery.
+//!
+//! Both can undo writes that other datacenters have already seen. So each begins a new epoch: a
+//! stretch of the log with a random id, which tells new writes apart from the undone ones.
+//!
+//! For each family of rows, such as keys, `lines` holds this datacenter's own epochs and recent
+//! changes. `learned` says which writes of other datacenters it has seen, `versions` which write
+//! each replicated row came from, and `streams` how far each replication has got.
 
 use std::sync::Arc;
 
@@ -31,9 +38,13 @@ pub(crate) fn restore(
     // The backup does not record where its writes came from, so attribute them to a new id that no
     // other datacenter has seen.
     if line.epochs.0.is_empty() {
-        line.epochs.begin(!restore_id, Index(0));
+        // Inverting the bits gives a second random id, which differs from `restore_id`.
+        let unknown_origin_id = !restore_id;
+        line.epochs.begin(unknown_origin_id, Index(0));
     }
-    line.epochs.begin(restore_id, Index(saved_at.0 + 1));
+    let first_index_after_backup = Index(saved_at.0 + 1);
+    line.epochs.begin(restore_id, first_index_after_backup);
+    // The list of recently changed rows starts afresh at the restore.
     line.log = ChangeLog::default();
     line.log.floor = index;
     line.log.last = index;
@@ -43,15 +54,15 @@ pub(crate) fn restore(
         .learned
         .merge(&backup.learned.within(&family.scope()));
     let versions_before = tables.versions.clone();
-    let others = versions_before
+    let versions_of_other_families = versions_before
         .iter()
         .filter(|(id, _)| id.family() != family);
-    let restored = backup
+    let restored_versions = backup
         .versions
         .iter()
         .filter(|(id, _)| id.family() == family);
-    tables.versions = others
-        .chain(restored)
+    tables.versions = versions_of_other_families
+        .chain(restored_versions)
         .map(|(id, version)| (id.clone(), *version))
         .collect();
 
@@ -83,7 +94,7 @@ pub(crate) fn restore(
 /// otherwise conclude that the restore has lost the token by accident.
 fn repeat_revocations(writer: &mut Writer<'_>) {
     let copies = &writer.tables.copies;
-    let absent: Vec<_> = copies
+    let still_revoked: Vec<_> = copies
         .revoked()
         .filter(|id| find_row(writer.tables, id).is_none())
         .cloned()
@@ -92,13 +103,13 @@ fn repeat_revocations(writer: &mut Writer<'_>) {
         .lines
         .of_mut(RowFamily::Access)
         .log;
-    for id in absent {
+    for id in still_revoked {
         log.add(id, writer.index);
     }
 }
 
 /// Call this when a cluster is recovered from the data of one server, whose last index is `last`.
-/// Writes after `last` are tagged with the new id `epoch`.
+/// The cluster resumes at `next`. Writes after `last` are tagged with the new id `epoch`.
 ///
 /// The lost servers may have sent later writes to other datacenters. The new id tells those apart
 /// from new writes that reuse their indexes.

@@ -1,6 +1,9 @@
 //! Compiles a parsed filter, and checks it against a model: each selector must exist, each operator
 //! must suit the selected field, and each value must have the field's type.
 //!
+//! A model describes the fields of the rows that are filtered. A selector is the path of a field,
+//! such as `Service.Meta.env`.
+//!
 //! The checks run in Consul's order, so that the same mistake is reported: from left to right, and
 //! within one comparison first the selector, then the operator, then the value.
 
@@ -18,6 +21,7 @@ pub(super) enum Program {
     Or(Vec<Program>),
     And(Vec<Program>),
     Not(Box<Program>),
+    /// One comparison, which follows `steps` to a value and applies `check` to it.
     Test {
         steps: Vec<Step>,
         check: Check,
@@ -89,12 +93,17 @@ pub(super) fn compile(
     expression: &Expression,
     model: &'static Model,
 ) -> Result<Program, FilterError> {
-    Compiler { model, regexes: 0 }.program(expression)
+    Compiler {
+        model,
+        regex_count: 0,
+    }
+    .program(expression)
 }
 
 struct Compiler {
     model: &'static Model,
-    regexes: usize,
+    /// The number of regular expressions in the filter so far.
+    regex_count: usize,
 }
 
 impl Compiler {
@@ -115,14 +124,12 @@ impl Compiler {
         let (steps, field_type) = resolve(self.model, &test.selector)?;
         let check = match (test.operator, field_type) {
             (Operator::Equal, Type::Text) => Check::EqualText(test.value.clone()),
-            (Operator::Equal, Type::Bool) => {
-                let read = |text: &str| parse_bool(text).ok_or(("ParseBool", ParseError::Syntax));
-                Check::EqualBool(coerced(test, read)?)
-            }
+            (Operator::Equal, Type::Bool) => Check::EqualBool(parse_value(test, go_bool)?),
+            // An integer type whose minimum is 0 is unsigned.
             (Operator::Equal, Type::Whole(0, max)) => {
-                Check::EqualInt(coerced(test, |text| go_uint(text, *max))?)
+                Check::EqualInt(parse_value(test, |text| go_uint(text, *max))?)
             }
-            (Operator::Equal, Type::Whole(..)) => Check::EqualInt(coerced(test, go_int)?),
+            (Operator::Equal, Type::Whole(..)) => Check::EqualInt(parse_value(test, go_int)?),
             (Operator::In, Type::Text) => Check::Substring(test.value.clone()),
             (Operator::In, Type::Map(_)) => Check::Contains(test.value.clone()),
             (Operator::In, Type::List(item)) if **item == Type::Text => {
@@ -140,8 +147,8 @@ impl Compiler {
     }
 
     fn regex(&mut self, text: &str) -> Result<Pattern, FilterError> {
-        self.regexes += 1;
-        if self.regexes > FILTER_REGEXES_MAX {
+        self.regex_count += 1;
+        if self.regex_count > FILTER_REGEXES_MAX {
             return Err(FilterError::Limit {
                 what: "regular expressions",
                 limit: FILTER_REGEXES_MAX,
@@ -164,7 +171,8 @@ fn resolve(
             let prefix = selector.get(..=depth).unwrap_or_default().join(".");
             FilterError::Invalid(format!("Selector {prefix:?} is not valid"))
         };
-        let object = match current_type {
+        // In a map, `name` is a key. In a list, it is a field of each element.
+        let parent_type = match current_type {
             Type::Map(entry) => {
                 steps.push(Step::Key(name.clone()));
                 current_type = entry;
@@ -176,15 +184,15 @@ fn resolve(
             }
             other => other,
         };
-        let Type::Object(object) = object else {
+        let Type::Object(object) = parent_type else {
             return Err(unknown());
         };
-        let (name, field) = model.field(object, name).ok_or_else(unknown)?;
+        let (field_name, field) = model.field(object, name).ok_or_else(unknown)?;
         if depth == 0 {
             // A top-level field of the API type may be nested more deeply in the row.
-            steps.extend((model.path)(name).into_iter().map(Step::Field));
+            steps.extend((model.path)(field_name).into_iter().map(Step::Field));
         } else {
-            steps.push(Step::Field(name));
+            steps.push(Step::Field(field_name));
         }
         current_type = &field.holds;
     }
@@ -220,19 +228,24 @@ enum ParseError {
     Range,
 }
 
-/// Converts the value of a test with `read`, and reports a failure in Consul's words.
-fn coerced<T>(
+/// Converts the value of a test with `parse`, and reports a failure in Consul's words.
+fn parse_value<T>(
     test: &Test,
-    read: impl Fn(&str) -> Result<T, CoercionError>,
+    parse: impl Fn(&str) -> Result<T, CoercionError>,
 ) -> Result<T, FilterError> {
     let value = &test.value;
     let selector = test.selector.join(".");
-    read(value).map_err(|(function, error)| {
+    parse(value).map_err(|(function, error)| {
         FilterError::Invalid(format!(
             "Failed to coerce value {value:?} for selector {selector:?}: \
              strconv.{function}: parsing {value:?}: {error}"
         ))
     })
+}
+
+/// Parses a boolean as Go's `strconv.ParseBool` does.
+fn go_bool(text: &str) -> Result<bool, CoercionError> {
+    parse_bool(text).ok_or(("ParseBool", ParseError::Syntax))
 }
 
 /// Parses a signed 64-bit integer as Go's `strconv.ParseInt` does with base 0, where a prefix such
@@ -250,6 +263,7 @@ fn go_int(text: &str) -> Result<i128, CoercionError> {
         .map_err(|_| ("ParseInt", ParseError::Range))
 }
 
+/// Parses an unsigned integer of at most `max`, as Go's `strconv.ParseUint` does with base 0.
 fn go_uint(text: &str, max: i128) -> Result<i128, CoercionError> {
     let number = parse_magnitude(text)
         .map_err(|error| ("ParseUint", error))?

@@ -70,14 +70,14 @@ impl KvCommand {
 pub(crate) fn apply(writer: &mut Writer<'_>, command: &KvCommand) -> Outcome {
     let is_done = match command {
         KvCommand::Set(set) => {
-            write(writer, set, None);
+            write(writer, set);
             true
         }
         KvCommand::Cas(set, expected) => {
             let row = writer.tables.kv.get(&set.key);
             let is_current = row.map_or(Index(0), |row| row.modify_index) == *expected;
             if is_current {
-                write(writer, set, None);
+                write(writer, set);
             }
             is_current
         }
@@ -93,7 +93,7 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &KvCommand) -> Outcome {
             None => false,
         },
         KvCommand::Delete(key) => {
-            delete(writer, key, None);
+            delete(writer, key);
             true
         }
         // Deleting a key that does not exist succeeds, whichever index is expected.
@@ -101,21 +101,12 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &KvCommand) -> Outcome {
             let row = writer.tables.kv.get(key);
             let is_current = row.is_none_or(|row| row.modify_index == *expected);
             if is_current {
-                delete(writer, key, None);
+                delete(writer, key);
             }
             is_current
         }
         KvCommand::DeleteTree(prefix) => {
-            let keys: Vec<Key> = writer
-                .tables
-                .kv
-                .under(prefix)
-                .map(|row| row.key_owned())
-                .collect();
-            let tree_bytes = u32::try_from(prefix.as_bytes().len()).unwrap_or(u32::MAX);
-            for key in keys {
-                delete(writer, &key, Some(tree_bytes));
-            }
+            delete_tree(writer, prefix);
             true
         }
     };
@@ -126,14 +117,14 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &KvCommand) -> Outcome {
 /// effect is the same as that of a client's plain write or delete.
 pub(crate) fn replace(writer: &mut Writer<'_>, key: &Key, row: Option<&KvRow>) {
     let Some(row) = row else {
-        return delete(writer, key, None);
+        return delete(writer, key);
     };
     let set = KvSet {
         key: key.clone(),
         value: Bytes::copy_from_slice(row.value()),
         flags: row.flags(),
     };
-    write(writer, &set, None);
+    write(writer, &set);
 }
 
 fn unknown_session(session: &str) -> Outcome {
@@ -159,7 +150,7 @@ fn lock(writer: &mut Writer<'_>, set: &KvSet, session: SessionId) -> bool {
         session: Some(session),
         lock_index,
     };
-    write(writer, set, Some(acquired));
+    write_with_lock(writer, set, Some(acquired));
     true
 }
 
@@ -173,16 +164,38 @@ fn unlock(writer: &mut Writer<'_>, set: &KvSet, session: SessionId) -> bool {
         session: None,
         ..lock
     };
-    write(writer, set, Some(released));
+    write_with_lock(writer, set, Some(released));
     true
 }
 
-/// Deletes a key. For a recursive delete, `tree_bytes` is the length of the deleted prefix.
-fn delete(writer: &mut Writer<'_>, key: &Key, tree_bytes: Option<u32>) {
+fn delete(writer: &mut Writer<'_>, key: &Key) {
     let tombstone = Tombstone {
         index: writer.index,
-        tree_bytes,
+        tree_bytes: None,
     };
+    replace_with_tombstone(writer, key, tombstone);
+}
+
+/// Deletes every key under `prefix`. Their tombstones record the length of the prefix.
+fn delete_tree(writer: &mut Writer<'_>, prefix: &Key) {
+    let keys: Vec<Key> = writer
+        .tables
+        .kv
+        .under(prefix)
+        .map(|row| row.key_owned())
+        .collect();
+    let prefix_bytes = u32::try_from(prefix.as_bytes().len()).unwrap_or(u32::MAX);
+    for key in keys {
+        let tombstone = Tombstone {
+            index: writer.index,
+            tree_bytes: Some(prefix_bytes),
+        };
+        replace_with_tombstone(writer, &key, tombstone);
+    }
+}
+
+/// Removes a key if it exists, and leaves `tombstone` as the record of its deletion.
+fn replace_with_tombstone(writer: &mut Writer<'_>, key: &Key, tombstone: Tombstone) {
     let Some(row) = writer.tables.kv.remove(key, tombstone) else {
         return;
     };
@@ -193,9 +206,14 @@ fn delete(writer: &mut Writer<'_>, key: &Key, tree_bytes: Option<u32>) {
     });
 }
 
+/// Writes a key without acquiring or releasing its lock.
+fn write(writer: &mut Writer<'_>, set: &KvSet) {
+    write_with_lock(writer, set, None);
+}
+
 /// Writes a key. Writing an identical row changes nothing, so it wakes no blocking query. If `lock`
 /// is `None`, the current holder keeps the lock, but the lock index is reset to zero.
-fn write(writer: &mut Writer<'_>, set: &KvSet, lock: Option<Lock>) {
+fn write_with_lock(writer: &mut Writer<'_>, set: &KvSet, lock: Option<Lock>) {
     let old = writer.tables.kv.get(&set.key);
     let lock = lock.unwrap_or(Lock {
         session: old.and_then(|old| old.session()),
@@ -223,6 +241,7 @@ fn write(writer: &mut Writer<'_>, set: &KvSet, lock: Option<Lock>) {
     put(writer, &set.key, row);
 }
 
+/// Stores a row with the current index as its modify index, and records the change.
 fn put(writer: &mut Writer<'_>, key: &Key, mut row: KvRow) {
     row.modify_index = writer.index;
     // `row` may be a copy of an earlier version of the key. Clear the creation time and author
@@ -247,7 +266,7 @@ pub(crate) fn release_all(
     let keys: Vec<Key> = writer.tables.kv.held.seconds_of(session).cloned().collect();
     for key in &keys {
         if should_delete {
-            delete(writer, key, None);
+            delete(writer, key);
         } else if let Some(row) = writer.tables.kv.get(key).cloned() {
             put(writer, key, row.without_session());
         }

@@ -1,4 +1,12 @@
-//! The writes of pushes and rollouts.
+//! Applies the commands of pushes. A push writes many KV keys atomically.
+//!
+//! A push that is too large for one command arrives in `Part` commands, whose edits wait in the
+//! table `staged` until `Finish` arrives.
+//!
+//! A push with a plan becomes a rollout, also called a staged rollout, which is unrelated to that
+//! table. Each step of the plan shows the new values to more nodes, and `Pass` begins the next
+//! step. After the plan's steps, a final step writes the keys, and the rollout then keeps the edits
+//! that would undo the write. `Stop` ends a rollout early, and applies those edits if it has any.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,6 +42,9 @@ const RUNNING_MAX: usize = 8;
 /// How many staged rollouts (KV changes that reach the nodes in steps) stay in the state after they
 /// have finished or been stopped.
 const ENDED_MAX: usize = 16;
+/// The modify index that stands for a key that does not exist.
+const NO_SUCH_KEY: Index = Index(0);
+const INCOMPLETE: &str = "a part of the push is missing: it has paused for too long";
 
 /// A command for a push, which writes many KV keys atomically, or for a staged rollout, which is a
 /// push that reaches the nodes in steps. Variants are appended, never reordered.
@@ -150,7 +161,10 @@ fn try_apply(
             prefix,
             offset,
             edits,
-        } => stage(writer.tables, *id, prefix, *offset, edits),
+        } => {
+            store_part(writer.tables, *id, prefix, *offset, edits)?;
+            Ok(0)
+        }
         PushCommand::Finish {
             id,
             prefix,
@@ -229,8 +243,8 @@ pub(crate) fn drop_abandoned(tables: &mut Tables) {
         return;
     }
     let now_ms = tables.system.running_ms();
-    let before = tables.pushes.staged.clone();
-    for (id, push) in before.iter() {
+    let incomplete_pushes = tables.pushes.staged.clone();
+    for (id, push) in incomplete_pushes.iter() {
         if now_ms.abs_diff(push.wall_ms) > PAUSE_MS_MAX {
             tables.pushes.staged.remove(id);
         }
@@ -243,51 +257,49 @@ pub(crate) fn drop_abandoned(tables: &mut Tables) {
 pub(crate) fn stop_all(writer: &mut Writer<'_>) {
     let running: Vec<_> = writer.tables.pushes.running().cloned().collect();
     for rollout in running {
-        end(
-            writer,
-            Arc::unwrap_or_clone(rollout),
-            errors::RESTORED.to_owned(),
-            true,
-        );
+        let rollout = Arc::unwrap_or_clone(rollout);
+        end(writer, rollout, Ending::Undone(errors::RESTORED.to_owned()));
     }
 }
 
 /// Stores one part of a large multi-key write until the `Finish` command completes that write.
-fn stage(
+fn store_part(
     tables: &mut Tables,
     id: u64,
     prefix: &Key,
     offset: u64,
     edits: &[Edit],
-) -> Result<usize, Refusal> {
-    let all = &mut tables.pushes.staged;
-    let known = all.get(&id).filter(|staged| staged.prefix == *prefix);
-    let arrived = known.map_or(0, |staged| staged.edits.len() as u64);
-    if offset < arrived {
-        return Ok(0);
+) -> Result<(), Refusal> {
+    let incomplete_pushes = &mut tables.pushes.staged;
+    let earlier_parts = incomplete_pushes
+        .get(&id)
+        .filter(|push| push.prefix == *prefix);
+    let stored_edits = earlier_parts.map_or(0, |push| push.edits.len() as u64);
+    let is_repeated_part = offset < stored_edits;
+    if is_repeated_part {
+        return Ok(());
     }
-    let is_id_of_other_push = known.is_none() && all.contains_key(&id);
-    if offset > arrived || is_id_of_other_push {
+    let is_id_of_other_push = earlier_parts.is_none() && incomplete_pushes.contains_key(&id);
+    if offset > stored_edits || is_id_of_other_push {
         return Err(Refusal::Invalid(INCOMPLETE.to_owned()));
     }
 
-    let mut staged = all.remove(&id).unwrap_or_default();
-    staged.prefix = prefix.clone();
-    staged.wall_ms = tables.system.running_ms();
-    staged.bytes += encoded_bytes(&edits) as u64;
-    let bytes = staged.bytes + all.values().map(|other| other.bytes).sum::<u64>();
-    if all.len() >= STAGED_MAX || bytes > STAGED_BYTES_MAX {
+    // The push is put back only at the end, so a refusal below drops its earlier parts too.
+    let mut push = incomplete_pushes.remove(&id).unwrap_or_default();
+    push.prefix = prefix.clone();
+    push.wall_ms = tables.system.running_ms();
+    push.bytes += encoded_bytes(&edits) as u64;
+    let others_bytes: u64 = incomplete_pushes.values().map(|other| other.bytes).sum();
+    if incomplete_pushes.len() >= STAGED_MAX || push.bytes + others_bytes > STAGED_BYTES_MAX {
         return Err(Refusal::Conflict(
             "too many large pushes are under way".to_owned(),
         ));
     }
-    Arc::make_mut(&mut staged.edits).extend_from_slice(edits);
-    check_size(&staged.edits)?;
-    all.insert(id, staged);
-    Ok(0)
+    Arc::make_mut(&mut push.edits).extend_from_slice(edits);
+    check_size(&push.edits)?;
+    incomplete_pushes.insert(id, push);
+    Ok(())
 }
-
-const INCOMPLETE: &str = "a part of the push is missing: it has paused for too long";
 
 fn check_size(edits: &[Edit]) -> Result<(), Refusal> {
     let bytes: usize = edits.iter().map(|edit| edit.row.value().len()).sum();
@@ -299,25 +311,31 @@ fn check_size(edits: &[Edit]) -> Result<(), Refusal> {
 }
 
 /// Removes the edits that `Part` commands have stored under `id`, and returns them together with
-/// `last`. The edits are validated, and those that would change a key locked by a session are left
-/// out.
+/// `last_edits`. The edits are validated, and those that would change a key locked by a session are
+/// left out.
 fn take_edits(
     tables: &mut Tables,
     id: u64,
     prefix: &Key,
-    count: u64,
-    last: &[Edit],
+    expected_stored_edits: u64,
+    last_edits: &[Edit],
 ) -> Result<Vec<Edit>, Refusal> {
-    let all = &mut tables.pushes.staged;
-    let is_staged = all.get(&id).is_some_and(|staged| staged.prefix == *prefix);
-    let staged = if is_staged { all.remove(&id) } else { None };
+    let incomplete_pushes = &mut tables.pushes.staged;
+    let is_staged = incomplete_pushes
+        .get(&id)
+        .is_some_and(|staged| staged.prefix == *prefix);
+    let staged = if is_staged {
+        incomplete_pushes.remove(&id)
+    } else {
+        None
+    };
     let mut edits = staged
         .map(|staged| Arc::unwrap_or_clone(staged.edits))
         .unwrap_or_default();
-    if edits.len() as u64 != count {
+    if edits.len() as u64 != expected_stored_edits {
         return Err(Refusal::Invalid(INCOMPLETE.to_owned()));
     }
-    edits.extend_from_slice(last);
+    edits.extend_from_slice(last_edits);
     let mut edits = check_edits(prefix, edits, |key| tables.kv.get(key))?;
     edits.retain(|edit| locks::allows(tables, edit));
     Ok(edits)
@@ -336,33 +354,38 @@ pub fn check_edits<'a>(
 ) -> Result<Vec<Edit>, Refusal> {
     check_size(&edits)?;
     edits.order_by(|one, other| one.row.key().cmp(other.row.key()));
-    let mut previous: &[u8] = &[];
-    for key in edits.iter().map(|edit| edit.row.key()) {
-        let problem = if !key.starts_with(&prefix.0) {
-            "does not begin with the prefix"
-        } else if key.is_empty() {
-            "is no key"
-        } else if key == previous {
-            "is in the push twice"
-        } else {
-            previous = key;
-            continue;
-        };
-        return Err(Refusal::Invalid(format!(
-            "{:?} {problem}",
-            String::from_utf8_lossy(key)
-        )));
-    }
+    check_keys(prefix, &edits)?;
     if let Some(message) = conflict(&edits, &row_of) {
         return Err(Refusal::Conflict(message));
     }
 
     edits.retain_mut(|edit| {
         let row = row_of(&edit.row.key_owned());
-        edit.expected = Some(row.map_or(Index(0), |row| row.modify_index));
+        edit.expected = Some(row.map_or(NO_SUCH_KEY, |row| row.modify_index));
         !is_same(row, edit.after())
     });
     Ok(edits)
+}
+
+/// Checks that each key starts with `prefix`, is not empty, and occurs only once.
+fn check_keys(prefix: &Key, sorted_edits: &[Edit]) -> Result<(), Refusal> {
+    let mut previous: &[u8] = &[];
+    for key in sorted_edits.iter().map(|edit| edit.row.key()) {
+        let invalid = |problem: &str| {
+            Refusal::Invalid(format!("{:?} {problem}", String::from_utf8_lossy(key)))
+        };
+        if !key.starts_with(&prefix.0) {
+            return Err(invalid("does not begin with the prefix"));
+        }
+        if key.is_empty() {
+            return Err(invalid("is no key"));
+        }
+        if key == previous {
+            return Err(invalid("is in the push twice"));
+        }
+        previous = key;
+    }
+    Ok(())
 }
 
 /// Writes the edits to the keys, and returns the edits that would undo that.
@@ -380,15 +403,15 @@ fn write_edits(writer: &mut Writer<'_>, edits: &[Edit]) -> Vec<Edit> {
         let key = edit.row.key_owned();
         let before = writer.tables.kv.get(&key).cloned();
         kv::replace(writer, &key, edit.after().map(Arc::as_ref));
-        let expected = Some(if edit.is_delete {
-            Index(0)
+        let new_modify_index = if edit.is_delete {
+            NO_SUCH_KEY
         } else {
             writer.index
-        });
+        };
         undo_edits.push(Edit {
             is_delete: before.is_none(),
             row: before.unwrap_or(edit.row.clone()),
-            expected,
+            expected: Some(new_modify_index),
         });
     }
     undo_edits
@@ -424,7 +447,9 @@ fn begin(
         )));
     }
 
-    let critical = critical_checks(catalog).filter(|(node, _)| pushes.follows.contains_key(*node));
+    // Checks that are already critical will not be blamed on this rollout.
+    let already_critical =
+        critical_checks(catalog).filter(|(node, _)| pushes.follows.contains_key(*node));
     let scope = if writer.tables.has_safety_rules() {
         Some(prefix.clone())
     } else {
@@ -441,7 +466,7 @@ fn begin(
         begun: Vec::new(),
         end: None,
         critical: Arc::new(
-            critical
+            already_critical
                 .map(|(node, check)| (node.clone(), check.clone()))
                 .collect(),
         ),
@@ -453,10 +478,11 @@ fn begin(
     Ok(keys)
 }
 
-/// Begins the next step, or ends the rollout after its last one.
+/// Begins the next step, or ends the rollout after its last one. Returns the number of keys that
+/// were restored because a conflicting write has stopped the rollout.
 fn advance(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) -> usize {
     if rollout.written().is_some() {
-        end(writer, rollout, String::new(), false);
+        end(writer, rollout, Ending::Completed);
         return 0;
     }
     if let Some(conflict) = rollout.conflict(&writer.tables.kv) {
@@ -464,9 +490,11 @@ fn advance(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) -
     }
 
     rollout.begun.push(writer.index);
-    if rollout.written().is_some() {
+    let is_writing_step = rollout.written().is_some();
+    if is_writing_step {
         by.clone_from(&rollout.by);
-        rollout.edits = Arc::new(write_edits(writer, &rollout.edits));
+        let undo_edits = write_edits(writer, &rollout.edits);
+        rollout.edits = Arc::new(undo_edits);
     }
     if writer.tables.has_safety_rules() {
         witnesses::add(writer.tables, &mut rollout);
@@ -480,7 +508,7 @@ fn advance(writer: &mut Writer<'_>, mut rollout: Rollout, by: &mut Authorship) -
 /// the keys since. Returns the number of restored keys.
 fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
     if rollout.written().is_none() {
-        end(writer, rollout, cause.to_owned(), true);
+        end(writer, rollout, Ending::Undone(cause.to_owned()));
         return 0;
     }
 
@@ -490,18 +518,33 @@ fn stop(writer: &mut Writer<'_>, rollout: Rollout, cause: &str) -> usize {
         } else {
             format!("{cause}. It is not undone: {conflict}")
         };
-        end(writer, rollout, error, false);
+        end(writer, rollout, Ending::NotUndone(error));
         return 0;
     }
 
-    let keys = write_edits(writer, &rollout.edits).len();
-    end(writer, rollout, cause.to_owned(), true);
-    keys
+    // Since the keys were written, `rollout.edits` holds the edits that undo the write.
+    let restored_keys = write_edits(writer, &rollout.edits).len();
+    end(writer, rollout, Ending::Undone(cause.to_owned()));
+    restored_keys
+}
+
+/// How a rollout ends. The strings are error messages.
+enum Ending {
+    Completed,
+    /// The rollout was stopped, and none of its writes remains.
+    Undone(String),
+    /// The rollout was stopped, but the values that it has written stay.
+    NotUndone(String),
 }
 
 /// Marks a staged rollout (a KV change that reaches the nodes in steps) as ended. If more than
 /// `ENDED_MAX` ended rollouts are then stored, removes the oldest.
-fn end(writer: &mut Writer<'_>, mut rollout: Rollout, error: String, is_undone: bool) {
+fn end(writer: &mut Writer<'_>, mut rollout: Rollout, ending: Ending) {
+    let is_undone = matches!(ending, Ending::Undone(_));
+    let error = match ending {
+        Ending::Completed => String::new(),
+        Ending::Undone(error) | Ending::NotUndone(error) => error,
+    };
     rollout.end = Some(End {
         index: writer.index,
         error,
@@ -515,18 +558,24 @@ fn end(writer: &mut Writer<'_>, mut rollout: Rollout, error: String, is_undone: 
     rollout.critical = Arc::default();
     rollout.witnesses = Arc::default();
     put(writer, rollout);
+    // Erase error messages that may quote a key which is configured to keep no old values.
     errors::purge(writer.tables, None);
+    evict_oldest_ended(writer.tables);
+}
 
-    let pushes = &mut writer.tables.pushes;
+/// Removes the rollout that ended first, if more than `ENDED_MAX` ended rollouts are stored.
+fn evict_oldest_ended(tables: &mut Tables) {
+    let pushes = &mut tables.pushes;
     let ended = pushes
         .rollouts
         .values()
         .filter_map(|rollout| Some((rollout.end.as_ref()?.index, rollout.id)));
     let ended: Vec<(Index, Index)> = ended.collect();
     if ended.len() > ENDED_MAX
-        && let Some((end, id)) = ended.iter().min()
+        && let Some((ended_at, id)) = ended.iter().min()
     {
-        pushes.floor = *end;
+        // `floor` keeps the index that queries report from going backwards.
+        pushes.floor = *ended_at;
         pushes.rollouts.remove(id);
     }
 }
@@ -537,13 +586,13 @@ fn end(writer: &mut Writer<'_>, mut rollout: Rollout, error: String, is_undone: 
 /// the scope.
 fn put(writer: &mut Writer<'_>, mut rollout: Rollout) {
     if let Some(scope) = &mut rollout.scope {
-        let applied = writer
+        let watched_prefixes = writer
             .tables
             .pushes
             .follows
             .values()
             .flat_map(|prefixes| prefixes.iter());
-        let shortest = applied
+        let shortest = watched_prefixes
             .filter(|prefix| scope.0.starts_with(&prefix.0))
             .min();
         *scope = shortest.unwrap_or(scope).clone();

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::{NodeService, ServicePort, Weights};
 use crate::messages;
-use crate::proxy::ConnectProxy;
+use crate::proxy::{ConnectProxy, Upstream};
 
 /// The kind of a sidecar proxy.
 pub const KIND_CONNECT_PROXY: &str = "connect-proxy";
@@ -129,22 +129,29 @@ fn validate_proxy(proxy: &ConnectProxy, mistakes: &mut Vec<String>) {
             mistakes.push(messages::upstream_twice(kind, name, peer, datacenter));
         }
 
-        let bind_address = if !upstream.local_bind_socket_path.is_empty() {
-            upstream.local_bind_socket_path.clone()
-        } else if upstream.local_bind_port == 0 {
+        let Some(bind_address) = bind_address(upstream) else {
             mistakes.push(messages::UPSTREAM_NEEDS_PORT.to_owned());
             continue;
-        } else if upstream.local_bind_address.is_empty() {
-            format!("127.0.0.1:{}", upstream.local_bind_port)
-        } else {
-            format!(
-                "{}:{}",
-                upstream.local_bind_address, upstream.local_bind_port
-            )
         };
         let is_new_address = bind_addresses.insert(bind_address.clone());
         if !is_new_address {
             mistakes.push(messages::upstream_bind_twice(&bind_address));
         }
     }
+}
+
+/// Returns the socket path or the address at which a proxy listens for an upstream. Returns `None`
+/// if the upstream has neither a socket path nor a port.
+fn bind_address(upstream: &Upstream) -> Option<String> {
+    if !upstream.local_bind_socket_path.is_empty() {
+        return Some(upstream.local_bind_socket_path.clone());
+    }
+    if upstream.local_bind_port == 0 {
+        return None;
+    }
+    let host = match upstream.local_bind_address.as_str() {
+        "" => "127.0.0.1",
+        given => given,
+    };
+    Some(format!("{host}:{}", upstream.local_bind_port))
 }

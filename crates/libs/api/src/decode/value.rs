@@ -1,5 +1,5 @@
-//! A serde deserializer over parsed JSON that follows Go's rules.
-//! Invariant: a value is decoded, or refused with its path.
+//! A serde deserializer over parsed JSON that follows the rules of Go's JSON decoder: field names
+//! match in any case, and `null` gives the zero value of a type. An error names the value's path.
 //!
 //! The generic methods are compiled again for each type, so they only call the visitor. All other
 //! work is in methods that are not generic. They use `match` instead of `map` and `map_err`, which
@@ -22,12 +22,14 @@ const LENIENT_TYPES: [&str; 2] = ["HealthCheckDefinition", "EnvoyExtension"];
 /// A parsed JSON value that is about to be decoded, and its path in the body.
 pub(super) struct GoValue<'p> {
     pub value: Value,
+    /// Whether unknown fields of structs are refused or ignored.
     pub unknown: Unknown,
     pub at: ValuePath<'p>,
 }
 
 impl<'p> GoValue<'p> {
-    fn mismatch(&self, wanted: &str) -> DecodeError {
+    /// Builds the error for a value that does not have the Go type `wanted`.
+    fn type_error(&self, wanted: &str) -> DecodeError {
         let found = match self.value {
             Value::Null => "null",
             Value::Bool(_) => "bool",
@@ -47,7 +49,7 @@ impl<'p> GoValue<'p> {
                 .as_u64()
                 .map(i128::from)
                 .or_else(|| number.as_i64().map(i128::from)),
-            _ => return Err(self.mismatch(wanted)),
+            _ => return Err(self.type_error(wanted)),
         };
         let in_range = integer.and_then(|integer| N::try_from(integer).ok());
         in_range.ok_or_else(|| self.at.wrong_type(format!("number {}", self.value), wanted))
@@ -59,7 +61,7 @@ impl<'p> GoValue<'p> {
         let items = match &mut self.value {
             Value::Null => Vec::new(),
             Value::Array(items) => std::mem::take(items),
-            _ => return Err(self.mismatch(&path::go_type(rust_type))),
+            _ => return Err(self.type_error(&path::go_type(rust_type))),
         };
         Ok(Items {
             items: items.into_iter().enumerate(),
@@ -74,17 +76,17 @@ impl<'p> GoValue<'p> {
         match &mut self.value {
             Value::Null => Ok(Map::new()),
             Value::Object(entries) => Ok(std::mem::take(entries)),
-            _ => Err(self.mismatch(&path::go_type(rust_type))),
+            _ => Err(self.type_error(&path::go_type(rust_type))),
         }
     }
 
-    /// Matches the keys of a JSON object to `names`, the field names of the struct called `of`.
+    /// Matches the keys of a JSON object to `names`, the field names of the struct `struct_name`.
     fn into_fields(
         self,
-        of: &'static str,
+        struct_name: &'static str,
         names: &'static [&'static str],
     ) -> Result<Fields<'p>, DecodeError> {
-        let unknown = if LENIENT_TYPES.contains(&of) {
+        let unknown = if LENIENT_TYPES.contains(&struct_name) {
             Unknown::Ignore
         } else {
             self.unknown
@@ -92,13 +94,13 @@ impl<'p> GoValue<'p> {
         let matched = match self.value {
             Value::Null => Vec::new(),
             Value::Object(given) => match_fields(given, names, unknown)?,
-            _ => return Err(self.mismatch(of)),
+            _ => return Err(self.type_error(struct_name)),
         };
         Ok(Fields {
             fields: matched.into_iter(),
-            next: None,
+            current: None,
             unknown,
-            of,
+            struct_name,
             within: self.at,
         })
     }
@@ -112,6 +114,8 @@ impl<'de> IntoDeserializer<'de, DecodeError> for GoValue<'_> {
     }
 }
 
+/// Defines a `deserialize_*` method for each integer type, given the name of that method, the
+/// visitor's method, and Go's name for the type.
 macro_rules! integer_methods {
     ($($method:ident $visit:ident $wanted:literal),*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
@@ -135,7 +139,7 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
-        let read = match self.value {
+        let visited = match self.value {
             Value::Array(_) => return self.deserialize_seq(visitor),
             Value::Object(_) => return self.deserialize_map(visitor),
             Value::Null => visitor.visit_unit(),
@@ -147,14 +151,14 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
                 (None, None) => visitor.visit_f64(number.as_f64().unwrap_or_default()),
             },
         };
-        read.map_err(|error: DecodeError| error.at(&self.at))
+        visited.map_err(|error: DecodeError| error.at(&self.at))
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, DecodeError> {
         match self.value {
             Value::Null => visitor.visit_bool(false),
             Value::Bool(flag) => visitor.visit_bool(flag),
-            _ => Err(self.mismatch("bool")),
+            _ => Err(self.type_error("bool")),
         }
     }
 
@@ -162,7 +166,7 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
         match &self.value {
             Value::Null => visitor.visit_f64(0.0),
             Value::Number(number) => visitor.visit_f64(number.as_f64().unwrap_or_default()),
-            _ => Err(self.mismatch("float64")),
+            _ => Err(self.type_error("float64")),
         }
     }
 
@@ -174,7 +178,7 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
         match self.value {
             Value::Null => visitor.visit_str(""),
             Value::String(text) => visitor.visit_string(text),
-            _ => Err(self.mismatch("string")),
+            _ => Err(self.type_error("string")),
         }
     }
 
@@ -195,8 +199,8 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
 
     fn deserialize_seq<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, DecodeError> {
         let items = self.take_items(type_name::<V::Value>())?;
-        let read = visitor.visit_seq(items);
-        match read {
+        let visited = visitor.visit_seq(items);
+        match visited {
             Ok(list) => Ok(list),
             Err(error) => Err(error.at(&self.at)),
         }
@@ -204,8 +208,8 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
 
     fn deserialize_map<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, DecodeError> {
         let entries = self.take_entries(type_name::<V::Value>())?;
-        let read = visitor.visit_map(entries_of(entries, self.unknown, &self.at));
-        read.map_err(|error: DecodeError| error.at(&self.at))
+        let visited = visitor.visit_map(entries_of(entries, self.unknown, &self.at));
+        visited.map_err(|error: DecodeError| error.at(&self.at))
     }
 
     // Without inlining, dependent crates reuse the decoders that their dependencies have already
@@ -213,11 +217,11 @@ impl<'de> Deserializer<'de> for GoValue<'_> {
     #[inline(never)]
     fn deserialize_struct<V: Visitor<'de>>(
         self,
-        of: &'static str,
+        struct_name: &'static str,
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, DecodeError> {
-        visitor.visit_map(self.into_fields(of, fields)?)
+        visitor.visit_map(self.into_fields(struct_name, fields)?)
     }
 }
 
@@ -244,24 +248,26 @@ fn entries_of<'de>(
 struct Fields<'p> {
     fields: std::vec::IntoIter<(&'static str, Value)>,
     /// The field whose name was read last.
-    next: Option<(&'static str, Value)>,
+    current: Option<(&'static str, Value)>,
     unknown: Unknown,
-    /// The name of the struct.
-    of: &'static str,
+    struct_name: &'static str,
+    /// The path of the struct.
     within: ValuePath<'p>,
 }
 
 impl Fields<'_> {
-    fn name(&mut self) -> Option<&'static str> {
-        self.next = self.fields.next();
-        self.next.as_ref().map(|(name, _)| *name)
+    /// Moves on to the next field, and returns its name.
+    fn next_name(&mut self) -> Option<&'static str> {
+        self.current = self.fields.next();
+        self.current.as_ref().map(|(name, _)| *name)
     }
 
-    fn value(&mut self) -> GoValue<'_> {
-        let (name, value) = self.next.take().unwrap_or_default();
+    /// Takes the value of the field whose name `next_name` has returned last.
+    fn take_value(&mut self) -> GoValue<'_> {
+        let (name, value) = self.current.take().unwrap_or_default();
         let at = ValuePath::Field {
             within: &self.within,
-            of: self.of,
+            of: self.struct_name,
             name,
         };
         GoValue {
@@ -279,7 +285,7 @@ impl<'de> de::MapAccess<'de> for Fields<'_> {
         &mut self,
         seed: K,
     ) -> Result<Option<K::Value>, DecodeError> {
-        let Some(name) = self.name() else {
+        let Some(name) = self.next_name() else {
             return Ok(None);
         };
         match seed.deserialize(name.into_deserializer()) {
@@ -293,7 +299,7 @@ impl<'de> de::MapAccess<'de> for Fields<'_> {
         &mut self,
         seed: T,
     ) -> Result<T::Value, DecodeError> {
-        seed.deserialize(self.value())
+        seed.deserialize(self.take_value())
     }
 }
 
@@ -306,13 +312,7 @@ fn match_fields(
 ) -> Result<Vec<(&'static str, Value)>, DecodeError> {
     let mut matched: Vec<(&'static str, Value)> = Vec::with_capacity(fields.len());
     for (name, value) in given {
-        let exact = fields.iter().find(|field| **field == name);
-        let known = exact.or_else(|| {
-            fields
-                .iter()
-                .find(|field| field.eq_ignore_ascii_case(&name))
-        });
-        let Some(known) = known else {
+        let Some(field_name) = find_field(fields, &name) else {
             if unknown == Unknown::Refuse {
                 let text = format!("json: unknown field \"{}\"", shown(&name));
                 return Err(DecodeError::Other(text));
@@ -322,21 +322,30 @@ fn match_fields(
         if value.is_null() {
             continue;
         }
-        match matched
+        let earlier_spelling = matched
             .iter_mut()
-            .find(|(field, _)| is_same_field(field, known))
-        {
-            Some(earlier) => *earlier = (known, value),
-            None => matched.push((known, value)),
+            .find(|(field, _)| is_same_field(field, field_name));
+        match earlier_spelling {
+            Some(earlier) => *earlier = (field_name, value),
+            None => matched.push((field_name, value)),
         }
     }
     Ok(matched)
+}
+
+/// Returns the field name that equals `key`, or else one that differs from it only in case.
+fn find_field(fields: &[&'static str], key: &str) -> Option<&'static str> {
+    let exact = fields.iter().find(|field| **field == key);
+    exact
+        .or_else(|| fields.iter().find(|field| field.eq_ignore_ascii_case(key)))
+        .copied()
 }
 
 /// Gives a visitor access to the elements of a list, one after the other.
 struct Items<'p> {
     items: std::iter::Enumerate<std::vec::IntoIter<Value>>,
     unknown: Unknown,
+    /// The path of the list.
     within: &'p ValuePath<'p>,
 }
 

@@ -75,7 +75,7 @@ impl ServiceDefinition {
 
 /// A service as its agent shows it. `Tags` and `Meta` are never null.
 ///
-/// Source: agent/service.
+/// Source: Consul's recorded responses in agent/service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AgentService {
@@ -155,7 +155,7 @@ pub struct NodeService {
 /// An element of `catalog/service`: the fields of a node and of a service in one flat object. The
 /// indexes are those of the service.
 ///
-/// Source: catalog/basic.
+/// Source: Consul's recorded responses in catalog/basic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ServiceNode {

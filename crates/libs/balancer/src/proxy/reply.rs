@@ -11,7 +11,8 @@ use hyper::{Response, StatusCode};
 pub struct Reply(pub(in crate::proxy) Box<Response<Bytes>>);
 
 impl Reply {
-    /// Wraps a response. Its `Content-Length` is computed from its body.
+    /// Wraps a response. Its `Content-Length` is removed, because it is computed from the body when
+    /// the response is sent. The body is dropped if the status does not allow one.
     pub fn new(mut response: Response<Bytes>) -> Reply {
         response.headers_mut().remove(CONTENT_LENGTH);
         if matches!(

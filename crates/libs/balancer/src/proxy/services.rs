@@ -1,7 +1,12 @@
-//! The services of a balancer, and the handles through which its owner supplies their instances.
+//! The services of a load balancer, and how their instances get there.
 //!
-//! A balancer with `service = "*"` selects the service by the host name in each request. It starts
-//! to follow a service at the first request for it, and forgets one that stays unused for a while.
+//! The balancer does not read the catalog itself. For each new service, it sends an `Instances`
+//! handle to its owner, the code that runs it. The owner then follows the service: it watches the
+//! catalog, and supplies the instances through the handle. Requests read the latest instances from
+//! a watch channel, as a `Selection`, which also chooses among them.
+//!
+//! A balancer with `service = "*"` selects the service by the host name in each request. It adds a
+//! service at the first request for it, and forgets one that stays unused for a while.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -26,15 +31,15 @@ use crate::target::Instance;
 #[derive(Debug)]
 pub(super) struct Services {
     settings: SelectionSettings,
-    known: RwLock<BTreeMap<String, Arc<Service>>>,
+    by_name: RwLock<BTreeMap<String, Arc<Service>>>,
     /// True if each request selects its service by host name, so that any name may be requested.
     by_host: bool,
     /// Sends each new service to the code that runs the balancer, which then watches the service's
     /// instances in the catalog. The channel's capacity doubles as the maximum number of entries in
-    /// `known`.
-    new: mpsc::Sender<Instances>,
+    /// `by_name`.
+    new_services: mpsc::Sender<Instances>,
     /// A random number that identifies this balancer in `Via` headers.
-    balancer: u64,
+    balancer_id: u64,
 }
 
 /// A service and its instances.
@@ -42,7 +47,9 @@ pub(super) struct Services {
 pub(super) struct Service {
     pub name: String,
     pub retries: RetryBudget,
+    /// What the balancer adds to the `Via` header of this service's requests.
     pub via: ViaEntry,
+    /// The current instances. Each `Instances` handle holds a receiver of this channel.
     pub selection: watch::Sender<Arc<Selection>>,
     used_at_ms: AtomicU64,
     created_at_ms: u64,
@@ -53,6 +60,7 @@ pub(super) struct Service {
 #[derive(Clone, Debug)]
 pub struct Instances {
     service: String,
+    /// The service to update. It is gone once the balancer no longer needs it.
     target: Weak<Service>,
     /// This channel closes when the balancer drops the service.
     changes: watch::Receiver<Arc<Selection>>,
@@ -68,18 +76,15 @@ impl Services {
         by_host: bool,
         routes: usize,
     ) -> (Services, mpsc::Receiver<Instances>) {
-        let (new, followed) = mpsc::channel(SERVICES_MAX + routes);
-        let balancer = random();
-        (
-            Services {
-                settings,
-                known: RwLock::default(),
-                by_host,
-                new,
-                balancer,
-            },
-            followed,
-        )
+        let (new_services, receiver) = mpsc::channel(SERVICES_MAX + routes);
+        let services = Services {
+            settings,
+            by_name: RwLock::default(),
+            by_host,
+            new_services,
+            balancer_id: random(),
+        };
+        (services, receiver)
     }
 
     /// Drops the services that have had no recent request, if services are selected by host name.
@@ -88,8 +93,8 @@ impl Services {
             let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
             let is_used =
                 |service: &Service| now_ms < service.used_at_ms.load(Relaxed) + UNUSED_MS_MAX;
-            let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
-            known.retain(|_, service| is_used(service));
+            let mut by_name = self.by_name.write().unwrap_or_else(PoisonError::into_inner);
+            by_name.retain(|_, service| is_used(service));
         }
     }
 
@@ -97,39 +102,40 @@ impl Services {
     /// requested from the catalog. Returns `None` if there is no room for another service.
     pub fn get(&self, name: &str) -> Option<Arc<Service>> {
         let now_ms = now_ms();
-        let known = self
-            .known
+        let existing = self
+            .by_name
             .read()
             .unwrap_or_else(PoisonError::into_inner)
             .get(name)
             .cloned();
-        if let Some(service) = known.filter(|service| service.is_current(now_ms)) {
+        if let Some(service) = existing.filter(|service| service.is_current(now_ms)) {
             service.used_at_ms.store(now_ms, Relaxed);
             return Some(service);
         }
 
-        let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
+        let mut by_name = self.by_name.write().unwrap_or_else(PoisonError::into_inner);
         // Another thread may have added the service while no lock was held.
-        if !known
+        let was_just_added = by_name
             .get(name)
-            .is_some_and(|service| service.is_current(now_ms))
-        {
+            .is_some_and(|service| service.is_current(now_ms));
+        if !was_just_added {
             // The receiver drains this channel promptly, so it is only full if requests for new
             // services arrive too fast. Reserve room in it first, so that the code below does not
-            // remove a service from `known` for a request that then fails.
-            let slot = self.new.try_reserve().ok()?;
-            if known.len() >= self.new.max_capacity() && !known.contains_key(name) {
+            // remove a service from `by_name` for a request that then fails.
+            let slot = self.new_services.try_reserve().ok()?;
+            let is_full = by_name.len() >= self.new_services.max_capacity();
+            if is_full && !by_name.contains_key(name) {
                 if !self.by_host {
                     return None;
                 }
-                let evicted = eviction_candidate(&known)?;
-                known.remove(&evicted);
+                let evicted = eviction_candidate(&by_name)?;
+                by_name.remove(&evicted);
             }
             let service = self.create(name);
             slot.send(Instances::of(&service, self.by_host));
-            known.insert(service.name.clone(), service);
+            by_name.insert(service.name.clone(), service);
         }
-        known.get(name).cloned()
+        by_name.get(name).cloned()
     }
 
     /// Creates a service without instances. The service is not added to this set.
@@ -138,7 +144,7 @@ impl Services {
         Arc::new(Service {
             name: name.to_owned(),
             retries: RetryBudget::default(),
-            via: ViaEntry::new(self.balancer, name),
+            via: ViaEntry::new(self.balancer_id, name),
             selection: watch::Sender::new(Arc::new(Selection::new(self.settings.clone()))),
             used_at_ms: AtomicU64::new(created_at_ms),
             created_at_ms,
@@ -160,12 +166,12 @@ impl Services {
             if !earlier.is_known {
                 continue;
             }
-            successor.selection.send_if_modified(|known| {
-                let is_new = !known.is_known;
-                if is_new {
-                    *known = Arc::new(known.take_over(&earlier, now()));
+            successor.selection.send_if_modified(|current| {
+                let awaits_first_read = !current.is_known;
+                if awaits_first_read {
+                    *current = Arc::new(current.take_over(&earlier, now()));
                 }
-                is_new
+                awaits_first_read
             });
         }
     }
@@ -175,8 +181,8 @@ impl Services {
         if self.by_host {
             return true;
         }
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner);
-        known.contains_key(name)
+        let by_name = self.by_name.read().unwrap_or_else(PoisonError::into_inner);
+        by_name.contains_key(name)
     }
 
     /// Reports the status of all services and their instances.
@@ -209,7 +215,7 @@ impl Services {
 
     /// Returns the services in the order of their names.
     fn all(&self) -> Vec<Arc<Service>> {
-        self.known
+        self.by_name
             .read()
             .unwrap_or_else(PoisonError::into_inner)
             .values()
@@ -254,9 +260,9 @@ impl Service {
     pub async fn selection(&self) -> Arc<Selection> {
         if !self.selection.borrow().is_known {
             let mut changes = self.selection.subscribe();
-            let known = changes.wait_for(|selection| selection.is_known);
+            let first_read = changes.wait_for(|selection| selection.is_known);
             // After a timeout, the request continues with the empty selection and is refused.
-            let _ = tokio::time::timeout(FIRST_READ_TIME_MAX, known).await;
+            let _ = tokio::time::timeout(FIRST_READ_TIME_MAX, first_read).await;
         }
         self.selection.borrow().clone()
     }
@@ -323,26 +329,29 @@ impl Instances {
         shared::health_rows_from_json(answer)
     }
 
-    /// Updates the instances from the rows of a `health/service` response. `left` contains the
-    /// nodes that have left the cluster. Returns false if the balancer no longer needs the service.
-    pub fn set_rows(&self, rows: &[CheckServiceNode], left: &BTreeSet<String>) -> bool {
-        self.update(rows, left, false)
+    /// Updates the instances from the rows of a `health/service` response. `departed_nodes`
+    /// contains the nodes that have left the cluster. Returns false if the balancer no longer needs
+    /// the service.
+    pub fn set_rows(&self, rows: &[CheckServiceNode], departed_nodes: &BTreeSet<String>) -> bool {
+        let is_hidden = false;
+        self.update(rows, departed_nodes, is_hidden)
     }
 
     /// Decodes a `health/service` response and calls [`Instances::set_rows`]. Returns how long to
     /// wait before the next update, so that a large service that changes constantly does not take
     /// CPU time from requests. Returns `None` if the balancer no longer needs the service.
-    pub fn take_over(&self, answer: &[u8], left: &BTreeSet<String>) -> Option<Duration> {
+    pub fn take_over(&self, answer: &[u8], departed_nodes: &BTreeSet<String>) -> Option<Duration> {
         let began = Instant::now();
         match Instances::decode(answer) {
             Ok(rows) => {
-                let is_needed = self.set_rows(&rows, left);
+                let is_needed = self.set_rows(&rows, departed_nodes);
                 if !is_needed {
                     return None;
                 }
                 Some(Instances::pause_after(began.elapsed()))
             }
             Err(error) => {
+                // Return `None` if the balancer has dropped the service.
                 let _service = self.target.upgrade()?;
                 tracing::warn!(
                     service = self.service, %error,
@@ -356,26 +365,37 @@ impl Instances {
     /// Records that the balancer's token may not read any instance. Returns how long to wait before
     /// the next update, or `None` if the balancer no longer needs the service.
     pub fn hide(&self) -> Option<Duration> {
-        let is_needed = self.update(&[], &BTreeSet::new(), true);
+        let is_hidden = true;
+        let is_needed = self.update(&[], &BTreeSet::new(), is_hidden);
         is_needed.then_some(UPDATE_PAUSE_MIN)
     }
 
-    fn update(&self, rows: &[CheckServiceNode], left: &BTreeSet<String>, is_hidden: bool) -> bool {
+    /// Publishes the instances in `rows`. `is_hidden` says that the token may not read any
+    /// instance. Returns false if the balancer no longer needs the service.
+    fn update(
+        &self,
+        rows: &[CheckServiceNode],
+        departed_nodes: &BTreeSet<String>,
+        is_hidden: bool,
+    ) -> bool {
         let Some(service) = self.target.upgrade() else {
             return false;
         };
-        let mut selection = service.selection.borrow().follow(rows, left, now());
+        let mut selection = service
+            .selection
+            .borrow()
+            .follow(rows, departed_nodes, now());
         selection.is_hidden = is_hidden;
-        let is_unknown = rows.is_empty() && selection.targets().next().is_none();
+        let has_no_instances = rows.is_empty() && selection.targets().next().is_none();
         service.selection.send_replace(Arc::new(selection));
         // A service that a request's host asked for may never exist, so stop following it if it has
         // no instances. A later request starts a new lookup.
-        !(self.by_host && is_unknown)
+        !(self.by_host && has_no_instances)
     }
 
     /// Returns how long to wait after an update that took `update_time` to process.
     pub fn pause_after(update_time: Duration) -> Duration {
-        (update_time * UPDATE_PAUSE).clamp(UPDATE_PAUSE_MIN, UPDATE_PAUSE_MAX)
+        (update_time * UPDATE_PAUSE_FACTOR).clamp(UPDATE_PAUSE_MIN, UPDATE_PAUSE_MAX)
     }
 }
 
@@ -390,7 +410,7 @@ const MISSING_MS_MAX: u64 = 1000;
 /// if no server is reachable.
 const FIRST_READ_TIME_MAX: Duration = Duration::from_secs(5);
 /// After an update of the instances, the balancer waits this many times as long as the update took.
-const UPDATE_PAUSE: u32 = 100;
+const UPDATE_PAUSE_FACTOR: u32 = 100;
 /// The shortest pause between two updates of a service's instances. The pause limits CPU use, and
 /// is derived from the time spent processing the last catalog response. For a small response that
 /// time is too low an estimate, because fetching it costs more than processing it.

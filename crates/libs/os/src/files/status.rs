@@ -1,4 +1,5 @@
-//! Tells whether a path still leads to an open file.
+//! Reads the identity of the file at a path and of an open file. The caller compares them to learn
+//! whether the path still leads to the open file.
 
 use std::fs::{self, File};
 use std::io;
@@ -26,18 +27,17 @@ pub fn statuses(path: &Path, file: &File) -> [io::Result<FileStatus>; 2] {
         if let Ok(at_path) = statx(CWD, path, AtFlags::empty(), wanted)
             && let Ok(opened) = statx(file, "", AtFlags::EMPTY_PATH, wanted)
         {
-            return [at_path, opened].map(|found: Statx| {
-                let id = (
-                    makedev(found.stx_dev_major, found.stx_dev_minor),
-                    found.stx_ino,
-                );
-                Ok(FileStatus {
-                    id,
+            let status = |found: Statx| {
+                let device = makedev(found.stx_dev_major, found.stx_dev_minor);
+                FileStatus {
+                    id: (device, found.stx_ino),
                     len: found.stx_size,
-                })
-            });
+                }
+            };
+            return [Ok(status(at_path)), Ok(status(opened))];
         }
     }
+    // This is the fallback for other systems, and for a failure of `statx`.
     let status = |found: fs::Metadata| FileStatus {
         id: (found.dev(), found.ino()),
         len: found.len(),

@@ -34,6 +34,7 @@ pub(super) struct LocalServer<'a> {
 
 #[derive(Debug)]
 pub struct DatacenterState {
+    /// One permit for each connectivity test that may run at the same time.
     link_tests: Semaphore,
 }
 
@@ -91,8 +92,9 @@ pub(super) async fn remove(server: &LocalServer<'_>, name: &str) -> Result<(), R
     }
     let (pool, _) = server.wan.ok_or(RemovalError::Unknown)?;
     let members = pool.members_in(name);
-    let ledger = server.view.connect().ledger();
-    if members.is_empty() && !ledger.datacenters.contains_key(name) {
+    let ca_ledger = server.view.connect().ledger();
+    let is_known_to_mesh_ca = ca_ledger.datacenters.contains_key(name);
+    if members.is_empty() && !is_known_to_mesh_ca {
         return Err(RemovalError::Unknown);
     }
     if let Some(member) = members
@@ -101,8 +103,9 @@ pub(super) async fn remove(server: &LocalServer<'_>, name: &str) -> Result<(), R
     {
         return Err(RemovalError::Alive(member.name.to_string()));
     }
+    let removes_from_member_list = true;
     for member in members {
-        pool.force_leave(&member.name, true)
+        pool.force_leave(&member.name, removes_from_member_list)
             .await
             .ok_or(RemovalError::Stopping)?;
     }

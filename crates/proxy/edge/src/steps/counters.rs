@@ -1,5 +1,8 @@
 //! Keeps the counters of rate limits and in-flight limits across changes of the routes.
 //!
+//! The routes own the counters. This table holds only weak references, through which a new version
+//! of a route finds the counter of the old one.
+//!
 //! Invariant: a counter lasts as long as a route that matches the same requests has such a limit,
 //! whatever else changes in that route or in others.
 
@@ -14,7 +17,8 @@ pub(crate) struct Counters {
     by_identity: SortedMap<LimitIdentity, Weak<Counter>>,
     /// The size of `by_identity` at which unused entries are next removed, which happens each time
     /// the map has doubled.
-    cleaning_size: usize,
+    next_cleanup_size: usize,
+    /// The id of the newest counter.
     last_id: u64,
 }
 
@@ -22,7 +26,7 @@ pub(crate) struct Counters {
 pub(crate) struct Counter {
     /// Distinguishes the token buckets of this rate limit from those of all other limits.
     pub id: u64,
-    /// The number of requests in flight, by their limit key.
+    /// The number of requests in flight for each key by which the limit groups requests.
     pub open: Mutex<HashMap<u64, u64>>,
 }
 
@@ -33,40 +37,44 @@ struct LimitIdentity {
     condition: Condition,
     listeners: Vec<String>,
     transport: Transport,
+    /// True for a rate limit, and false for an in-flight limit.
     is_rate: bool,
     /// How many limits of the same kind come before this one in the route.
     ordinal: usize,
 }
 
-impl Counters {
-    /// Returns the counter for the rate limit or in-flight limit at `route.steps[position]`. If a
-    /// limit with the same `LimitIdentity` already has a counter, that counter is reused.
-    pub fn of(&mut self, route: &Route, position: usize) -> Arc<Counter> {
+impl LimitIdentity {
+    /// Identifies the limit at `route.steps[position]`.
+    fn of(route: &Route, position: usize) -> LimitIdentity {
         let is_rate = matches!(route.steps.get(position), Some(Step::RateLimit(_)));
         let is_same_kind = |step: &&Step| match step {
             Step::RateLimit(_) => is_rate,
             Step::InFlightLimit(_) => !is_rate,
             _ => false,
         };
-        let identity = LimitIdentity {
+        let earlier_steps = route.steps.iter().take(position);
+        LimitIdentity {
             condition: route.condition.clone(),
             listeners: route.listeners.clone(),
             transport: route.transport,
             is_rate,
-            ordinal: route
-                .steps
-                .iter()
-                .take(position)
-                .filter(is_same_kind)
-                .count(),
-        };
+            ordinal: earlier_steps.filter(is_same_kind).count(),
+        }
+    }
+}
+
+impl Counters {
+    /// Returns the counter for the rate limit or in-flight limit at `route.steps[position]`. If a
+    /// limit with the same `LimitIdentity` already has a counter, that counter is reused.
+    pub fn of(&mut self, route: &Route, position: usize) -> Arc<Counter> {
+        let identity = LimitIdentity::of(route, position);
         if let Some(counter) = self.by_identity.get(&identity).and_then(Weak::upgrade) {
             return counter;
         }
-        if self.by_identity.len() >= self.cleaning_size {
+        if self.by_identity.len() >= self.next_cleanup_size {
             self.by_identity
                 .retain(|_, counter| counter.strong_count() > 0);
-            self.cleaning_size = 2 * self.by_identity.len();
+            self.next_cleanup_size = 2 * self.by_identity.len();
         }
         self.last_id += 1;
         let counter = Arc::new(Counter {

@@ -1,4 +1,8 @@
-//! The methods `Catalog.*`. `Catalog.GatewayServices` is in the `gateway` module.
+//! Serves the RPC methods `Catalog.*` that Consul's agents call, except for
+//! `Catalog.GatewayServices`, which is in the `gateway` module.
+//!
+//! An agent calls the write methods for two reasons: to sync its own services and checks to the
+//! catalog (anti-entropy), and to pass on a request from its HTTP API. Only the latter is audited.
 
 pub(super) mod request;
 pub(super) mod rows;
@@ -44,11 +48,16 @@ async fn register(context: Context, request: CatalogRegistration) -> Result<Repl
     let is_anti_entropy = calling_member(&context, &request.node).is_some_and(has_requested_id);
     if is_anti_entropy {
         let command = agent_registration(request, &api.config.node.datacenter)?;
-        let write = Write {
+        let options = Write {
             source: Source::Agent,
             ..context.write()
         };
-        return propose(&context, CatalogCommand::Register(Box::new(command)), write).await;
+        return propose(
+            &context,
+            CatalogCommand::Register(Box::new(command)),
+            options,
+        )
+        .await;
     }
 
     let audit = Audit::begin(&context).await?;
@@ -91,15 +100,16 @@ async fn deregister(context: Context, request: CatalogDeregistration) -> Result<
     audit.run(write).await
 }
 
+/// Writes a command to the cluster's log, and turns its outcome into a reply.
 async fn propose(
     context: &Context,
     command: CatalogCommand,
-    write: Write,
+    options: Write,
 ) -> Result<Reply, RpcError> {
     match context
         .api
         .cluster
-        .propose(Command::Catalog(command), write)
+        .propose(Command::Catalog(command), options)
         .await?
     {
         Outcome::Refused(refusal) => Err(refusal.into()),
@@ -139,9 +149,12 @@ async fn nodes(context: Context, request: CatalogRequest) -> Result<Reply, RpcEr
 
 async fn services_with_tags(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
     request
-        .answer(&context, query::services(), &SERVICE_NODE, |tags| {
-            field("Services", tags)
-        })
+        .answer(
+            &context,
+            query::services(),
+            &SERVICE_NODE,
+            |tags_by_service| field("Services", tags_by_service),
+        )
         .await
 }
 
@@ -153,14 +166,19 @@ async fn service_names(context: Context, request: CatalogRequest) -> Result<Repl
         name: &'a str,
     }
     request
-        .answer(&context, query::services(), &SERVICE_NODE, |tags| {
-            list_field(
-                "Services",
-                tags.keys().map(|name| NamedService {
-                    name: name.as_str(),
-                }),
-            )
-        })
+        .answer(
+            &context,
+            query::services(),
+            &SERVICE_NODE,
+            |tags_by_service| {
+                list_field(
+                    "Services",
+                    tags_by_service.keys().map(|name| NamedService {
+                        name: name.as_str(),
+                    }),
+                )
+            },
+        )
         .await
 }
 
@@ -200,11 +218,11 @@ async fn services_by_id(context: Context, request: CatalogRequest) -> Result<Rep
     request
         .answer(&context, wanted, &NODE_SERVICE, |found| {
             let with_id = |row: &Arc<ServiceRow>| (row.id.to_string(), rows::service(row));
-            let found = found.as_ref().map(|(node, services)| NodeServices {
+            let node_services = found.as_ref().map(|(node, services)| NodeServices {
                 node: Some(node.as_ref().into()),
                 services: Some(services.iter().map(with_id).collect_map()),
             });
-            field("NodeServices", &found)
+            field("NodeServices", &node_services)
         })
         .await
 }
@@ -226,19 +244,17 @@ async fn services_of_node(context: Context, request: CatalogRequest) -> Result<R
             return field("NodeServices", &NodeServiceList::default());
         };
         // An empty list is encoded as nil, unless the call has a filter.
-        let services = if is_filtered || !services.is_empty() {
-            Some(
-                services
-                    .iter()
-                    .map(|row| service_for_agent(row, is_old_agent))
-                    .collect(),
-            )
-        } else {
-            None
-        };
+        let is_nil = services.is_empty() && !is_filtered;
+        let converted = services
+            .iter()
+            .map(|row| service_for_agent(row, is_old_agent));
         let list = NodeServiceList {
             node: Some(node.as_ref().into()),
-            services,
+            services: if is_nil {
+                None
+            } else {
+                Some(converted.collect())
+            },
         };
         field("NodeServices", &list)
     };

@@ -2,6 +2,10 @@
 //! Traefik 2 and 3. A bad tag closes only its own route, which then answers 503. The routing table
 //! decides later whether the whole instance is left out.
 //!
+//! Reading an option removes it from its `Options`, so whatever remains at the end is unknown. A
+//! *stray* is a tag in a misspelled section. It may have been meant to protect a router, so each
+//! router that it may refer to answers 503.
+//!
 //! Source: Traefik 2.11 and 3.7, "Consul Catalog"; the recordings in `testdata/tags`.
 
 mod headers;
@@ -24,6 +28,9 @@ pub(super) use self::options::without_prefix;
 use super::reader::Reader;
 use crate::model::{Action, BackendKey, Declarations, Effect, Forward, Part, Problem, Subset};
 
+/// The subject of a warning that is not about a particular router, middleware or service.
+const NO_SUBJECT: &str = "";
+
 /// The tags below `traefik.http` or `traefik.tcp`, grouped by the router, middleware or service
 /// that they define.
 struct Section<'a> {
@@ -43,28 +50,33 @@ struct Instance {
     is_mesh: bool,
 }
 
+/// Adds the routes, middlewares and services that the tags of one instance define to `declared`.
 pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarations) {
-    let mut all = Options::of_tags(reader, tags);
-    let instance = match Instance::read(reader, &mut all) {
+    let mut options = Options::of_tags(reader, tags);
+    let instance = match Instance::read(reader, &mut options) {
         Ok(Some(instance)) => instance,
         Ok(None) => return,
-        Err(problem) => return reader.warn("", problem, Effect::Dropped),
+        Err(problem) => return reader.warn(NO_SUBJECT, problem, Effect::Dropped),
     };
-    let mut http = Section::read(Protocol::Http, all.take_below("http"));
-    let mut tcp = Section::read(Protocol::Tcp, all.take_below("tcp"));
+    let mut http = Section::read(Protocol::Http, options.take_below("http"));
+    let mut tcp = Section::read(Protocol::Tcp, options.take_below("tcp"));
     typos::check_prefixes(reader, tags);
     typos::check_routers(reader, &http.routers);
-    let udp = all.take_below("udp");
+    let udp = options.take_below("udp");
     if !udp.is_empty() {
-        reader.warn("", Problem::Unsupported(udp.name("")), Effect::Dropped);
+        reader.warn(
+            NO_SUBJECT,
+            Problem::Unsupported(udp.name("")),
+            Effect::Dropped,
+        );
     }
 
     let has_tcp_or_udp = !tcp.is_empty() || !udp.is_empty();
     let is_tcp_or_udp_only = http.is_empty() && has_tcp_or_udp;
-    let has_frontend = all.has("frontend") || all.has("frontends");
+    let has_frontend = options.has("frontend") || options.has("frontends");
     let is_version1 = http.routers.is_empty() && has_frontend;
     if is_version1 {
-        if let Some(route) = version1::closed_route(reader, &instance.default_name, &mut all) {
+        if let Some(route) = version1::closed_route(reader, &instance.default_name, &mut options) {
             declared.routes.push(route);
         }
     } else if !is_tcp_or_udp_only && http.routers.is_empty() {
@@ -75,29 +87,7 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
     }
 
     if !is_version1 {
-        // A `middlewares` tag in a misspelled section, such as `traefik.https`, may have been meant
-        // to add authentication to a router. Record it in `strays`, so that every router that it
-        // may refer to answers 503 instead of running unprotected.
-        let strays = all.take_unknown("middlewares");
-        if !tcp.is_empty() {
-            tcp.strays.extend(strays.iter().cloned());
-        }
-        http.strays.extend(strays);
-        for (name, problem) in all.take_unknown("rule") {
-            // A `rule` tag in a misspelled section creates no route, so warn that the route is
-            // missing. The exception is Traefik 1's `frontend.rule`: next to a router in the newer
-            // syntax, it is only a harmless leftover.
-            let is_leftover = name.eq_ignore_ascii_case("frontend");
-            let effect = if is_leftover {
-                Effect::Served
-            } else {
-                Effect::Dropped
-            };
-            reader.warn(&name, problem, effect);
-        }
-        for problem in all.problems() {
-            reader.warn("", problem, Effect::Served);
-        }
+        handle_unknown_tags(reader, &mut options, &mut http, &mut tcp);
     }
 
     if !is_tcp_or_udp_only {
@@ -108,22 +98,54 @@ pub(super) fn read(reader: &Reader<'_>, tags: &[String], declared: &mut Declarat
     }
 }
 
+/// Deals with the tags that remain in `options` after all known sections have been taken out.
+fn handle_unknown_tags(
+    reader: &Reader<'_>,
+    options: &mut Options<'_>,
+    http: &mut Section<'_>,
+    tcp: &mut Section<'_>,
+) {
+    // A `middlewares` tag in a misspelled section, such as `traefik.https`, may have been meant to
+    // add authentication to a router. Record it in `strays`, so that every router that it may refer
+    // to answers 503 instead of running unprotected.
+    let strays = options.take_unknown("middlewares");
+    if !tcp.is_empty() {
+        tcp.strays.extend(strays.iter().cloned());
+    }
+    http.strays.extend(strays);
+    for (name, problem) in options.take_unknown("rule") {
+        // A `rule` tag in a misspelled section creates no route, so warn that the route is missing.
+        // The exception is Traefik 1's `frontend.rule`: next to a router in the newer syntax, it is
+        // only a harmless leftover.
+        let is_leftover = name.eq_ignore_ascii_case("frontend");
+        let effect = if is_leftover {
+            Effect::Served
+        } else {
+            Effect::Dropped
+        };
+        reader.warn(&name, problem, effect);
+    }
+    for problem in options.problems() {
+        reader.warn(NO_SUBJECT, problem, Effect::Served);
+    }
+}
+
 impl Instance {
     /// Reads the instance-wide options. Returns `None` if the instance does not ask for routes.
-    fn read(reader: &Reader<'_>, all: &mut Options<'_>) -> Result<Option<Instance>, Problem> {
-        match all.optional_flag("enable")? {
+    fn read(reader: &Reader<'_>, options: &mut Options<'_>) -> Result<Option<Instance>, Problem> {
+        match options.optional_flag("enable")? {
             Some(true) => {}
             Some(false) => return Ok(None),
-            None if all.is_empty() => return Ok(None),
+            None if options.is_empty() => return Ok(None),
             None if reader.settings.traefik_enable_by_default => {}
             None => {
                 let reason = "it is missing; add this tag with the value true, or set the \
                               balancer's traefik_enable_by_default";
-                return Err(all.invalid("enable", reason));
+                return Err(options.invalid("enable", reason));
             }
         }
-        let is_mesh = all.flag("consulcatalog.connect")?;
-        let is_canary = all.flag("consulcatalog.canary")?;
+        let is_mesh = options.flag("consulcatalog.connect")?;
+        let is_canary = options.flag("consulcatalog.canary")?;
         let name = normalized(reader.service);
         let default_name = if is_canary {
             format!("{name}-canary")
@@ -154,8 +176,8 @@ impl<'a> Section<'a> {
         let middlewares = options.take_below("middlewares").into_named();
         let services = options.take_below("services").into_named();
         let mut strays = Vec::new();
-        for (_, other) in options.into_named() {
-            for (name, stray) in other.into_named() {
+        for (_, misspelled_section) in options.into_named() {
+            for (name, stray) in misspelled_section.into_named() {
                 if let Some(problem) = stray.problems().next() {
                     strays.push((name, problem));
                 }
@@ -177,6 +199,7 @@ impl<'a> Section<'a> {
             && self.strays.is_empty()
     }
 
+    /// Adds the middlewares, services and routers of this section to `declared`.
     fn declare(self, reader: &Reader<'_>, instance: &Instance, declared: &mut Declarations) {
         let Section {
             protocol,
@@ -194,6 +217,7 @@ impl<'a> Section<'a> {
 
         let mut instance_services = Vec::new();
         if services.is_empty() {
+            // The tags define no Traefik service, so the instance gets an implicit one.
             let name = protocol.qualified(&instance.default_name);
             let backend = instance.backend(reader.service, &name);
             declared
@@ -211,7 +235,7 @@ impl<'a> Section<'a> {
             instance_services.push(qualified);
         }
 
-        let names: Vec<_> = routers.keys().cloned().collect();
+        let router_names: Vec<_> = routers.keys().cloned().collect();
         let mut parsed_routers = Vec::new();
         for (name, options) in routers {
             let Some(mut router) =
@@ -221,7 +245,7 @@ impl<'a> Section<'a> {
             };
             let stray = strays
                 .iter()
-                .find(|(stray, _)| may_concern(stray, &name, &names));
+                .find(|(stray_name, _)| may_concern(stray_name, &name, &router_names));
             if let Some((_, problem)) = stray {
                 router.route.parts.insert(0, Part::Closed(problem.clone()));
             }
@@ -231,7 +255,7 @@ impl<'a> Section<'a> {
             .routes
             .extend(routers::routes(reader, parsed_routers));
 
-        if names.is_empty() {
+        if router_names.is_empty() {
             for (name, problem) in strays {
                 reader.warn(&name, problem, Effect::Dropped);
             }

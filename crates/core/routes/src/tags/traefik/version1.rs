@@ -18,12 +18,16 @@ use crate::tags::reader::{Reader, invalid, is_host_name};
 pub(super) fn closed_route(
     reader: &Reader<'_>,
     router: &str,
-    all: &mut Options<'_>,
+    options: &mut Options<'_>,
 ) -> Option<DeclaredRoute> {
     let reason = "it is for Traefik 1, so rewrite the tags as a router of Traefik 3";
-    let problem = invalid(&all.name("frontend"), reason);
-    let rule = all.text("frontend.rule").ok().flatten().unwrap_or_default();
-    let condition = Condition::all(rule.split(';').filter_map(matcher));
+    let problem = invalid(&options.name("frontend"), reason);
+    let rule = options
+        .text("frontend.rule")
+        .ok()
+        .flatten()
+        .unwrap_or_default();
+    let condition = Condition::all(rule.split(';').filter_map(parse_matcher));
     if condition == Condition::ALWAYS {
         reader.warn(router, problem, Effect::Dropped);
         return None;
@@ -32,6 +36,7 @@ pub(super) fn closed_route(
     let router = router.to_owned();
     Some(DeclaredRoute {
         origin: Origin::Traefik { service, router },
+        // As in Traefik, a longer rule has a higher priority.
         priority: Priority::traefik(i64::try_from(rule.len()).unwrap_or(i64::MAX)),
         listeners: Vec::new(),
         transport: Transport::HttpOrHttps,
@@ -42,7 +47,9 @@ pub(super) fn closed_route(
     })
 }
 
-fn matcher(text: &str) -> Option<Condition> {
+/// Parses one part of a rule, such as `Host:a.org,b.org`. Returns `None` unless it lists valid
+/// hosts or paths.
+fn parse_matcher(text: &str) -> Option<Condition> {
     let (name, values) = text.split_once(':')?;
     let mut alternatives = Vec::new();
     for value in values.split(',').map(str::trim) {

@@ -1,4 +1,9 @@
 //! The Linux implementation, in which one system call receives or sends many UDP packets.
+//!
+//! A socket that is bound to a wildcard address has several local addresses, and an answer must
+//! leave from the one at which its question arrived. A control message (`pktinfo`) reports that
+//! address with each received packet, and selects it for the sent ones.
+//!
 //! Source: Linux manual pages recvmmsg(2) and sendmmsg(2).
 
 use std::io::{self, IoSlice, IoSliceMut};
@@ -14,20 +19,23 @@ use nix::sys::socket::{
 use super::{Path, Source, send_one, to_socket_addr};
 
 /// Receives at most one packet into each buffer. Returns the length of each packet, and the
-/// addresses for answering it. A buffer stays unused only if no more packets are waiting.
+/// addresses for answering it, or `None` if they are unreadable. A buffer stays unused only if no
+/// more packets are waiting.
 pub fn receive<const BYTES: usize>(
     socket: RawFd,
     is_wildcard: bool,
     buffers: &mut [[u8; BYTES]],
 ) -> io::Result<Vec<Option<(usize, Path)>>> {
-    let control = is_wildcard.then(|| cmsg_space!(in6_pktinfo));
-    let mut headers = MultiHeaders::preallocate(buffers.len(), control);
-    let mut parts: Vec<_> = buffers
+    let control_buffer = is_wildcard.then(|| cmsg_space!(in6_pktinfo));
+    let mut headers = MultiHeaders::preallocate(buffers.len(), control_buffer);
+    let mut io_slices: Vec<_> = buffers
         .iter_mut()
         .map(|buffer| [IoSliceMut::new(buffer)])
         .collect();
     let flags = MsgFlags::MSG_DONTWAIT;
-    let packets = recvmmsg(socket, &mut headers, &mut parts, flags, None)?.map(|packet| {
+    let no_timeout = None;
+    let received = recvmmsg(socket, &mut headers, &mut io_slices, flags, no_timeout)?;
+    let packets = received.map(|packet| {
         let source = packet.cmsgs().ok()?.find_map(|control| match control {
             ControlMessageOwned::Ipv4PacketInfo(info) => Source::V4(info).for_answers(),
             ControlMessageOwned::Ipv6PacketInfo(info) => Source::V6(info).for_answers(),
@@ -48,19 +56,19 @@ pub fn send(socket: RawFd, answers: &[(Vec<u8>, Path)]) -> io::Result<usize> {
         [(bytes, path)] => return send_one(socket, bytes, path).map(|()| 1),
         [(_, path), ..] => &path.source,
     };
-    let control = source.as_ref().map(|source| match source {
-        Source::V4(info) => (
-            ControlMessage::Ipv4PacketInfo(info),
-            cmsg_space!(in_pktinfo),
+    let (control_message, control_buffer) = match source {
+        Some(Source::V4(info)) => (
+            Some(ControlMessage::Ipv4PacketInfo(info)),
+            Some(cmsg_space!(in_pktinfo)),
         ),
-        Source::V6(info) => (
-            ControlMessage::Ipv6PacketInfo(info),
-            cmsg_space!(in6_pktinfo),
+        Some(Source::V6(info)) => (
+            Some(ControlMessage::Ipv6PacketInfo(info)),
+            Some(cmsg_space!(in6_pktinfo)),
         ),
-    });
-    let (control, space) = control.unzip();
-    let mut headers = MultiHeaders::<SockaddrStorage>::preallocate(answers.len(), space);
-    let parts: Vec<_> = answers
+        None => (None, None),
+    };
+    let mut headers = MultiHeaders::<SockaddrStorage>::preallocate(answers.len(), control_buffer);
+    let io_slices: Vec<_> = answers
         .iter()
         .map(|(bytes, _)| [IoSlice::new(bytes)])
         .collect();
@@ -72,9 +80,9 @@ pub fn send(socket: RawFd, answers: &[(Vec<u8>, Path)]) -> io::Result<usize> {
     let sent = sendmmsg(
         socket,
         &mut headers,
-        &parts,
+        &io_slices,
         &clients,
-        control.as_slice(),
+        control_message.as_slice(),
         flags,
     )?;
     Ok(sent.count())
