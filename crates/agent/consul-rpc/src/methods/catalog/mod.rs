@@ -52,12 +52,8 @@ async fn register(context: Context, request: CatalogRegistration) -> Result<Repl
             source: Source::Agent,
             ..context.write()
         };
-        return propose(
-            &context,
-            CatalogCommand::Register(Box::new(command)),
-            options,
-        )
-        .await;
+        let command = CatalogCommand::Register(Box::new(command));
+        return propose(&context, command, options).await;
     }
 
     let audit = Audit::begin(&context).await?;
@@ -149,12 +145,9 @@ async fn nodes(context: Context, request: CatalogRequest) -> Result<Reply, RpcEr
 
 async fn services_with_tags(context: Context, request: CatalogRequest) -> Result<Reply, RpcError> {
     request
-        .answer(
-            &context,
-            query::services(),
-            &SERVICE_NODE,
-            |tags_by_service| field("Services", tags_by_service),
-        )
+        .answer(&context, query::services(), &SERVICE_NODE, |services| {
+            field("Services", services)
+        })
         .await
 }
 
@@ -166,19 +159,14 @@ async fn service_names(context: Context, request: CatalogRequest) -> Result<Repl
         name: &'a str,
     }
     request
-        .answer(
-            &context,
-            query::services(),
-            &SERVICE_NODE,
-            |tags_by_service| {
-                list_field(
-                    "Services",
-                    tags_by_service.keys().map(|name| NamedService {
-                        name: name.as_str(),
-                    }),
-                )
-            },
-        )
+        .answer(&context, query::services(), &SERVICE_NODE, |services| {
+            list_field(
+                "Services",
+                services.keys().map(|name| NamedService {
+                    name: name.as_str(),
+                }),
+            )
+        })
         .await
 }
 
