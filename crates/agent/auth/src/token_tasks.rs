@@ -37,20 +37,21 @@ pub async fn run(
     cluster: Arc<dyn Cluster>,
     local: Local,
 ) {
-    let mut usage_generation = 0;
+    let mut known_resets = 0;
     let mut counting_since_ms = wall_ms();
-    let mut reported_state = None;
+    let mut last_reported = None;
     let mut next_report_at = Instant::now();
     let mut missing_tokens = Vec::new();
+    // When `missing_tokens` was last computed, and the tokens that the agent had then.
     let mut last_token_check = None::<(Instant, _)>;
     loop {
         let config = configs.borrow().clone();
         allow_bootstrap(&config, &*cluster).await;
 
-        let version = access.resolver.usage.version();
-        let (generation, _) = version;
-        if generation != usage_generation {
-            usage_generation = generation;
+        // A report says since when its usage counts run, which changes when they are reset.
+        let (resets, permissions_used) = access.resolver.usage.version();
+        if resets != known_resets {
+            known_resets = resets;
             counting_since_ms = wall_ms();
         }
 
@@ -65,13 +66,18 @@ pub async fn run(
             last_token_check = Some((Instant::now(), tokens.clone()));
         }
 
-        let state = Some((
-            version,
-            cluster.status().term,
+        // A change in any of these values is reported at once. A new Raft term may mean a new
+        // leader, which has not seen the earlier reports.
+        let term = cluster.status().term;
+        let current = (
+            resets,
+            permissions_used,
+            term,
             tokens,
             missing_tokens.clone(),
-        ));
-        if state != reported_state || Instant::now() >= next_report_at {
+        );
+        let has_news = last_reported.as_ref() != Some(&current);
+        if has_news || Instant::now() >= next_report_at {
             let report = UsageReport {
                 node: config.node.name.as_str().into(),
                 since_ms: counting_since_ms,
@@ -81,8 +87,9 @@ pub async fn run(
             let sent = cluster
                 .signal(Signal::ReportUsage(Box::new(report)), access.agent_token())
                 .await;
+            // A report that was denied is not retried early, because it would be denied again.
             if matches!(sent, Ok(_) | Err(ClusterError::Denied(_))) {
-                reported_state = state;
+                last_reported = Some(current);
                 next_report_at = Instant::now() + COUNTS_INTERVAL;
             }
         }
@@ -101,7 +108,10 @@ pub async fn allow_bootstrap(config: &RuntimeConfig, cluster: &dyn Cluster) {
         return;
     };
     let file = data_dir.join(RESET_FILE);
-    let Ok((Ok(Some(text)), file)) = spawn_blocking(move || (read_text(&file), file)).await else {
+    let Ok((content, file)) = spawn_blocking(move || (read_text(&file), file)).await else {
+        return;
+    };
+    let Ok(Some(text)) = content else {
         return;
     };
     let Ok(index) = text.trim().parse() else {
@@ -109,6 +119,7 @@ pub async fn allow_bootstrap(config: &RuntimeConfig, cluster: &dyn Cluster) {
     };
 
     let command = Command::Acl(AclCommand::AllowBootstrap(Index(index)));
+    // The outcome's flag says whether `index` is the cluster's reset index.
     match cluster.propose(command, Write::of_server()).await {
         Ok(Outcome::Flag(true)) => {
             tracing::warn!("anybody can now create a management token: run `tribune acl bootstrap`")

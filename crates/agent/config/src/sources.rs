@@ -1,4 +1,7 @@
 //! Reads flags, files, directories and `-hcl` fragments, and merges their settings in order.
+//!
+//! The order is: flags that take a list, files and directories, flags that take one value, and
+//! `-hcl` fragments. Mistakes are not returned, but collected in `Findings`.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,18 +26,19 @@ pub fn read(args: &AgentArgs, environment: &dyn Environment, findings: &mut Find
         findings,
         settings: Settings::new(args.dev),
     };
+    if !args.extra.is_empty() {
+        let redacted: Vec<String> = args
+            .extra
+            .iter()
+            .map(|word| redact_argument(word))
+            .collect();
+        let extra = redacted.join(" ");
+        sources
+            .findings
+            .source(format!("Unexpected extra arguments: [{extra}]"));
+        return sources.settings;
+    }
     match args.config_format.as_deref().unwrap_or_default() {
-        _ if !args.extra.is_empty() => {
-            let extra: Vec<String> = args
-                .extra
-                .iter()
-                .map(|word| redact_argument(word))
-                .collect();
-            let extra = extra.join(" ");
-            sources
-                .findings
-                .source(format!("Unexpected extra arguments: [{extra}]"));
-        }
         "" => sources.read_all(args, None),
         "hcl" => sources.read_all(args, Some(Format::Hcl)),
         "json" => sources.read_all(args, Some(Format::Json)),
@@ -59,7 +63,7 @@ fn redact_argument(word: &str) -> String {
 
 /// Whether the extension of a file identifies its format.
 pub fn has_format(file: &Path) -> bool {
-    Format::of_name(file, true).is_some()
+    Format::of_name(file, Origin::Directory).is_some()
 }
 
 /// Resolves the relative paths in one file's settings against the directory of that file.
@@ -81,6 +85,14 @@ fn resolve_relative_paths(directory: &Path, settings: &mut Settings) {
     }
 }
 
+/// Where the path of a configuration file or directory was found.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    CommandLine,
+    /// In a directory that the command line names.
+    Directory,
+}
+
 #[derive(Clone, Copy)]
 enum Format {
     Hcl,
@@ -90,12 +102,11 @@ enum Format {
 impl Format {
     /// Determines the format from a file's extension. Inside a configuration directory the
     /// extension must be in lower case, because Consul skips `A.JSON` there.
-    fn of_name(path: &Path, in_directory: bool) -> Option<Format> {
+    fn of_name(path: &Path, origin: Origin) -> Option<Format> {
         let extension = path.extension()?.to_str()?;
-        let extension = if in_directory {
-            extension.to_owned()
-        } else {
-            extension.to_lowercase()
+        let extension = match origin {
+            Origin::Directory => extension.to_owned(),
+            Origin::CommandLine => extension.to_lowercase(),
         };
         match extension.as_str() {
             "hcl" => Some(Format::Hcl),
@@ -105,17 +116,20 @@ impl Format {
     }
 }
 
+/// Reads one source after another.
 struct Sources<'a> {
     environment: &'a dyn Environment,
     findings: &'a mut Findings,
+    /// The merged settings of the sources that have been read so far.
     settings: Settings,
 }
 
 impl Sources<'_> {
-    fn read_all(&mut self, args: &AgentArgs, forced: Option<Format>) {
+    /// `forced_format` is the value of `-config-format`, which overrides the files' extensions.
+    fn read_all(&mut self, args: &AgentArgs, forced_format: Option<Format>) {
         self.settings.merge(args.list_flags.clone());
         for path in &args.config_paths {
-            self.read_path(Path::new(path), forced, false);
+            self.read_path(Path::new(path), forced_format, Origin::CommandLine);
         }
         self.settings.merge(args.value_flags.clone());
         for (index, fragment) in args.hcl.iter().enumerate() {
@@ -124,42 +138,47 @@ impl Sources<'_> {
     }
 
     /// Reads the files of a directory in the order of their names. Subdirectories are skipped.
-    fn read_directory(&mut self, directory: &Path, forced: Option<Format>) {
+    fn read_directory(&mut self, directory: &Path, forced_format: Option<Format>) {
         let mut names = match self.environment.list_dir(directory) {
             Ok(names) => names,
             Err(error) => return self.report_open_error(directory, &error),
         };
         names.order();
         for name in names {
-            self.read_path(&directory.join(name), forced, true);
+            self.read_path(&directory.join(name), forced_format, Origin::Directory);
         }
     }
 
-    /// Reads a path that was given on the command line, or found in a directory that was given
-    /// there.
-    fn read_path(&mut self, path: &Path, forced: Option<Format>, in_directory: bool) {
-        match self.environment.is_dir(path) {
-            Ok(true) if in_directory => {}
-            Ok(true) => self.read_directory(path, forced),
-            Ok(false) if in_directory && self.is_apple_double(path) => {}
-            Ok(false) => match forced.or(Format::of_name(path, in_directory)) {
-                Some(format) => self.read_file(path, format),
-                None if in_directory => self.findings.warn(format!(
-                    "skipping file {}, extension must be .hcl or .json, or config format must \
+    /// Reads a file, or a directory that the command line names.
+    fn read_path(&mut self, path: &Path, forced_format: Option<Format>, origin: Origin) {
+        let in_directory = origin == Origin::Directory;
+        let is_directory = match self.environment.is_dir(path) {
+            Ok(is_directory) => is_directory,
+            Err(error) => return self.report_open_error(path, &error),
+        };
+        if in_directory && (is_directory || self.is_apple_double(path)) {
+            return;
+        }
+        if is_directory {
+            return self.read_directory(path, forced_format);
+        }
+        match forced_format.or(Format::of_name(path, origin)) {
+            Some(format) => self.read_file(path, format),
+            None if in_directory => self.findings.warn(format!(
+                "skipping file {}, extension must be .hcl or .json, or config format must \
                      be set",
-                    path.display()
-                )),
-                None => self.findings.source(format!(
-                    "file {} has unknown extension; must be .hcl or .json, or config format must \
+                path.display()
+            )),
+            None => self.findings.source(format!(
+                "file {} has unknown extension; must be .hcl or .json, or config format must \
                      be set",
-                    path.display()
-                )),
-            },
-            Err(error) => self.report_open_error(path, &error),
+                path.display()
+            )),
         }
     }
 
-    /// macOS keeps the attributes of `a.json` in `._a.json` on exFAT, on shares and in archives.
+    /// True if a file only holds the attributes of another one. macOS keeps the attributes of
+    /// `a.json` in `._a.json` on exFAT, on shares and in archives.
     ///
     /// Source: `ADH_MAGIC` in XNU's `vfs_xattr.c`.
     fn is_apple_double(&self, path: &Path) -> bool {
@@ -200,6 +219,7 @@ impl Sources<'_> {
         }
     }
 
+    /// Parses one source, and merges its settings. `name` is a path, or `-hcl[N]` for a fragment.
     fn read_text(&mut self, name: &str, text: &str, format: Format) {
         let parsed = match format {
             // An empty file has no settings, in either language.
@@ -239,15 +259,15 @@ impl Sources<'_> {
         let is_sample = file.ends_with("tribune.hcl")
             && file_settings.get::<i64>("bootstrap_expect") == 1
             && file_settings.get::<String>("bind_addr") == "127.0.0.1";
-        let data = file.with_file_name("data");
-        let follows_setup = self.settings.get("paths_relative_to_file")
-            && self.settings.get::<Option<PathBuf>>("data_dir").as_ref() == Some(&data);
-        if !is_sample || !follows_setup {
+        let setup_data_dir = file.with_file_name("data");
+        let is_read_after_setup = self.settings.get("paths_relative_to_file")
+            && self.settings.get::<Option<PathBuf>>("data_dir").as_ref() == Some(&setup_data_dir);
+        if !is_sample || !is_read_after_setup {
             return;
         }
 
         let mut ignored = vec!["server", "bootstrap_expect", "bind_addr"];
-        if self.environment.is_dir(&data).unwrap_or(false) {
+        if self.environment.is_dir(&setup_data_dir).unwrap_or(false) {
             ignored.push("data_dir");
         }
         for key in &ignored {

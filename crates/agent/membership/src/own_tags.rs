@@ -30,7 +30,8 @@ pub(crate) struct OwnTags {
     /// All gossip tags that this agent wants to publish, including any that are left out because of
     /// the 512-byte limit on tags.
     wanted: BTreeMap<String, String>,
-    shortage: Option<Shortage>,
+    /// The tags that did not fit at the last change, so that a warning is not repeated.
+    last_shortage: Option<Shortage>,
 }
 
 impl OwnTags {
@@ -38,7 +39,7 @@ impl OwnTags {
     pub fn new(wanted: BTreeMap<String, String>) -> OwnTags {
         OwnTags {
             wanted,
-            shortage: None,
+            last_shortage: None,
         }
     }
 
@@ -59,10 +60,11 @@ impl OwnTags {
         }
 
         let mut update = fit(&self.wanted);
-        if update.shortage == self.shortage {
+        let is_already_reported = update.shortage == self.last_shortage;
+        if is_already_reported {
             update.shortage = None;
         } else {
-            self.shortage.clone_from(&update.shortage);
+            self.last_shortage.clone_from(&update.shortage);
         }
         update
     }
@@ -80,7 +82,9 @@ pub(crate) struct TagUpdate {
 /// Says which tags do not fit within the size limit of gossip.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Shortage {
+    /// Not even the required tags fit.
     Required,
+    /// The names of the optional tags that were left out.
     Optional(Vec<&'static str>),
 }
 
@@ -104,7 +108,9 @@ impl Shortage {
 /// Selects the tags to publish: all required ones, and as many optional ones as fit.
 fn fit(wanted: &BTreeMap<String, String>) -> TagUpdate {
     let mut kept = wanted.clone();
+    // Take the optional tags out, which leaves the required ones. An unset tag gives `None`.
     let optional = OPTIONAL_TAGS.map(|name| Some((name, kept.remove(name)?)));
+    // `Tags::new` fails if the tags are too long. From here on, `tags` is the encoding of `kept`.
     let Ok(mut tags) = Tags::new(&kept) else {
         return TagUpdate {
             tags: None,
@@ -116,10 +122,8 @@ fn fit(wanted: &BTreeMap<String, String>) -> TagUpdate {
     // of each tag, so that one long list cannot use up gossip's size limit.
     let mut left_out = Vec::new();
     for (name, value) in optional.iter().flatten() {
-        kept.insert(
-            (*name).to_owned(),
-            value.lines().next().unwrap_or_default().to_owned(),
-        );
+        let first_line = value.lines().next().unwrap_or_default();
+        kept.insert((*name).to_owned(), first_line.to_owned());
         if let Ok(longer) = Tags::new(&kept) {
             tags = longer;
         } else {
@@ -136,10 +140,9 @@ fn fit(wanted: &BTreeMap<String, String>) -> TagUpdate {
         }
         for line in value.lines().skip(1) {
             let mut extended = kept.clone();
-            extended
-                .entry((*name).to_owned())
-                .or_default()
-                .extend(["\n", line]);
+            let list = extended.entry((*name).to_owned()).or_default();
+            list.push('\n');
+            list.push_str(line);
             let Ok(longer) = Tags::new(&extended) else {
                 break;
             };

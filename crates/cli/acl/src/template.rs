@@ -59,42 +59,47 @@ Shows a templated policy with its rules.
 };
 
 fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-    let all = Requests::new(console, flags)?.get(
+    let templates_by_name = Requests::new(console, flags)?.get(
         "templated-policies",
         &[],
         "Failed to retrieve the templated policies",
     )?;
-    let names: String = all
+    let names: String = templates_by_name
         .as_object()
         .into_iter()
         .flatten()
         .map(|(name, _)| format!("{name}\n"))
         .collect();
-    show::print(console, flags, &all, &names)
+    show::print(console, flags, &templates_by_name, &names)
 }
 
 fn read(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let path = format!("templated-policy/name/{}", required(flags, "name")?);
-    let found = Requests::new(console, flags)?.get(&path, &[], "Error reading templated policy")?;
-    let name = text(&found, "TemplateName");
-    let description = text(&found, "Description");
-    let schema = text(&found, "Schema");
-    let rules = text(&found, "Template");
-    let variables = match schema {
-        "" => "None",
-        _ if flags.bool("meta") => schema,
-        _ => "name",
+    let template =
+        Requests::new(console, flags)?.get(&path, &[], "Error reading templated policy")?;
+    let name = text(&template, "TemplateName");
+    let description = text(&template, "Description");
+    let schema = text(&template, "Schema");
+    let rules = text(&template, "Template");
+    // A template has either no variable, or a single one that is called `name`.
+    let variables = if schema.is_empty() {
+        "None"
+    } else if flags.bool("meta") {
+        schema
+    } else {
+        "name"
     };
-    let shown = format!(
+    let details = format!(
         "Name:            {name}\nDescription:     {description}\n\
          Input variables: {variables}\nRaw Template:{rules}\n"
     );
-    show::print(console, flags, &found, &shown)
+    show::print(console, flags, &template, &details)
 }
 
 fn preview(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let mut requests = Requests::new(console, flags)?;
-    let templates = super::grants::templates(&mut requests, "name", "file")?;
+    let (name_flag, file_flag) = ("name", "file");
+    let templates = super::grants::templates(&mut requests, name_flag, file_flag)?;
     let [template] = templates.as_slice() else {
         return Err(Failure::text(
             "Must specify one templated policy, by -name or -file",

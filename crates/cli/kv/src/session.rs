@@ -35,10 +35,12 @@ fn only_id(flags: &Parsed) -> Result<&str, Failure> {
     }
 }
 
+/// Returns the session, or an error if no session with this id was found.
 fn existing(session: Option<Session>, id: &str) -> Result<Session, Failure> {
     session.ok_or_else(|| Failure::text(format!("Error! No session exists with ID: {id}")))
 }
 
+/// Formats one session, with a line for each field.
 fn details(session: &Session) -> String {
     let service_checks = session
         .service_checks
@@ -118,43 +120,50 @@ fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Builds the request of `session create` from its flags.
 fn request(flags: &Parsed) -> Result<SessionCreate, Failure> {
-    let option = |name: &str| flags.text_or(name, "").to_string();
-    let lock_delay = flags
-        .text("lock-delay")
-        .map(str::parse::<GoDuration>)
-        .transpose();
-    let lock_delay =
-        lock_delay.map_err(|error| Failure::text(format!("Error! Bad -lock-delay: {error}")))?;
-    if lock_delay.is_some_and(|delay| delay.0 > LOCK_DELAY_MAX_NS) {
-        return Err(Failure::text(
-            "Error! Bad -lock-delay: it must be at most one minute",
-        ));
-    }
+    let text_flag = |name: &str| flags.text_or(name, "").to_string();
+    let lock_delay = parse_lock_delay(flags)?;
     let node_checks = flags.list("node-check");
     let service_checks = flags.list("service-check");
-    if flags.bool("no-checks") && !(node_checks.is_empty() && service_checks.is_empty()) {
+    let names_checks = !node_checks.is_empty() || !service_checks.is_empty();
+    if flags.bool("no-checks") && names_checks {
         let text = "Error! Only one of -no-checks and -node-check or -service-check may be given";
         return Err(Failure::text(text));
     }
     let overrides_node_checks = !node_checks.is_empty() || flags.bool("no-checks");
-    let check = |id: &String| ServiceCheck {
+    let to_service_check = |id: &String| ServiceCheck {
         id: id.clone(),
         ..ServiceCheck::default()
     };
     Ok(SessionCreate {
-        node: option("node"),
-        name: option("name"),
-        lock_delay: lock_delay.map(LockDelay),
+        node: text_flag("node"),
+        name: text_flag("name"),
+        lock_delay,
         // Without this field, the session depends on the node's health. With an empty list, it
         // depends on no check.
         node_checks: overrides_node_checks.then(|| node_checks.to_vec()),
         service_checks: (!service_checks.is_empty())
-            .then(|| service_checks.iter().map(check).collect()),
-        behavior: option("behavior"),
-        ttl: option("ttl"),
+            .then(|| service_checks.iter().map(to_service_check).collect()),
+        behavior: text_flag("behavior"),
+        ttl: text_flag("ttl"),
         ..SessionCreate::default()
     })
+}
+
+fn parse_lock_delay(flags: &Parsed) -> Result<Option<LockDelay>, Failure> {
+    let Some(text) = flags.text("lock-delay") else {
+        return Ok(None);
+    };
+    let delay = text
+        .parse::<GoDuration>()
+        .map_err(|error| Failure::text(format!("Error! Bad -lock-delay: {error}")))?;
+    if delay.0 > LOCK_DELAY_MAX_NS {
+        return Err(Failure::text(
+            "Error! Bad -lock-delay: it must be at most one minute",
+        ));
+    }
+    Ok(Some(LockDelay(delay)))
 }
 
 /// Source: Consul 2.1 documentation, "Create session".
@@ -236,6 +245,7 @@ fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Formats sessions as a table, or as nothing if there are none.
 fn listing(sessions: &[Session]) -> String {
     if sessions.is_empty() {
         return String::new();

@@ -95,13 +95,15 @@ fn write(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         ));
     };
     let entry = load(console, path)?;
-    let index = cas(flags)?;
+    let cas_index = cas_index(flags)?;
     let name = format!("{}/{}", entry.kind(), entry.name());
-    let params = index.as_deref().map(|index| ("cas", index));
+    let params = cas_index.as_deref().map(|index| ("cas", index));
     let json = codec::encode(entry.as_field());
     let agent = Agent::new(console, flags)?;
-    let done = agent.write("PUT", ("/v1/config", ""), params.as_slice(), &json);
-    if !done.map_err(failed(&format!("Error writing config entry {name}")))? {
+    let is_written = agent
+        .write("PUT", ("/v1/config", ""), params.as_slice(), &json)
+        .map_err(failed(&format!("Error writing config entry {name}")))?;
+    if !is_written {
         return Err(Failure::text(format!("Config entry not updated: {name}")));
     }
     console.line(&format!("Config entry written: {name}"));
@@ -126,6 +128,7 @@ fn print_warnings(console: &mut Console, agent: &Agent, entry: &Entry) {
     }
 }
 
+/// Reads an entry from a file of JSON or HCL.
 fn load(console: &mut Console, path: &str) -> Result<Entry, Failure> {
     let text = read_text(console, path).map_err(failed("Failed to load data"))?;
     let parsed = if text.trim_start().starts_with('{') {
@@ -156,12 +159,15 @@ fn decode_failure(error: DecodeError) -> Failure {
     Failure::multiline(format!("{UNDECODABLE}: {}", text.trim_end()))
 }
 
-/// Returns the value of the `cas` parameter, if `-cas` is given.
-fn cas(flags: &Parsed) -> Result<Option<String>, Failure> {
-    match (flags.bool("cas"), flags.uint("modify-index").unwrap_or(0)) {
-        (true, index) => Ok(Some(index.to_string())),
-        (false, 0) => Ok(None),
-        (false, _) => Err(Failure::text("Cannot specify -modify-index without -cas")),
+/// Returns the index that the entry must still have for a check-and-set, if `-cas` is given.
+fn cas_index(flags: &Parsed) -> Result<Option<String>, Failure> {
+    let index = flags.uint("modify-index").unwrap_or(0);
+    if flags.bool("cas") {
+        Ok(Some(index.to_string()))
+    } else if index == 0 {
+        Ok(None)
+    } else {
+        Err(Failure::text("Cannot specify -modify-index without -cas"))
     }
 }
 
@@ -174,15 +180,16 @@ fn required<'a>(flags: &'a Parsed, name: &str) -> Result<&'a str, Failure> {
 fn read(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let kind = required(flags, "kind")?;
     let name = format!("{kind}/{}", required(flags, "name")?);
-    let what = format!("Error reading config entry {name}");
-    Entry::empty(kind).map_err(failed(&what))?;
+    let error_prefix = format!("Error reading config entry {name}");
+    // Refuse an unknown kind before the agent is asked.
+    Entry::empty(kind).map_err(failed(&error_prefix))?;
     // The entry is kept as JSON instead of being decoded, so that fields from a later version are
     // shown too.
-    let mut found: serde_json::Map<String, serde_json::Value> = Agent::new(console, flags)?
+    let mut fields: serde_json::Map<String, serde_json::Value> = Agent::new(console, flags)?
         .get(ROUTE, &name, &[])
-        .map_err(failed(&what))?;
-    found.retain(|key, value| key != "Hash" && value != "");
-    console.print(&(indented(&found, "    ")? + "\n"));
+        .map_err(failed(&error_prefix))?;
+    fields.retain(|key, value| key != "Hash" && value != "");
+    console.print(&(indented(&fields, "    ")? + "\n"));
     Ok(())
 }
 
@@ -196,34 +203,40 @@ struct Listed {
 fn list(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let kind = required(flags, "kind")?;
     let params = [("filter", flags.text_or("filter", ""))];
-    let found = Agent::new(console, flags)?.get::<Vec<Listed>>(ROUTE, kind, &params);
-    for entry in found.map_err(failed(&format!(
-        "Error listing config entries for kind {kind:?}"
-    )))? {
+    let entries = Agent::new(console, flags)?
+        .get::<Vec<Listed>>(ROUTE, kind, &params)
+        .map_err(failed(&format!(
+            "Error listing config entries for kind {kind:?}"
+        )))?;
+    for entry in entries {
         console.line(entry.name.as_deref().unwrap_or(kind));
     }
     Ok(())
 }
 
 fn delete(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
+    let has_kind_or_name = flags.given("kind").is_some() || flags.given("name").is_some();
     let name = match flags.given("filename") {
-        Some(_) if flags.given("kind").or(flags.given("name")).is_some() => {
+        Some(_) if has_kind_or_name => {
             return Err(Failure::text("Give either -filename, or -kind and -name"));
         }
         Some(path) => {
-            load(console, path).map(|entry| format!("{}/{}", entry.kind(), entry.name()))?
+            let entry = load(console, path)?;
+            format!("{}/{}", entry.kind(), entry.name())
         }
         None => format!("{}/{}", required(flags, "kind")?, required(flags, "name")?),
     };
-    let index = cas(flags)?;
-    if index.as_deref() == Some("0") {
+    let cas_index = cas_index(flags)?;
+    if cas_index.as_deref() == Some("0") {
         return Err(Failure::text(
             "Must specify a -modify-index greater than 0 with -cas",
         ));
     }
-    let params = index.as_deref().map(|index| ("cas", index));
-    let done = Agent::new(console, flags)?.write("DELETE", (ROUTE, &name), params.as_slice(), &());
-    if !done.map_err(failed(&format!("Error deleting config entry {name}")))? {
+    let params = cas_index.as_deref().map(|index| ("cas", index));
+    let is_deleted = Agent::new(console, flags)?
+        .write("DELETE", (ROUTE, &name), params.as_slice(), &())
+        .map_err(failed(&format!("Error deleting config entry {name}")))?;
+    if !is_deleted {
         return Err(Failure::text(format!("Config entry not deleted: {name}")));
     }
     console.line(&format!("Config entry deleted: {name}"));

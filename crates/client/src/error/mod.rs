@@ -211,6 +211,7 @@ impl std::error::Error for Error {
 /// problems and for most invalid requests, so only the body can tell them apart.
 fn is_unavailable(status: u16, body: &str) -> bool {
     match status {
+        // Too Many Requests.
         429 => true,
         500 => {
             body.is_empty()
@@ -218,6 +219,7 @@ fn is_unavailable(status: u16, body: &str) -> bool {
                     .iter()
                     .any(|message| body.contains(message))
         }
+        // Not Implemented, which a retry does not change.
         501 => false,
         _ => status > 500,
     }
@@ -230,6 +232,7 @@ const UNAVAILABLE_MESSAGES: &[&str] = &[
     "No cluster leader",
     "leadership lost",
     "not the leader",
+    // Matches both "Leader" and "leader".
     "eader not found",
     "No known Consul servers",
     "rpc error getting client",
@@ -282,7 +285,7 @@ mod tests {
     #[test]
     fn only_errors_that_a_retry_may_fix_are_transient() {
         let status = |status, body: &str| Error::refusal(status, body.as_bytes()).is_transient();
-        let passing = [
+        let transient = [
             (500, ""),
             (500, "No cluster leader"),
             (500, "rpc error making call: No cluster leader"),
@@ -290,10 +293,10 @@ mod tests {
             (503, "server is stopping"),
             (429, ""),
         ];
-        for (code, body) in passing {
+        for (code, body) in transient {
             assert!(status(code, body), "{code} {body}");
         }
-        let lasting = [
+        let permanent = [
             (
                 500,
                 "Invalid Session TTL '1s', must be between [10s=24h0m0s]",
@@ -304,7 +307,7 @@ mod tests {
             (403, ""),
             (404, ""),
         ];
-        for (code, body) in lasting {
+        for (code, body) in permanent {
             assert!(!status(code, body), "{code} {body}");
         }
         assert!(!Error::Invalid("x".into()).is_transient());
@@ -333,7 +336,7 @@ mod tests {
             (ErrorKind::NoConnection, true)
         );
         assert!(!of(Errno::ACCESS).is_transient(), "nobody will allow it");
-        // As programs do that know only the text.
+        // Programs that treat the cause as a string must keep compiling.
         match error {
             Error::Transport { method, url, cause } => {
                 assert!(cause.contains("refused") && cause == *"connect: connection refused");
@@ -358,7 +361,7 @@ mod tests {
         );
     }
 
-    /// A new field would keep such programs from compiling.
+    /// Programs match `Error::Status` without `..`, so a new field would break them.
     #[test]
     fn programs_can_name_all_fields_of_a_refusal() {
         let Error::Status { status, body } = Error::refusal(404, b"gone\n") else {

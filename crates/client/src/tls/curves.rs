@@ -21,21 +21,25 @@ use rustls::sign::{Signer, SigningKey};
 use rustls::{Error, SignatureAlgorithm, SignatureScheme};
 
 const P521_SCHEME: SignatureScheme = SignatureScheme::ECDSA_NISTP521_SHA512;
+/// The size of a number on the curve P-521.
 const P521_BYTES: usize = 66;
 
 /// The ECDSA algorithms with SHA-512. P-521 must come first, because TLS 1.3 uses only the first
 /// algorithm that is listed for a signature scheme.
 static WITH_SHA512: [&dyn SignatureVerificationAlgorithm; 3] = [
-    &Ecdsa(ECDSA_P521, ECDSA_SHA512, &SHA512),
-    &Ecdsa(ECDSA_P384, ECDSA_SHA512, &SHA512),
-    &Ecdsa(ECDSA_P256, ECDSA_SHA512, &SHA512),
+    &Ecdsa::new(ECDSA_P521, ECDSA_SHA512, &SHA512),
+    &Ecdsa::new(ECDSA_P384, ECDSA_SHA512, &SHA512),
+    &Ecdsa::new(ECDSA_P256, ECDSA_SHA512, &SHA512),
 ];
+/// P-521 with the hashes that are shorter than SHA-512.
 static WITH_SHORTER_HASH: [&dyn SignatureVerificationAlgorithm; 2] = [
-    &Ecdsa(ECDSA_P521, ECDSA_SHA256, &SHA256),
-    &Ecdsa(ECDSA_P521, ECDSA_SHA384, &SHA384),
+    &Ecdsa::new(ECDSA_P521, ECDSA_SHA256, &SHA256),
+    &Ecdsa::new(ECDSA_P521, ECDSA_SHA384, &SHA384),
 ];
 
+/// Returns ring's provider, with the additional algorithms and the more tolerant key loader.
 pub(super) fn provider() -> CryptoProvider {
+    // rustls needs `'static` lists, so they are built and leaked once.
     static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
         let WebPkiSupportedAlgorithms { all, mapping } =
             default_provider().signature_verification_algorithms;
@@ -51,14 +55,27 @@ pub(super) fn provider() -> CryptoProvider {
     }
 }
 
-/// An ECDSA verification algorithm. The fields are the id of the curve, the id of the signature
-/// algorithm, and the hash function.
+/// An ECDSA verification algorithm.
 #[derive(Debug)]
-struct Ecdsa(
-    AlgorithmIdentifier,
-    AlgorithmIdentifier,
-    &'static digest::Algorithm,
-);
+struct Ecdsa {
+    curve_id: AlgorithmIdentifier,
+    signature_id: AlgorithmIdentifier,
+    hash_function: &'static digest::Algorithm,
+}
+
+impl Ecdsa {
+    const fn new(
+        curve_id: AlgorithmIdentifier,
+        signature_id: AlgorithmIdentifier,
+        hash_function: &'static digest::Algorithm,
+    ) -> Ecdsa {
+        Ecdsa {
+            curve_id,
+            signature_id,
+            hash_function,
+        }
+    }
+}
 
 impl SignatureVerificationAlgorithm for Ecdsa {
     fn verify_signature(
@@ -67,6 +84,7 @@ impl SignatureVerificationAlgorithm for Ecdsa {
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), InvalidSignature> {
+        // The curves' crates have the same functions but different types, hence a macro.
         macro_rules! verify {
             ($curve:ident, $hash:expr) => {
                 $curve::ecdsa::VerifyingKey::from_sec1_bytes(key).and_then(|key| {
@@ -74,23 +92,27 @@ impl SignatureVerificationAlgorithm for Ecdsa {
                 })
             };
         }
-        let hash = digest::digest(self.2, message);
+        let hash = digest::digest(self.hash_function, message);
         let hash = hash.as_ref();
-        let verified = match self.0 {
-            curve if curve == ECDSA_P256 => verify!(p256, hash),
-            curve if curve == ECDSA_P384 => verify!(p384, hash),
+        let verified = if self.curve_id == ECDSA_P256 {
+            verify!(p256, hash)
+        } else if self.curve_id == ECDSA_P384 {
+            verify!(p384, hash)
+        } else {
             // The `p521` crate expects a wider hash. Leading zeros do not change its numeric value.
-            _ => verify!(p521, &[&vec![0; P521_BYTES - hash.len()], hash].concat()),
+            let mut padded_hash = vec![0_u8; P521_BYTES - hash.len()];
+            padded_hash.extend_from_slice(hash);
+            verify!(p521, &padded_hash)
         };
         verified.map_err(|_| InvalidSignature)
     }
 
     fn public_key_alg_id(&self) -> AlgorithmIdentifier {
-        self.0
+        self.curve_id
     }
 
     fn signature_alg_id(&self) -> AlgorithmIdentifier {
-        self.1
+        self.signature_id
     }
 }
 
@@ -101,7 +123,8 @@ struct Keys;
 impl KeyProvider for Keys {
     fn load_private_key(&self, key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Error> {
         let der = key.secret_der();
-        macro_rules! read {
+        // Parses `der` as a key on one curve, in either of the two encodings.
+        macro_rules! parse_key {
             ($curve:ident) => {
                 $curve::SecretKey::from_pkcs8_der(der).or($curve::SecretKey::from_sec1_der(der))
             };
@@ -112,18 +135,19 @@ impl KeyProvider for Keys {
         };
 
         // Encoding a P-256 or P-384 key again adds the public key, which ring requires.
-        let encoded = read!(p256)
+        let encoded = parse_key!(p256)
             .map(|secret| secret.to_pkcs8_der())
-            .or_else(|_| read!(p384).map(|secret| secret.to_pkcs8_der()));
-        if let Ok(Ok(complete)) = encoded {
-            return any_supported_type(&PrivateKeyDer::Pkcs8(complete.as_bytes().into()));
+            .or_else(|_| parse_key!(p384).map(|secret| secret.to_pkcs8_der()));
+        if let Ok(Ok(with_public_key)) = encoded {
+            return any_supported_type(&PrivateKeyDer::Pkcs8(with_public_key.as_bytes().into()));
         }
 
-        let secret = read!(p521).map_err(|_| ring_error)?;
+        let secret = parse_key!(p521).map_err(|_| ring_error)?;
         Ok(Arc::new(P521Key(secret)))
     }
 }
 
+/// A private key on the curve P-521, which also serves as its own signer.
 #[derive(Clone, Debug)]
 struct P521Key(p521::SecretKey);
 

@@ -27,12 +27,19 @@ pub(crate) struct State {
     pub now: Duration,
     pub services: SortedMap<ServiceId, Service>,
     pub checks: CheckTable,
+    /// The progress of taking over check statuses from a Consul agent that this agent replaces.
     pub inheritance: Inheritance,
+    /// The timers, and the limit on how many checks run at once.
     pub schedule: Schedule,
+    /// The changes that are not in the catalog yet.
     pub sync: AntiEntropy,
+    /// The tokens for writes to the catalog.
     pub tokens: SyncTokens,
+    /// The changes that are not on disk yet.
     pub journal: Journal,
+    /// What the service mesh knows about running proxies.
     pub proxies: ProxyFacts,
+    /// What the core asks its driver to do at the end of the current step.
     pub effects: Effects,
 }
 
@@ -60,11 +67,13 @@ impl State {
     /// the catalog.
     pub fn service_changed(&mut self, id: &ServiceId) {
         let row = self.services.get(id).map(|service| service.row.clone());
+        // The service may be a proxy that exposes the checks of another service.
         self.checks
             .exposes
             .service_changed(id, self.services.get(id), &self.settings);
         self.effects.publish(Change::Service(id.clone(), row));
         self.sync.touch(Item::Service(id.clone()));
+        // Alias checks that mirror this service must be recomputed.
         self.checks.aliases.due.insert(id.clone());
     }
 
@@ -72,6 +81,7 @@ impl State {
     /// the catalog.
     pub fn check_changed(&mut self, id: &CheckId) {
         self.publish_check(id);
+        // The check is written whole, so a deferred write of its output is no longer needed.
         self.schedule.timers.remove(&Timer::Output(id.clone()));
         self.sync.touch(Item::Check(id.clone()));
     }
@@ -96,11 +106,13 @@ impl State {
         let timer = Timer::Output(id.clone());
         if self.schedule.timers.get(&timer).is_none() {
             let interval = self.settings.check_update_interval;
+            // The random part spreads the writes of many checks over time.
             let wait = interval / 2 + self.schedule.random(interval);
             self.schedule.timers.set(timer, self.now + wait);
         }
     }
 
+    /// Makes a check's current row, or its removal, visible in the agent's HTTP API.
     fn publish_check(&mut self, id: &CheckId) {
         let check = self.checks.get(id);
         let service = check.map(|check| check.persisted.service.clone());

@@ -23,15 +23,20 @@ pub struct Successor {
 /// primary. Returns `None` if it still signs with a root of its own that the mesh trusts.
 pub fn successor(context: CaContext<'_>) -> Option<Successor> {
     let own_root = context.view.connect().active()?;
-    let our_trust = context.view.mesh_ca().primary.as_ref()?;
-    let signer = our_trust
+    let primary_trust = context.view.mesh_ca().primary.as_ref()?;
+    // The certificate that this datacenter signs with, if it belongs to the key of its own root.
+    let signer = primary_trust
         .chain
         .first()
         .filter(|pem| context.reader.is_of_key(own_root, pem));
-    let is_trusted = our_trust.roots.iter().any(|root| root.id == own_root.id);
+    let is_trusted = primary_trust
+        .roots
+        .iter()
+        .any(|root| root.id == own_root.id);
+    let has_no_intermediate = signer.is_none_or(|pem| *pem == own_root.root_cert);
     // This datacenter was the primary before, and got no intermediate certificate from the primary
     // that replaced it. The mesh still trusts its old root, so it needs no new one.
-    if is_trusted && signer.is_none_or(|pem| *pem == own_root.root_cert) {
+    if is_trusted && has_no_intermediate {
         return None;
     }
     let Some(signer) = signer else {
@@ -43,7 +48,7 @@ pub fn successor(context: CaContext<'_>) -> Option<Successor> {
     let name = context.reader.read(signer).map(|facts| facts.subject);
     Some(Successor {
         name,
-        cross_signed: our_trust.chain.concat(),
+        cross_signed: primary_trust.chain.concat(),
     })
 }
 
@@ -94,6 +99,7 @@ impl<'a> Handover<'a> {
             .collect()
     }
 
+    /// Returns the settings that the promotion would override or drop.
     pub fn conflicts(self) -> Vec<SettingsConflict> {
         let mut conflicts = Vec::new();
         for (name, of_primary) in &self.primary.values {
@@ -116,6 +122,7 @@ impl<'a> Handover<'a> {
         conflicts
     }
 
+    /// True if the primary's value was set through the API, and the promoted datacenter's was not.
     fn is_inherited(self, name: &str, of_primary: &SettingValue) -> bool {
         let of_promoted = self.promoted.values.get(name);
         !of_primary.is_from_files && of_promoted.is_none_or(|value| value.is_from_files)

@@ -20,8 +20,11 @@ pub struct ProxyRecord {
 /// A token with which a proxy has obtained certificates.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct UsedToken {
+    /// The hash of the token, whose secret is not stored.
     pub digest: [u8; 32],
+    /// When the last of the token's certificates expires, in seconds since 1970.
     pub certificate_end_s: u64,
+    /// The services that those certificates are for.
     pub services: Vec<String>,
 }
 
@@ -46,16 +49,19 @@ impl ProxyRecord {
             }
             self.registration = registration.clone();
         }
-        let known_end_s = self
+
+        // An expiry of 0 means that the token has obtained no certificate.
+        let recorded_end_s = self
             .find(&digest)
             .map_or(0, |token| token.certificate_end_s);
-        let certificate_end_s = status.certificate_end_s.max(known_end_s);
+        let certificate_end_s = status.certificate_end_s.max(recorded_end_s);
         let used = UsedToken {
             digest,
             certificate_end_s,
             services: status.services.clone(),
         };
-        let has_new_token = certificate_end_s > 0 && self.find(&digest) != Some(&used);
+        let has_certificate = certificate_end_s > 0;
+        let has_new_token = has_certificate && self.find(&digest) != Some(&used);
         if has_new_token {
             self.tokens.retain(|token| token.digest != digest);
             self.tokens.insert(0, used);

@@ -21,6 +21,7 @@ pub struct Registration {
     pub exposed_checks: Vec<ExposePath>,
 }
 
+/// The error for a service that is not a proxy. It holds the service's id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a sidecar, an ingress gateway or a terminating gateway")]
 pub struct NotAProxy(pub String);

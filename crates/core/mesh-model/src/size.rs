@@ -1,12 +1,15 @@
 //! Estimates how much memory configuration entries and plans use. The size of their JSON is a poor
 //! guide: `{}` becomes a route of several hundred bytes, and a plan repeats a route for many hosts.
+//!
+//! A plan is the configuration of one proxy. Its listeners have sites, whose routes split calls
+//! among targets. Each `of_` function returns the bytes of one such part, with all that it holds.
 
 use crate::Registration;
 use crate::codec::{Field, json_heap_bytes};
 use crate::plan::{HeaderRules, Listener, Plan, Route, Rule, Site, Split, Target};
 
 /// The extra memory for one permission, which becomes several regex matchers in Envoy's config.
-const PERMISSION_BYTES: usize = 1 << 10;
+const PERMISSION_BYTES: usize = 1024;
 
 /// Estimates the memory of a configuration entry, or of a part of one, in bytes.
 pub fn of_field<T: Field>(field: &T) -> usize {
@@ -16,13 +19,17 @@ pub fn of_field<T: Field>(field: &T) -> usize {
 /// Counts the strings, numbers, lists and objects in a JSON document without parsing it. An empty
 /// list or object counts twice.
 pub fn count_values(json: &[u8]) -> usize {
+    // The document is one value. Every other value follows an opening bracket or a comma.
     let mut count = 1;
     let mut is_in_string = false;
     let mut bytes = json.iter();
     while let Some(byte) = bytes.next() {
         match byte {
             b'"' => is_in_string = !is_in_string,
-            b'\\' => _ = bytes.next(),
+            b'\\' => {
+                // Skip the escaped byte, which may be a quote.
+                bytes.next();
+            }
             b'[' | b'{' | b',' if !is_in_string => count += 1,
             _ => {}
         }
@@ -41,7 +48,7 @@ pub fn of_plan(plan: &Plan) -> usize {
         envoy,
         ..
     } = plan;
-    let sites: usize = listeners.iter().map(|listener| listener.sites.len()).sum();
+    let site_count: usize = listeners.iter().map(|listener| listener.sites.len()).sum();
     let direct_routes = plan.direct.iter().flat_map(|direct| &direct.routes);
     let listener_bytes: usize = listeners
         .iter()
@@ -51,25 +58,26 @@ pub fn of_plan(plan: &Plan) -> usize {
     let target_bytes: usize = targets.iter().map(of_target).sum();
     let string_bytes =
         plan.identities.heap_bytes() + plan.host_names.heap_bytes() + plan.warnings.heap_bytes();
+    // The formats of the access log count once for each site.
     let log_bytes = envoy.log_text_format.len() + envoy.log_json_format.len();
     size_of::<Plan>()
         + listener_bytes
         + route_bytes
         + target_bytes
         + string_bytes
-        + sites * log_bytes
+        + site_count * log_bytes
 }
 
 /// Estimates the memory of a listener in bytes. `targets` must be `Plan::targets`, because the
 /// listener's routes refer to their destinations by index into that list.
 pub fn of_listener(listener: &Listener, targets: &[Target]) -> usize {
-    let sites = listener.sites.iter().map(|site| of_site(site, targets));
-    size_of::<Listener>() + sites.sum::<usize>()
+    let site_bytes = listener.sites.iter().map(|site| of_site(site, targets));
+    size_of::<Listener>() + site_bytes.sum::<usize>()
 }
 
 fn of_site(site: &Site, targets: &[Target]) -> usize {
-    let routes = site.routes.iter().map(|route| of_route(route, targets));
-    size_of::<Site>() + of_rules(&site.intentions) + routes.sum::<usize>()
+    let route_bytes = site.routes.iter().map(|route| of_route(route, targets));
+    size_of::<Site>() + of_rules(&site.intentions) + route_bytes.sum::<usize>()
 }
 
 pub fn of_rules(rules: &[Rule]) -> usize {
@@ -92,8 +100,8 @@ pub fn of_route(route: &Route, targets: &[Target]) -> usize {
         &route.destination,
     ];
     let field_bytes: usize = fields.into_iter().map(Field::heap_bytes).sum();
-    let splits = route.splits.iter().map(|split| of_split(split, targets));
-    size_of::<Route>() + field_bytes + splits.sum::<usize>()
+    let split_bytes = route.splits.iter().map(|split| of_split(split, targets));
+    size_of::<Route>() + field_bytes + split_bytes.sum::<usize>()
 }
 
 /// Estimates the memory of a split in bytes. In Envoy's configuration, each split repeats the names

@@ -1,4 +1,6 @@
-//! The messages that an agent and one of its proxies exchange.
+//! The messages that an agent and one of its proxies exchange. The agent streams `Update`s, one
+//! line of JSON each, and the proxy sends `Report`s. `ProxyState` and `XdsClient` describe a proxy
+//! to operators.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,6 +15,7 @@ use crate::plan::{Plan, Source};
 /// While an agent has no updates for a proxy, it sends an empty line this often.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Tells an operator what it means for a proxy that its token is no longer valid.
 pub const REVOKED_WARNING: &str = "its token has expired, was deleted, or has lost its permission, \
     so it gets new intentions, but no new routes, instances or certificates";
 
@@ -22,7 +25,9 @@ pub const ALIVE_INTERVAL_S: u64 = 3;
 
 /// The start of the line that describes the [`ProxyState`] in the output of a proxy's check.
 pub const NOTE_START: &str = "The proxy ";
+/// The words in the output of a proxy's check which say that the proxy hangs.
 pub const NOTE_HANGS: &str = "it seems to hang";
+/// The words in the output of a proxy's check which say that the proxy cannot open a port.
 pub const NOTE_CANNOT_LISTEN: &str = "cannot listen on";
 
 /// Returns true if `note`, a line in the output of a proxy's health check, says that the proxy
@@ -35,6 +40,7 @@ pub fn fails_calls(note: &str) -> bool {
 /// One line of the stream from an agent to a proxy.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Update {
+    /// The proxy's listeners, routes, targets and intentions.
     Plan(Box<Plan>),
     Certificate(Certificate),
     Instances(Instances),
@@ -52,6 +58,9 @@ pub enum Update {
     Unregistered,
 }
 
+/// The first format in which a proxy understands partial plans, `Revoked` and `Unregistered`.
+const FORMAT_WITH_PARTIAL_PLANS: u32 = 3;
+
 const TOO_OLD_WARNING: &str = "it gets no new configuration or intentions, because its token is \
     invalid or its agent lacks memory: see its check, and upgrade the proxy";
 
@@ -59,13 +68,16 @@ impl Update {
     /// Downgrades this update for a proxy that understands the agent's configuration messages only
     /// up to format version `format`.
     pub fn adapted_to(mut self, format: u32) -> Update {
+        let is_old_proxy = format < FORMAT_WITH_PARTIAL_PLANS;
         match &mut self {
-            Update::Plan(plan) if plan.is_partial && format < 3 => {
+            Update::Plan(plan) if plan.is_partial && is_old_proxy => {
                 return Update::Problem(TOO_OLD_WARNING.into());
             }
             Update::Plan(plan) => plan.adapt_to(format),
-            Update::Revoked { .. } if format < 3 => return Update::Problem(REVOKED_WARNING.into()),
-            Update::Unregistered if format < 3 => {
+            Update::Revoked { .. } if is_old_proxy => {
+                return Update::Problem(REVOKED_WARNING.into());
+            }
+            Update::Unregistered if is_old_proxy => {
                 return Update::Problem("it is not registered".into());
             }
             _ => {}
@@ -155,17 +167,15 @@ pub struct ProxyState {
 /// Formats the state as the rest of a sentence that starts with the name of the proxy.
 impl fmt::Display for ProxyState {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (&self.outdated, self.is_revoked) {
-            (Some(reason), false) if fails_calls(reason) => write!(out, "fails calls: {reason}"),
-            (Some(reason), false) => write!(out, "may have an old configuration: {reason}"),
-            (Some(reason), true) => {
-                write!(
-                    out,
-                    "needs a new token, and may have an old configuration: {reason}"
-                )
-            }
-            (None, true) => write!(out, "needs a new token: {REVOKED_WARNING}"),
-            (None, false) => match &*self.forbidden {
+        match &self.outdated {
+            Some(reason) if self.is_revoked => write!(
+                out,
+                "needs a new token, and may have an old configuration: {reason}"
+            ),
+            Some(reason) if fails_calls(reason) => write!(out, "fails calls: {reason}"),
+            Some(reason) => write!(out, "may have an old configuration: {reason}"),
+            None if self.is_revoked => write!(out, "needs a new token: {REVOKED_WARNING}"),
+            None => match self.forbidden.as_slice() {
                 [] => out.write_str("has the current configuration"),
                 [name] => write!(out, "has a token without the permission for {name:?}"),
                 [name, others @ ..] => write!(

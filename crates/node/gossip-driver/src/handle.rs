@@ -1,4 +1,8 @@
 //! A cloneable handle to a gossip pool, for the parts of an agent that do not own the pool.
+//!
+//! One task runs the pool. The handle reads the member list that this task publishes, and sends it
+//! requests for everything else. Some methods are only for the WAN pool, whose members are the
+//! servers of all datacenters.
 
 use std::collections::BTreeSet;
 
@@ -24,6 +28,7 @@ pub struct PoolHandle {
     pub(super) requests: mpsc::Sender<Request>,
     pub(super) members: watch::Receiver<Members>,
     pub(super) events: broadcast::Sender<UserEvent>,
+    /// The agent that most recently could not be joined, and the reason.
     pub(super) join_failure: watch::Sender<Option<(String, String)>>,
 }
 
@@ -35,8 +40,9 @@ impl PoolHandle {
 
     /// Returns the network coordinate of this agent, or `None` if gossip has stopped.
     pub async fn coordinate(&self) -> Option<Coordinate> {
+        let includes_members = false;
         let coordinates = self
-            .send(|answer| Request::Coordinates(false, answer))
+            .send(|answer| Request::Coordinates(includes_members, answer))
             .await?;
         coordinates.get(&self.name).map(stored_coordinate)
     }
@@ -44,7 +50,10 @@ impl PoolHandle {
     /// Returns the datacenters in the WAN pool: this agent's first, and then the others by
     /// distance.
     pub async fn datacenters(&self) -> Vec<Datacenter> {
-        let coordinates = self.send(|answer| Request::Coordinates(true, answer)).await;
+        let includes_members = true;
+        let coordinates = self
+            .send(|answer| Request::Coordinates(includes_members, answer))
+            .await;
         Datacenter::all(
             &self.members.borrow(),
             &coordinates.unwrap_or_default(),
@@ -96,6 +105,7 @@ impl PoolHandle {
             .collect()
     }
 
+    /// Subscribes to the member list.
     pub fn watch(&self) -> watch::Receiver<Members> {
         self.members.clone()
     }
@@ -116,6 +126,8 @@ impl PoolHandle {
             .await;
     }
 
+    /// Marks a member as left. With `prune`, it is also removed from the member list. Returns
+    /// `None` if gossip has stopped.
     pub async fn force_leave(&self, name: &str, prune: bool) -> Option<()> {
         let input = Input::ForceLeave {
             name: name.to_owned(),
@@ -173,11 +185,16 @@ impl PoolHandle {
             tag_filter: &event.tag_filter,
             is_copy: true,
         };
-        let (name, payload) = copy.encode();
-        self.send(|answer| Request::SendEvent(Input::SendEvent { name, payload }, answer))
-            .await;
+        let (consul_name, payload) = copy.encode();
+        let input = Input::SendEvent {
+            name: consul_name,
+            payload,
+        };
+        self.send(|answer| Request::SendEvent(input, answer)).await;
     }
 
+    /// Sends a request to the pool's task, and waits for the answer. Returns `None` if gossip has
+    /// stopped.
     pub(super) async fn send<T>(
         &self,
         request: impl FnOnce(oneshot::Sender<T>) -> Request,

@@ -26,6 +26,9 @@ use super::driver::Request;
 
 /// The maximum number of nodes for which a report includes an error message.
 const MESSAGES_MAX: usize = 100;
+/// The most bytes of a key that are sent, because a very long key would not fit into a packet. No
+/// valid key has this length, so the members still refuse a key that was cut.
+const SENT_KEY_BYTES_MAX: usize = 33;
 
 /// This agent's keyring for one pool, and the means to query the keyrings of the other members.
 #[derive(Clone, Debug)]
@@ -43,9 +46,9 @@ impl PoolKeys {
     /// Sends a key request to the pool, and waits until all live members have answered or the query
     /// times out.
     async fn ask(&self, request: KeyRequest, relay_factor: u8) -> Answers {
-        let mut missing = self.live_members();
+        let mut unanswered = self.live_members();
         let mut answers = Answers::new();
-        let (sender, mut received) = mpsc::channel(missing.len() + 1);
+        let (sender, mut received) = mpsc::channel(unanswered.len() + 1);
         // If this agent has left the pool, nobody answers.
         let _ = self
             .requests
@@ -56,11 +59,11 @@ impl PoolKeys {
         // A request may contain a gossip key, so it is sent to other agents only if all gossip is
         // encrypted. Otherwise only this agent's own answer will come.
         let is_local_only = !self.keyring.borrow().is_strict();
-        while !missing.is_empty()
+        while !unanswered.is_empty()
             && let Ok(Some((node, answer))) = timeout_at(deadline, received.recv()).await
         {
-            let was_missing = missing.remove(&node);
-            if was_missing {
+            let is_awaited = unanswered.remove(&node);
+            if is_awaited {
                 answers.insert(node, Some(answer));
             }
             if is_local_only {
@@ -69,7 +72,7 @@ impl PoolKeys {
         }
 
         // A member that has failed or left in the meantime is not reported as silent.
-        for node in missing.intersection(&self.live_members()) {
+        for node in unanswered.intersection(&self.live_members()) {
             answers.insert(node.clone(), None);
         }
         answers
@@ -89,24 +92,23 @@ impl PoolKeys {
 /// to each pool becomes its [`PoolReport::is_wan`].
 pub async fn carry_out(pools: &[(bool, &PoolKeys)], request: &KeyringRequest) -> Vec<PoolReport> {
     let action = request.action;
-    // A very long key would not fit into a packet, so it is cut to 33 bytes. No valid key has that
-    // length, so the members still refuse it.
     let key = request.key.expose();
-    let key = key.get(..33).unwrap_or(key);
+    let key = key.get(..SENT_KEY_BYTES_MAX).unwrap_or(key);
 
     // Using or removing a key on only some members would split the pool. So list all keyrings
     // first, and stop if any member would fail or does not answer.
     if matches!(action, KeyAction::Use | KeyAction::Remove) {
         let mut lists = ask_all(pools, KeyAction::List, &[], request.relay_factor).await;
         let encoded_key = STANDARD.encode(key);
-        for list in lists.iter_mut().flat_map(Answers::values_mut).flatten() {
+        let received_lists = lists.iter_mut().flat_map(Answers::values_mut).flatten();
+        for list in received_lists {
             list.failure = predict_failure(action, &encoded_key, list);
         }
         let predictions = reports(pools, lists);
-        if predictions
+        let would_split = predictions
             .iter()
-            .any(|report| report.failed + report.silent > 0)
-        {
+            .any(|report| report.failed + report.silent > 0);
+        if would_split {
             return predictions;
         }
     }
@@ -143,25 +145,29 @@ fn reports(pools: &[(bool, &PoolKeys)], answers: Vec<Answers>) -> Vec<PoolReport
 
 /// Returns the error that a member would report for `action`, judging by its list of keys.
 fn predict_failure(action: KeyAction, key: &str, list: &KeyAnswer) -> Option<String> {
-    let error = match (&list.failure, action) {
-        (Some(message), _) => match KeyError::decode(message) {
-            Some(KeyError::Empty) => KeyError::NothingToModify,
-            _ => return Some(message.clone()),
-        },
-        (None, KeyAction::Use) if !list.keys.iter().any(|known| known == key) => {
-            KeyError::NotInstalled
-        }
-        (None, KeyAction::Remove) if list.primary_key == key => KeyError::IsPrimary,
+    if let Some(message) = &list.failure {
+        // A member without keys words its error differently for a change than for a list.
+        return match KeyError::decode(message) {
+            Some(KeyError::Empty) => Some(KeyError::NothingToModify.to_string()),
+            _ => Some(message.clone()),
+        };
+    }
+    let is_installed = list.keys.iter().any(|installed| installed == key);
+    let error = match action {
+        KeyAction::Use if !is_installed => KeyError::NotInstalled,
+        KeyAction::Remove if list.primary_key == key => KeyError::IsPrimary,
         _ => return None,
     };
     Some(error.to_string())
 }
 
+/// Sums up the answers of one pool.
 fn report(is_wan: bool, answers: Answers) -> PoolReport {
     let nodes = answers.len();
     let mut failed = 0;
     let mut silent = 0;
     let mut messages = BTreeMap::new();
+    // For each key: how many members have installed it, and how many use it as their primary key.
     let mut keys = BTreeMap::<_, (usize, usize)>::new();
     for (node, answer) in answers {
         let message = match answer {
@@ -211,12 +217,14 @@ pub(super) async fn serve(
     mut requests: mpsc::Receiver<(QueryOrigin, KeyRequest)>,
 ) {
     while let Some((asker, request)) = requests.recv().await {
-        let answer = answer(&pool.keyring, file.clone(), request).await;
-        let answer = answer.unwrap_or_else(|error| KeyAnswer {
+        let result = apply_request(&pool.keyring, file.clone(), request).await;
+        let answer = result.unwrap_or_else(|error| KeyAnswer {
             failure: Some(error.to_string()),
             ..KeyAnswer::default()
         });
-        let step = Request::Step(Input::AnswerKeys(asker, answer), oneshot::channel().0);
+        // Nobody waits until the pool has handled the answer.
+        let (handled, _) = oneshot::channel();
+        let step = Request::Step(Input::AnswerKeys(asker, answer), handled);
         // Sending fails only if the pool has stopped, and then this task is about to end too.
         let _ = pool.requests.send(step).await;
     }
@@ -231,7 +239,8 @@ enum KeyChangeError {
     NotSaved(#[from] io::Error),
 }
 
-async fn answer(
+/// Lists or changes this agent's keys. A change is saved to `file` before it takes effect.
+async fn apply_request(
     keyring: &watch::Sender<Keyring>,
     file: Option<PathBuf>,
     KeyRequest { action, key }: KeyRequest,

@@ -1,5 +1,7 @@
 //! Stores on disk which cluster this agent belongs to, so that it does not switch to another
 //! cluster after a restart.
+//!
+//! The file has one line: the cluster's id, then optionally `earlier=<id>` and `servers=<number>`.
 
 use std::path::Path;
 
@@ -42,6 +44,7 @@ fn parse(text: &str) -> Option<RememberedCluster> {
     let size = field(text, SIZE)
         .and_then(|size| size.parse().ok())
         .unwrap_or_default();
+    // The parser of an id reads the start of the line, and ignores the words that it does not know.
     Some(RememberedCluster {
         id: text.parse().ok()?,
         earlier,

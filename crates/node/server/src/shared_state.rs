@@ -20,25 +20,34 @@ use tribune_replica::{NoLeaderCause, Role};
 use tribune_state::View;
 use tribune_state::acl::Resolver;
 
+/// Wakes one blocking query.
 type Waker = oneshot::Sender<Wakeup<SharedAnswer>>;
 
 /// The data that the threads of a server share.
 pub(crate) struct Shared {
     clock: Clock,
     acl: Arc<Resolver>,
+    /// Verifies the credentials of logins. The agent supplies it.
     pub authenticator: OnceLock<Box<dyn Authenticator>>,
+    /// The maximum time that a request waits for a leader.
     pub leader_wait: Duration,
     /// The newest state. The lock is held only to copy or replace the pointer. An `ArcSwap` would
     /// be slower here: every write replaces the state, and replacing the value of an `ArcSwap`
     /// visits a slot of every thread.
     view: RwLock<Arc<View>>,
+    /// This server's current role in the Raft group.
     pub role: watch::Sender<Role>,
+    /// What this server announces in gossip about the cluster that it belongs to.
     pub cluster: watch::Sender<ClusterTag>,
+    /// A copy of `Role::disk`, for those who must not be woken by every change of the role.
     pub disk: watch::Sender<DiskHealth>,
     /// Why the cluster has no leader, or `None` while it has one.
     no_leader: Mutex<Option<NoLeaderCause>>,
+    /// The cached results of recent queries.
     answers: Mutex<AnswerCache<SharedAnswer>>,
+    /// The blocking queries that are waiting for a change.
     waiters: Mutex<Waiters<Waker>>,
+    /// The readers that follow the stream of changes to rows.
     pub feeds: Feeds,
     /// Cancelled when the server is about to stop, to end all blocking queries.
     pub ending: CancellationToken,
@@ -117,15 +126,16 @@ impl Shared {
 
         // `Role` includes the commit index, so it changes with each write. Usually nobody is
         // waiting for a change, so send a notification only if there are receivers.
-        let mut before = role;
+        let mut previous = role;
         self.role.send_if_modified(|current| {
-            std::mem::swap(current, &mut before);
+            previous = *current;
+            *current = role;
             self.role.receiver_count() > 0
         });
-        if role.is_news_for_agents(&before) {
+        if role.is_news_for_agents(&previous) {
             self.agents.news.send_replace(());
         }
-        before
+        previous
     }
 }
 

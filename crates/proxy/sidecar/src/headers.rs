@@ -1,4 +1,8 @@
 //! The changes that routers, splitters and gateways make to headers.
+//!
+//! A header's value may contain variables in Envoy's syntax, such as `%PROTOCOL%`. Values are
+//! parsed once. For each request, `HeaderChanges::filled` replaces the variables, and
+//! `HeaderChanges::apply` then edits the headers.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -17,6 +21,7 @@ pub(crate) struct HeaderChanges(Vec<Change>);
 
 #[derive(Clone)]
 enum Change {
+    /// A change without variables, which is ready to be applied.
     Fixed(HeaderChange),
     /// Adds a header whose value contains variables, which are filled in for each request.
     Fill(HeaderName, Vec<Part>),
@@ -31,16 +36,23 @@ pub(crate) struct Sender {
 }
 
 impl HeaderChanges {
+    /// Combines several sets of edits, in order. Edits with an invalid name or value are skipped.
     pub fn new<'a>(layers: impl Iterator<Item = &'a HeaderEdits>) -> HeaderChanges {
-        let mut all = Vec::new();
+        let mut changes = Vec::new();
         for edits in layers {
-            let removed = edits.remove.iter().chain(edits.set.keys());
-            let removed = removed.filter_map(|name| name.parse().ok());
-            all.extend(removed.map(HeaderChange::Remove).map(Change::Fixed));
-            let added = edits.set.iter().chain(&edits.add);
-            all.extend(added.filter_map(|(name, value)| Change::adding(name.parse().ok()?, value)));
+            // To set a header is to remove it, and then to add it.
+            for name in edits.remove.iter().chain(edits.set.keys()) {
+                if let Ok(name) = name.parse() {
+                    changes.push(Change::Fixed(HeaderChange::Remove(name)));
+                }
+            }
+            for (name, value) in edits.set.iter().chain(&edits.add) {
+                if let Ok(name) = name.parse() {
+                    changes.extend(Change::adding(name, value));
+                }
+            }
         }
-        HeaderChanges(all)
+        HeaderChanges(changes)
     }
 
     /// Returns the changes with their variables filled in, or `None` if they contain no variable.
@@ -59,6 +71,7 @@ impl HeaderChanges {
         Some(HeaderChanges(filled.collect()))
     }
 
+    /// Edits `headers`. Changes whose variables have not been filled in are skipped.
     pub fn apply(&self, headers: &mut HeaderMap) {
         for change in &self.0 {
             if let Change::Fixed(change) = change {
@@ -97,23 +110,25 @@ fn value_of(variable: &Variable, head: &Parts, sender: Sender) -> Vec<u8> {
     match variable {
         Variable::Address(endpoint, part) => {
             let address = sender.address(*endpoint);
-            match part {
+            let text = match part {
                 AddressPart::Whole => address.to_string(),
                 AddressPart::Ip => address.ip().to_string(),
                 AddressPart::Port => address.port().to_string(),
-            }
+            };
+            text.into_bytes()
         }
-        Variable::Protocol => format!("{:?}", head.version).replace("/2.0", "/2"),
-        Variable::HostName => return tribune_os::machine::host_name().into_bytes(),
-        Variable::StartTime(format) => time_text(format, wall_ms()),
-        Variable::Header(names) => {
-            return names
-                .iter()
-                .find_map(|name| header(head, name))
-                .unwrap_or_default();
+        Variable::Protocol => {
+            // hyper writes `HTTP/2.0`, but Envoy writes `HTTP/2`.
+            let version = format!("{:?}", head.version);
+            version.replace("/2.0", "/2").into_bytes()
         }
+        Variable::HostName => tribune_os::machine::host_name().into_bytes(),
+        Variable::StartTime(format) => time_text(format, wall_ms()).into_bytes(),
+        Variable::Header(names) => names
+            .iter()
+            .find_map(|name| header(head, name))
+            .unwrap_or_default(),
     }
-    .into()
 }
 
 impl Sender {
@@ -122,17 +137,17 @@ impl Sender {
     /// the IP address.
     fn address(self, endpoint: Endpoint) -> SocketAddr {
         let Addresses { client, local } = self.addresses;
+        let is_behind_proxy = self.origin != client.ip().to_canonical();
         let address = match endpoint {
-            Endpoint::Origin if self.origin != client.ip().to_canonical() => {
-                (self.origin, 0).into()
-            }
+            Endpoint::Origin if is_behind_proxy => SocketAddr::new(self.origin, 0),
             Endpoint::Origin | Endpoint::Client => client,
             Endpoint::Proxy => local,
         };
-        (address.ip().to_canonical(), address.port()).into()
+        SocketAddr::new(address.ip().to_canonical(), address.port())
     }
 }
 
+/// Returns the values of a header, joined by commas. `name` may be a pseudo-header of HTTP/2.
 fn header(head: &Parts, name: &str) -> Option<Vec<u8>> {
     let name = match name {
         ":method" => return Some(head.method.as_str().into()),
@@ -152,6 +167,8 @@ fn header(head: &Parts, name: &str) -> Option<Vec<u8>> {
     Some(values.join(&b','))
 }
 
+/// Formats a time. In `format`, `%s` stands for the seconds since 1970, and `%3f` for the
+/// milliseconds. An empty format means RFC 3339, always with three digits of milliseconds.
 fn time_text(format: &str, wall_ms: u64) -> String {
     let seconds = wall_ms / 1000;
     let fraction = format!("{:03}", wall_ms % 1000);

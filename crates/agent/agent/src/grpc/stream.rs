@@ -1,4 +1,9 @@
-//! One stream of the aggregated discovery service. `tribune_xds` decides what it carries.
+//! Serves one stream of the aggregated discovery service (xDS), from which Envoy and gRPC programs
+//! get their configuration.
+//!
+//! `Streams::open` reads the first request and checks the client's token. `Stream::run` then sends
+//! whatever the client lacks, waits for a request, a change or a timer, and repeats. A stream
+//! always ends with a gRPC `Status`, which is returned as an error even if its code is `Ok`.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -44,11 +49,15 @@ type Call = (hyper::Request<RecvStream>, SendResponse<Bytes>);
 /// The limits and metrics that all xDS streams of an agent share.
 pub(super) struct Streams {
     pub handle: Arc<ApiHandle>,
-    slots: Semaphore,
-    opening: Arc<Semaphore>,
-    services: Arc<Semaphore>,
+    /// Has one permit for each open stream.
+    stream_slots: Semaphore,
+    /// Has one permit for each byte that streams buffer before their first request is complete.
+    opening_bytes: Arc<Semaphore>,
+    /// Has one permit for each subscription to a service.
+    service_slots: Arc<Semaphore>,
     updates: Counter,
     rejections: Counter,
+    /// When a refused client was last logged as a warning.
     last_refusal: Mutex<Option<Instant>>,
 }
 
@@ -57,9 +66,9 @@ impl Streams {
         let api = handle.api();
         let registry = api.monitoring.telemetry.registry();
         Streams {
-            slots: Semaphore::new(STREAMS_MAX),
-            opening: Semaphore::new(OPENING_BYTES_MAX).into(),
-            services: Semaphore::new(SERVICES_MAX).into(),
+            stream_slots: Semaphore::new(STREAMS_MAX),
+            opening_bytes: Semaphore::new(OPENING_BYTES_MAX).into(),
+            service_slots: Semaphore::new(SERVICES_MAX).into(),
             updates: registry.counter("xds.server.updates", Vec::new()),
             rejections: registry.counter("xds.server.rejections", Vec::new()),
             last_refusal: Mutex::default(),
@@ -67,27 +76,33 @@ impl Streams {
         }
     }
 
+    /// Returns the task that serves one gRPC call, up to its final status.
     pub fn serve(self: Arc<Self>, (request, mut respond): Call, address: SocketAddr) -> Task {
         let (head, body) = request.into_parts();
         let protocol = Protocol::of_path(head.uri.path());
         let caller = access::caller(&Params::parse(""), &head.headers);
         boxed(async move {
+            // The inner block fills these in as far as it gets: the client's name for the log, and
+            // the sender of the response's body once its head has been sent.
             let mut id = String::new();
             let mut sender = None;
             let Err(status) = async {
                 let message = "this port serves only the aggregated discovery service of xDS v3";
                 let protocol = protocol.ok_or_else(|| Status::new(Code::Unimplemented, message))?;
-                let requests = Requests::new(protocol, body, caller.expose(), &self.opening)?;
+                let requests = Requests::new(protocol, body, caller.expose(), &self.opening_bytes)?;
                 let mut stream = Box::pin(self.open(requests, caller, address, &mut id)).await?;
-                let Ok(_slot) = self.slots.try_acquire() else {
+                let Ok(_slot) = self.stream_slots.try_acquire() else {
                     let message = format!("the agent already has {STREAMS_MAX} xDS streams");
                     return Err(Status::new(Code::ResourceExhausted, message));
                 };
-                let body_sender = respond.send_response(response_head(), false)?;
+                let ends_stream = false;
+                let body_sender = respond.send_response(response_head(), ends_stream)?;
                 stream.run(sender.insert(body_sender)).await
             }
             .await;
-            if status.code != Code::Ok && !self.handle.api().lifecycle.ending.is_cancelled() {
+            let is_refused =
+                status.code != Code::Ok && !self.handle.api().lifecycle.ending.is_cancelled();
+            if is_refused {
                 self.report_refusal(address, &id, &status.message);
             }
             // Sending the final status fails only if the client has disconnected.
@@ -96,11 +111,13 @@ impl Streams {
             } else {
                 let mut head = response_head();
                 head.headers_mut().extend(status.trailers());
-                let _ = respond.send_response(head, true);
+                let ends_stream = true;
+                let _ = respond.send_response(head, ends_stream);
             }
         })
     }
 
+    /// Logs that a client was refused: as a warning, unless there was one very recently.
     pub fn report_refusal(&self, address: SocketAddr, client: &str, why: &str) {
         let mut last = self
             .last_refusal
@@ -125,19 +142,24 @@ impl Streams {
         address: SocketAddr,
         id: &mut String,
     ) -> Result<Stream<'_>, Status> {
-        let late = |_| Status::new(Code::DeadlineExceeded, "the client has sent no request");
-        let mut first = timeout(WAIT_MAX, requests.next()).await.map_err(late)??;
+        let timed_out = |_| Status::new(Code::DeadlineExceeded, "the client has sent no request");
+        let mut first = timeout(WAIT_MAX, requests.next())
+            .await
+            .map_err(timed_out)??;
         let api = self.handle.api();
         let node = first.node.take().unwrap_or_default();
         id.clone_from(&node.id);
-        let given = [caller, Caller::from(&*node.token)]
+
+        // Use the token in the headers, else the one in the request, else the agent's default.
+        let given_token = [caller, Caller::from(&*node.token)]
             .into_iter()
-            .find(|given| !given.is_anonymous());
-        let uses_default = given.is_none();
-        let caller = given.unwrap_or_else(|| api.security.access.default_token());
+            .find(|token| !token.is_anonymous());
+        let uses_default = given_token.is_none();
+        let caller = given_token.unwrap_or_else(|| api.security.access.default_token());
         let mut tokens = api.security.access.tokens.subscribe();
         let current_token = caller.clone();
-        let replaced = boxed(async move {
+        // This never completes for a client that has given its own token.
+        let token_replacement = boxed(async move {
             let _ = tokens
                 .wait_for(|tokens| uses_default && tokens.default != current_token)
                 .await;
@@ -151,12 +173,15 @@ impl Streams {
             confirms_plans: true,
         };
         let mut session = Session::new(requests.protocol);
+        // grpc-go must learn about a new cluster before a route uses it.
         session.needs_preview = program == "gRPC Go";
         session.receive(first)?;
+        // Charge the memory that the client's requests occupy to its budget.
         requests.count_names(&node.services);
         requests.count_session(&session)?;
 
-        let start = Subject::start(api.clone(), request, node, self.services.clone());
+        let start = Subject::start(api.clone(), request, node, self.service_slots.clone());
+        // The audit log records a failure too, so the result is checked only afterwards.
         let started = requests.during(start).await?;
         tribune_http_api::audit_xds(
             &api,
@@ -184,7 +209,7 @@ impl Streams {
             requests,
             session,
             subject,
-            replaced,
+            token_replacement,
             is_token_replaced: false,
             presence,
             retry_at: None,
@@ -193,27 +218,35 @@ impl Streams {
     }
 }
 
+/// An open stream, whose client has been admitted.
 struct Stream<'a> {
     shared: &'a Streams,
     requests: Requests,
+    /// What the client has asked for, been sent and accepted.
     session: Session,
+    /// The data that the client follows.
     subject: Subject,
+    /// The client's entry in the list at `/v1/agent/xds`.
     presence: Presence,
     /// Completes when the agent's default token is replaced, if the stream uses that token.
-    replaced: Task,
+    token_replacement: Task,
+    /// True once `token_replacement` has completed, after which it must not be polled again.
     is_token_replaced: bool,
+    /// When to offer a rejected configuration again.
     retry_at: Option<Instant>,
+    /// When the proxy should have opened its listeners, so that its health check can run.
     listens_at: Option<Instant>,
 }
 
 impl Stream<'_> {
+    /// Keeps the client up to date, until the stream must end with the returned status.
     async fn run(
         &mut self,
         sender: &mut SendStream<Bytes>,
     ) -> Result<std::convert::Infallible, Status> {
         // The oldest response that the client has not answered, and the time by which it must.
         let mut unanswered = None;
-        let mut answer_deadline = Instant::now();
+        let mut answer_due_at = None;
         let began = Instant::now();
         loop {
             let now = began.elapsed();
@@ -230,16 +263,18 @@ impl Stream<'_> {
             }
             if unanswered != self.session.unanswered() {
                 unanswered = self.session.unanswered();
-                answer_deadline = Instant::now() + WAIT_MAX;
+                answer_due_at = unanswered.map(|_| Instant::now() + WAIT_MAX);
             }
 
+            let cluster_removal_at = self.session.deadline(now).map(|time| began + time);
+            // `until(None)` never completes, so a timer that is not set is ignored.
             tokio::select! {
                 request = self.requests.next() => self.receive(request?)?,
                 changed = self.subject.changed() => match changed {
                     Err(_) if self.is_token_replaced => return Err(token_replaced()),
                     changed => changed?,
                 },
-                () = &mut self.replaced, if !self.is_token_replaced => {
+                () = &mut self.token_replacement, if !self.is_token_replaced => {
                     // The agent's default token, which this stream uses, has been replaced. End the
                     // stream, so that the client reconnects with the new token. A proxy's stream
                     // ends later, once the new token is known to have the permissions to run the
@@ -249,10 +284,11 @@ impl Stream<'_> {
                     }
                     self.is_token_replaced = true;
                 }
-                () = until(unanswered.is_some().then_some(answer_deadline)) => {
+                () = until(answer_due_at) => {
                     return Err(Status::new(Code::DeadlineExceeded, "the client does not answer"));
                 }
-                () = until(self.session.deadline(now).map(|time| began + time)) => {}
+                // The next round of the loop removes the clusters that are no longer used.
+                () = until(cluster_removal_at) => {}
                 () = until(self.retry_at) => {
                     self.retry_at = None;
                     self.session.retry_rejected();
@@ -266,20 +302,22 @@ impl Stream<'_> {
         }
     }
 
+    /// Handles a request, which may also accept or reject an earlier response.
     fn receive(&mut self, request: Request) -> Result<(), Status> {
         let reaction = self.session.receive(request)?;
         self.requests.count_session(&self.session)?;
         let mut client = self.presence.lock();
-        let current = self
+        let rejections = self
             .session
             .rejections()
             .map(|(kind, reason)| (kind.name(), reason.clone()));
-        let earlier = std::mem::replace(&mut client.rejections, current.collect_map());
+        let earlier_rejections =
+            std::mem::replace(&mut client.rejections, rejections.collect_map());
         match reaction {
             Some(Reaction::Rejected(kind, why)) => {
                 self.shared.rejections.incr();
                 self.retry_at = Some(Instant::now() + RETRY_PAUSE);
-                if earlier != client.rejections {
+                if earlier_rejections != client.rejections {
                     tracing::warn!(
                         client = client.id,
                         resources = kind.name(),
@@ -293,7 +331,7 @@ impl Stream<'_> {
             }
             _ => {}
         }
-        if !earlier.is_empty() && client.rejections.is_empty() {
+        if !earlier_rejections.is_empty() && client.rejections.is_empty() {
             tracing::info!(
                 client = client.id,
                 "an xDS client accepts its configuration again"
@@ -315,7 +353,9 @@ async fn send(sender: &mut SendStream<Bytes>, mut frame: Bytes) -> Result<(), St
             };
             capacity.ok_or(Status::CLOSED)??;
         }
-        sender.send_data(frame.split_to(sender.capacity().min(frame.len())), false)?;
+        let part = frame.split_to(sender.capacity().min(frame.len()));
+        let ends_stream = false;
+        sender.send_data(part, ends_stream)?;
     }
     Ok(())
 }

@@ -1,4 +1,9 @@
-//! What a stream follows: the plan of a proxy, or the services that its client asks for.
+//! The data behind one xDS stream. xDS is the protocol by which Envoy and gRPC get their
+//! configuration.
+//!
+//! A client is either a mesh proxy, which has one subscription to its whole configuration, or a
+//! *direct* client, which has one subscription for each service that it asks for. Each subscription
+//! turns its updates into a snapshot of xDS resources, and the stream sends all snapshots combined.
 
 use std::collections::BTreeSet;
 use std::future::{pending, poll_fn};
@@ -41,6 +46,7 @@ const WARNINGS_MAX: usize = 5;
 pub(super) struct Subject {
     api: Arc<Api>,
     caller: Caller,
+    /// The id that the client gives itself. For a mesh proxy, it is the id of its registration.
     id: String,
     /// The state of an xDS client that connects to services directly, such as a gRPC program. It is
     /// `None` if the client is a mesh proxy.
@@ -51,7 +57,9 @@ pub(super) struct Subject {
     /// A cache of the combined xDS resources of all entries in `sources`. Any change resets it to
     /// `None`.
     snapshot: Option<Snapshot>,
+    /// The times in `Inputs` are counted from this moment.
     started: Instant,
+    /// The last logged reason why the configuration is incomplete, or an empty string.
     last_problem: String,
 }
 
@@ -62,24 +70,34 @@ struct Direct {
     is_envoy: bool,
     /// The services that the client receives, as Envoy clusters, when it sends a wildcard request
     /// for clusters. If the list is empty, it receives every service that its token may read.
-    chosen: Vec<String>,
+    wildcard_services: Vec<String>,
+    /// True once the client needs the names of all services, which `readable` then provides.
     lists_services: bool,
     /// The services that the client receives as clusters. For other services, it may receive only
     /// endpoints or routes.
     clusters: BTreeSet<String>,
+    /// The client's permissions, and the names of the services if `lists_services` is set.
     readable: Readable,
+    /// Completes with the next value of `readable`.
     next_readable: Task<Result<Readable, ControlError>>,
+    /// Has one permit for each subscription, up to `SERVICES_MAX`. All streams share it.
     slots: Arc<Semaphore>,
 }
 
+/// One subscription, to the configuration of a proxy or to one service.
 struct UpdateSource {
     updates: Updates,
+    /// What the updates have delivered so far.
     inputs: Inputs,
+    /// The xDS resources that were computed from `inputs`.
     snapshot: Snapshot,
+    /// Counts against `SERVICES_MAX` until it is dropped. A mesh proxy needs none.
     _slot: Option<OwnedSemaphorePermit>,
 }
 
 impl Subject {
+    /// Decides whether the client is a mesh proxy or a direct client, and checks its access.
+    /// `node` is the client's description of itself.
     pub async fn start(
         api: Arc<Api>,
         request: ProxyRequest,
@@ -87,26 +105,31 @@ impl Subject {
         slots: Arc<Semaphore>,
     ) -> Result<Subject, HttpError> {
         let registered = api.local.as_ref().and_then(|local| local.service(&node.id));
-        let is_registered = registered.is_some_and(|row| !row.kind.is_empty());
+        let is_registered_proxy = registered.is_some_and(|row| !row.kind.is_empty());
         let is_grpc = node.is_grpc();
         let caller = request.caller.clone();
         let mut sources = SortedMap::new();
         let mut direct = None;
-        if !is_grpc && (node.is_proxy || is_registered) {
+        if !is_grpc && (node.is_proxy || is_registered_proxy) {
             access::refuse_blocked(&api, "/v1/agent/connect/ca/leaf/")?;
             let updates = updater::of_registered(api.mesh(), node.id.clone(), request).await?;
-            sources.insert(node.id.clone(), UpdateSource::new(updates, false, None));
+            let no_slot = None;
+            sources.insert(
+                node.id.clone(),
+                UpdateSource::new(updates, is_grpc, no_slot),
+            );
         } else {
             access::refuse_blocked(&api, "/v1/health/service/")?;
-            let mut readable = direct::readable(api.mesh(), caller.clone(), false).await?;
+            let lists_services = false;
+            let mut readable = direct::readable(api.mesh(), caller.clone(), lists_services).await?;
             direct = Some(Direct {
                 client: DirectClient {
                     is_grpc,
                     zone: node.zone,
                 },
                 is_envoy: node.program == "envoy",
-                chosen: node.services,
-                lists_services: false,
+                wildcard_services: node.services,
+                lists_services,
                 clusters: BTreeSet::new(),
                 next_readable: readable.take_next(),
                 readable,
@@ -129,20 +152,21 @@ impl Subject {
         self.direct.is_none()
     }
 
+    /// Returns the xDS resources of all subscriptions together.
     pub fn snapshot(&mut self) -> &Snapshot {
         self.snapshot.get_or_insert_with(|| {
-            let mut all = Snapshot::default();
-            all.is_loading = self
+            let mut combined = Snapshot::default();
+            combined.is_loading = self
                 .direct
                 .as_ref()
-                .is_some_and(|direct| direct.lists_services && direct.readable.services.is_none());
+                .is_some_and(Direct::waits_for_service_list);
             for source in self.sources.values() {
-                all.extend(&source.snapshot);
+                combined.extend(&source.snapshot);
             }
             if let Some(direct) = &self.direct {
-                all.keep_clusters(&direct.clusters);
+                combined.keep_clusters(&direct.clusters);
             }
-            all
+            combined
         })
     }
 
@@ -171,69 +195,49 @@ impl Subject {
         let Some(direct) = &mut self.direct else {
             return Ok(());
         };
-        for name in session.names(ResourceType::Listeners).chain(&direct.chosen) {
+        for name in session
+            .names(ResourceType::Listeners)
+            .chain(&direct.wildcard_services)
+        {
             direct.readable.require(name).map_err(HttpError::from)?;
         }
-        let kinds = ResourceType::ALL
-            .into_iter()
-            .filter(|kind| *kind != ResourceType::Secrets);
-        let mut wanted: BTreeSet<_> = kinds
-            .flat_map(|kind| session.names(kind))
-            .cloned()
-            .collect();
-        let mut clusters = BTreeSet::new();
-        if session.wants_all(ResourceType::Clusters) {
-            if direct.chosen.is_empty() && !direct.lists_services {
-                direct.lists_services = true;
-                direct.next_readable = direct::readable(self.api.mesh(), self.caller.clone(), true);
-                self.snapshot = None;
-            }
-            let routed = session
-                .names(ResourceType::Routes)
-                .filter_map(|name| self.sources.get(name));
-            let listed = direct
-                .chosen
-                .iter()
-                .chain(direct.readable.services.iter().flatten());
-            clusters.extend(
-                listed
-                    .chain(routed.flat_map(|source| source.snapshot.routed_clusters()))
-                    .cloned(),
-            );
+        let needs_service_list =
+            session.wants_all(ResourceType::Clusters) && direct.wildcard_services.is_empty();
+        if needs_service_list && !direct.lists_services {
+            direct.lists_services = true;
+            direct.next_readable =
+                direct::readable(self.api.mesh(), self.caller.clone(), direct.lists_services);
+            self.snapshot = None;
         }
-        clusters.extend(session.names(ResourceType::Clusters).cloned());
+
+        let clusters = direct.wanted_clusters(session, &self.sources);
+        let mut wanted = requested_names(session);
         wanted.extend(clusters.iter().cloned());
 
-        let may_follow_all = direct.is_envoy || session.wants_all(ResourceType::Clusters);
-        let services_max = if may_follow_all {
-            SERVICES_PER_STREAM_MAX
-        } else {
-            NAMED_SERVICES_MAX
-        };
+        let services_max = direct.services_max(session);
         if wanted.len() > services_max {
             let message = format!("the stream follows more than {services_max} services");
             return Err(Status::new(Code::ResourceExhausted, message));
         }
 
-        if !wanted.iter().eq(self.sources.keys()) || clusters != direct.clusters {
-            direct.clusters = clusters;
-            self.snapshot = None;
-            // Keep the subscriptions to services that the client still wants. Removing their names
-            // from `wanted` leaves only the services that need a new subscription.
-            self.sources.retain(|name, _| wanted.remove(name));
-            for name in wanted {
-                let Ok(slot) = direct.slots.clone().try_acquire_owned() else {
-                    let message =
-                        format!("the agent's xDS clients already follow {SERVICES_MAX} services");
-                    return Err(Status::new(Code::ResourceExhausted, message));
-                };
-                let updates =
-                    updater::of_service(self.api.mesh(), self.caller.clone(), name.clone())?;
-                self.sources.insert(
-                    name,
-                    UpdateSource::new(updates, direct.client.is_grpc, Some(slot)),
-                );
-            }
+        let is_unchanged = wanted.iter().eq(self.sources.keys()) && clusters == direct.clusters;
+        if is_unchanged {
+            return Ok(());
+        }
+        direct.clusters = clusters;
+        self.snapshot = None;
+        // Keep the subscriptions to services that the client still wants. Removing their names
+        // from `wanted` leaves only the services that need a new subscription.
+        self.sources.retain(|name, _| wanted.remove(name));
+        for name in wanted {
+            let Ok(slot) = direct.slots.clone().try_acquire_owned() else {
+                let message =
+                    format!("the agent's xDS clients already follow {SERVICES_MAX} services");
+                return Err(Status::new(Code::ResourceExhausted, message));
+            };
+            let updates = updater::of_service(self.api.mesh(), self.caller.clone(), name.clone())?;
+            let source = UpdateSource::new(updates, direct.client.is_grpc, Some(slot));
+            self.sources.insert(name, source);
         }
         Ok(())
     }
@@ -250,7 +254,9 @@ impl Subject {
         poll_fn(|context| {
             let is_due = expiry.as_mut().poll(context).is_ready();
             self.take_changes(context)?;
-            if is_due || self.snapshot.is_none() {
+            // Every change discards the cached snapshot.
+            let has_changed = self.snapshot.is_none();
+            if is_due || has_changed {
                 Poll::Ready(Ok(()))
             } else {
                 Poll::Pending
@@ -259,6 +265,7 @@ impl Subject {
         .await
     }
 
+    /// Applies the updates that have arrived, and arranges for `context` to be woken by the next.
     fn take_changes(&mut self, context: &mut Context<'_>) -> Result<(), Status> {
         if let Some(direct) = &mut self.direct
             && let Poll::Ready(readable) = direct.next_readable.as_mut().poll(context)
@@ -306,7 +313,8 @@ impl Subject {
             && let Some(source) = self.sources.get(&self.id)
         {
             let roster = &self.api.caches.mesh.roster;
-            roster.confirm(source.inputs.plan_version(), None);
+            let fault = None;
+            roster.confirm(source.inputs.plan_version(), fault);
         }
     }
 
@@ -323,6 +331,42 @@ impl Subject {
     }
 }
 
+impl Direct {
+    fn waits_for_service_list(&self) -> bool {
+        self.lists_services && self.readable.services.is_none()
+    }
+
+    /// Returns the services that the client should receive as clusters: those that it names, and
+    /// after a wildcard request also those that the wildcard covers or that its routes lead to.
+    fn wanted_clusters(
+        &self,
+        session: &Session,
+        sources: &SortedMap<String, UpdateSource>,
+    ) -> BTreeSet<String> {
+        let mut clusters = BTreeSet::new();
+        if session.wants_all(ResourceType::Clusters) {
+            clusters.extend(self.wildcard_services.iter().cloned());
+            clusters.extend(self.readable.services.iter().flatten().cloned());
+            for route_name in session.names(ResourceType::Routes) {
+                if let Some(source) = sources.get(route_name) {
+                    clusters.extend(source.snapshot.routed_clusters().cloned());
+                }
+            }
+        }
+        clusters.extend(session.names(ResourceType::Clusters).cloned());
+        clusters
+    }
+
+    /// Returns the most services that this client may subscribe to.
+    fn services_max(&self, session: &Session) -> usize {
+        if self.is_envoy || session.wants_all(ResourceType::Clusters) {
+            SERVICES_PER_STREAM_MAX
+        } else {
+            NAMED_SERVICES_MAX
+        }
+    }
+}
+
 impl UpdateSource {
     fn new(updates: Updates, is_grpc: bool, slot: Option<OwnedSemaphorePermit>) -> UpdateSource {
         UpdateSource {
@@ -332,6 +376,16 @@ impl UpdateSource {
             _slot: slot,
         }
     }
+}
+
+/// Returns the names of all resources that the client asks for, except secrets.
+fn requested_names(session: &Session) -> BTreeSet<String> {
+    ResourceType::ALL
+        .into_iter()
+        .filter(|kind| *kind != ResourceType::Secrets)
+        .flat_map(|kind| session.names(kind))
+        .cloned()
+        .collect()
 }
 
 /// The time from the signing of an update's certificate to its expiry.
@@ -346,6 +400,7 @@ fn certificate_life(update: &Update) -> Option<Duration> {
     life_s.try_into().ok().map(Duration::from_secs)
 }
 
+/// Explains to the client why one of its subscriptions has ended.
 fn end_of_updates(api: &Api, updates: &Updates) -> Status {
     if let Some(refusal) = updates.refusal() {
         refusal.into()

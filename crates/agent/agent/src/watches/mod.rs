@@ -40,12 +40,12 @@ impl Watches {
     }
 
     /// Replaces the running watches. Each new watch first calls its handler with the current value.
-    pub async fn replace(&mut self, watchings: Vec<ConfiguredWatch>) {
+    pub async fn replace(&mut self, watches: Vec<ConfiguredWatch>) {
         self.running.shutdown().await;
-        for watching in watchings {
+        for watch in watches {
             let handle = self.handle.clone();
             let prober = self.prober.clone();
-            self.running.spawn(boxed(run(watching, handle, prober)));
+            self.running.spawn(boxed(run(watch, handle, prober)));
         }
     }
 }
@@ -63,18 +63,19 @@ pub fn of(config: &RuntimeConfig) -> Result<Vec<ConfiguredWatch>, PlanError> {
         .collect()
 }
 
-async fn run(watching: ConfiguredWatch, handle: Arc<ApiHandle>, prober: Arc<dyn Prober>) {
+/// Runs one watch: waits for each change, and calls the handler. Never returns.
+async fn run(watch: ConfiguredWatch, handle: Arc<ApiHandle>, prober: Arc<dyn Prober>) {
     let ConfiguredWatch {
         plan,
         handler,
         token,
-    } = watching;
+    } = watch;
     let mut runner = Runner::new(plan);
     loop {
-        match runner
+        let next_change = runner
             .next(|target| fetch(&handle, token.secret().into(), target))
-            .await
-        {
+            .await;
+        match next_change {
             Ok(change) => handler::call(&handler, &change, prober.as_ref()).await,
             // No pause is needed here, because the runner delays its next query after an error.
             Err(error) => tracing::warn!(
@@ -85,7 +86,7 @@ async fn run(watching: ConfiguredWatch, handle: Arc<ApiHandle>, prober: Arc<dyn 
     }
 }
 
-/// Reads a path of this agent's API within the process.
+/// Reads `target`, a path with an optional query, from this agent's API within the process.
 pub async fn fetch(
     handle: &ApiHandle,
     caller: tribune_state::Caller,
@@ -103,12 +104,13 @@ pub async fn fetch(
     Ok(fetched(handle.answer(path, call).await))
 }
 
+/// Converts a reply of the API to the form that a watch reads. A missing index counts as 0.
 pub fn fetched(reply: tribune_http_server::Reply) -> Fetched {
-    let index = reply
+    let index_header = reply
         .headers
         .get(INDEX)
         .and_then(|value| value.to_str().ok());
-    let index = index.and_then(|index| index.parse().ok()).unwrap_or(0);
+    let index = index_header.and_then(|text| text.parse().ok()).unwrap_or(0);
     let is_filtered = reply.headers.contains_key(FILTERED);
     Fetched {
         status: reply.status.as_u16(),

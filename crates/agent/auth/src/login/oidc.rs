@@ -28,7 +28,9 @@ const LOGIN_TIME_S: u64 = 600;
 /// What the first step of a login passes to the second, in the signed `state` parameter.
 #[derive(Serialize, Deserialize)]
 struct State {
+    /// A random value that the provider must repeat in the ID token.
     nonce: String,
+    /// When the login expires, in seconds since 1970.
     until_s: u64,
     redirect_uri: String,
     meta: BTreeMap<String, String>,
@@ -60,9 +62,11 @@ pub(super) async fn begin(
     let verifier = pkce_verifier(method, &key, &state);
     let challenge =
         verifier.map(|verifier| encode(digest::digest(&digest::SHA256, verifier.as_bytes())));
+    let challenge_method = if challenge.is_some() { "S256" } else { "" };
     let mut scopes = vec!["openid"];
     scopes.extend(config.scopes.iter().map(String::as_str));
 
+    // Fields with an empty value are left out of the URL.
     let fields = [
         ("response_type", "code"),
         ("client_id", &config.client_id),
@@ -72,10 +76,7 @@ pub(super) async fn begin(
         ("nonce", &state.nonce),
         ("state", &format!("{content}.{signature}")),
         ("code_challenge", challenge.as_deref().unwrap_or_default()),
-        (
-            "code_challenge_method",
-            if challenge.is_some() { "S256" } else { "" },
-        ),
+        ("code_challenge_method", challenge_method),
     ];
     let login_page = text(&provider.discovery, "/authorization_endpoint");
     browser_url(login_page, &fields).ok_or(LoginError::NoLoginPage)
@@ -85,13 +86,13 @@ pub(super) async fn begin(
 pub(super) async fn finish(
     providers: &Providers,
     method: &Method,
-    state: &str,
+    signed_state: &str,
     client_nonce: &Credential,
     code: &Credential,
 ) -> Result<Identity, LoginError> {
     let config = &method.config;
     let key = signing_key(method, client_nonce);
-    let state = verify_state(&key, state).ok_or(LoginError::InvalidState)?;
+    let state = verify_state(&key, signed_state).ok_or(LoginError::InvalidState)?;
     let provider = providers.of(method, RENEW_AFTER).await?;
     let endpoint_at =
         |pointer| Endpoint::new(text(&provider.discovery, pointer), &config.discovery_ca);
@@ -123,17 +124,18 @@ pub(super) async fn finish(
     if config.logs_claims {
         tracing::debug!(method = method.name, %claims, "the claims of a login");
     }
-    let claims = Claims::mapped(method, &claims, userinfo_failure.is_none())?;
+    let has_all_claims = userinfo_failure.is_none();
+    let mapped_claims = Claims::mapped(method, &claims, has_all_claims)?;
     // A failed userinfo request is logged only if a mapped claim is missing. AD FS and Entra ID
     // routinely refuse it, if the access token was issued for the application itself.
     if let Some((endpoint, error)) = userinfo_failure
-        && !claims.unknown.is_empty()
+        && !mapped_claims.unknown.is_empty()
     {
         endpoint.report(error);
     }
 
     Ok(Identity {
-        claims,
+        claims: mapped_claims,
         meta: state.meta,
         logout_url: logout_url(method, &provider.discovery).unwrap_or_default(),
     })
@@ -167,13 +169,15 @@ async fn add_userinfo(
     let userinfo = endpoint
         .send(Some(&format!("Bearer {access_token}")), None)
         .await?;
-    let is_same_user = subject(&userinfo) == subject(claims);
-    let (Value::Object(claims), Value::Object(userinfo), true) = (claims, userinfo, is_same_user)
-    else {
-        return Err(FetchError::Failed(
-            "its response is not about the person who logs in".into(),
-        ));
+    let wrong_user =
+        || FetchError::Failed("its response is not about the person who logs in".into());
+    if subject(&userinfo) != subject(claims) {
+        return Err(wrong_user());
+    }
+    let (Value::Object(claims), Value::Object(userinfo)) = (claims, userinfo) else {
+        return Err(wrong_user());
     };
+    // A null claim counts as absent, so the userinfo may replace it.
     claims.retain(|_, value| !value.is_null());
     for (name, value) in userinfo {
         claims.entry(name).or_insert(value);
@@ -217,6 +221,7 @@ async fn redeem_code(
 
     let supported = jwt::list(discovery.get("token_endpoint_auth_methods_supported"));
     let prefers_basic = supported.is_empty() || supported.contains(&"client_secret_basic".into());
+    // `invalid_grant` refuses the code, not the client, so a second attempt would not help.
     let tokens = match send(prefers_basic).await {
         Err(FetchError::Refused { status, code })
             if matches!(status.as_u16(), 200 | 400 | 401 | 403)
@@ -236,8 +241,8 @@ fn signing_key(method: &Method, client_nonce: &Credential) -> hmac::Key {
 }
 
 /// Decodes the `state` parameter. Returns `None` if its signature is wrong or it has expired.
-fn verify_state(key: &hmac::Key, state: &str) -> Option<State> {
-    let (content, signature) = state.split_once('.')?;
+fn verify_state(key: &hmac::Key, signed_state: &str) -> Option<State> {
+    let (content, signature) = signed_state.split_once('.')?;
     hmac::verify(key, content.as_bytes(), &decode(signature)?).ok()?;
     let state: State = serde_json::from_slice(&decode(content)?).ok()?;
     (unix_time().as_secs() < state.until_s).then_some(state)
@@ -270,6 +275,7 @@ fn form(fields: &[(&str, &str)]) -> String {
         .join("&")
 }
 
+/// Percent-encodes every character except those that RFC 3986 calls unreserved.
 fn escaped(text: &str) -> String {
     const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
         .remove(b'-')

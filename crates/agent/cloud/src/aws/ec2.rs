@@ -35,9 +35,11 @@ pub(super) async fn discover(api: &Api, join: &CloudJoin) -> Result<Addresses, C
     Err(SettingsError::TooManyPages.into())
 }
 
+/// Builds the request for one page of instances. `next_token` is empty for the first page.
 fn describe_instances(join: &CloudJoin, next_token: &str) -> Call {
     let tag_key = join.value("tag_key").unwrap_or_default();
     let tag_value = join.value("tag_value").unwrap_or_default();
+    let page_size = join.value("page_size").unwrap_or(PAGE_INSTANCES);
     let mut form = query(&[
         ("Action", "DescribeInstances"),
         ("Version", "2016-11-15"),
@@ -45,10 +47,7 @@ fn describe_instances(join: &CloudJoin, next_token: &str) -> Call {
         ("Filter.1.Value.1", tag_value),
         ("Filter.2.Name", "instance-state-name"),
         ("Filter.2.Value.1", "running"),
-        (
-            "MaxResults",
-            join.value("page_size").unwrap_or(PAGE_INSTANCES),
-        ),
+        ("MaxResults", page_size),
         ("NextToken", next_token),
     ]);
     // `query` leaves out empty fields, but a tag may have an empty value.

@@ -1,6 +1,9 @@
 //! The rules of a valid configuration, key by key. Rules about servers are in `cluster`, rules
 //! about listeners in `network`. All rules run, so that one run reports all mistakes. The messages
 //! match Consul's wherever we have a recording.
+//!
+//! Mistakes are collected in `Findings`: `value` and `rule` add an error, and `warn` a warning. The
+//! functions named `complete_*` also fill in defaults and normalise values.
 //! Source: transcripts/config/validate.txt, transcripts/cli/watch.txt.
 
 pub(crate) mod adjusted;
@@ -41,39 +44,40 @@ pub fn values(settings: &Settings, findings: &mut Findings) {
     for (row, value) in settings.rows() {
         let key = row.key;
         match row.kind {
-            KeyType::Duration => duration(key, value, findings),
+            KeyType::Duration => check_duration(key, value, findings),
             KeyType::Durations => {
                 for (name, value) in value.as_object().into_iter().flatten() {
-                    duration(&format!("{key}[{name:?}]"), value, findings);
+                    check_duration(&format!("{key}[{name:?}]"), value, findings);
                 }
             }
-            KeyType::Count | KeyType::Bytes => count(row, value, findings),
-            KeyType::Cidrs => {
-                let texts = value
-                    .as_array()
-                    .into_iter()
-                    .flatten()
-                    .filter_map(Json::as_str);
-                for text in texts.filter(|text| text.parse::<ipnet::IpNet>().is_err()) {
-                    findings.value(format!("{key}: invalid CIDR address: {text}"));
-                }
-            }
-            KeyType::Level => {
-                let name = value.as_str().unwrap_or_default();
-                // An empty log level selects the default.
-                if !name.is_empty() && LogLevel::parse(name).is_none() {
-                    findings.rule(format!(
-                        "Invalid log level: {name}. Valid log levels are: [TRACE DEBUG INFO WARN \
-                         ERR ERROR]"
-                    ));
-                }
-            }
-            _ => choice(row, value, findings),
+            KeyType::Count | KeyType::Bytes => check_count(row, value, findings),
+            KeyType::Cidrs => check_cidrs(key, value, findings),
+            KeyType::Level => check_log_level(value, findings),
+            _ => check_choice(row, value, findings),
         }
     }
 }
 
-fn duration(key: &str, value: &Json, findings: &mut Findings) {
+fn check_cidrs(key: &str, value: &Json, findings: &mut Findings) {
+    let items = value.as_array().into_iter().flatten();
+    for text in items.filter_map(Json::as_str) {
+        if text.parse::<ipnet::IpNet>().is_err() {
+            findings.value(format!("{key}: invalid CIDR address: {text}"));
+        }
+    }
+}
+
+fn check_log_level(value: &Json, findings: &mut Findings) {
+    let name = value.as_str().unwrap_or_default();
+    // An empty log level selects the default.
+    if !name.is_empty() && LogLevel::parse(name).is_none() {
+        findings.rule(format!(
+            "Invalid log level: {name}. Valid log levels are: [TRACE DEBUG INFO WARN ERR ERROR]"
+        ));
+    }
+}
+
+fn check_duration(key: &str, value: &Json, findings: &mut Findings) {
     let text = value
         .as_str()
         .filter(|text| !text.is_empty())
@@ -83,7 +87,7 @@ fn duration(key: &str, value: &Json, findings: &mut Findings) {
     }
 }
 
-fn count(row: &Row, value: &Json, findings: &mut Findings) {
+fn check_count(row: &Row, value: &Json, findings: &mut Findings) {
     let key = row.key;
     let number = value.as_i64().unwrap_or_default();
     if number < 0 {
@@ -98,7 +102,8 @@ fn count(row: &Row, value: &Json, findings: &mut Findings) {
     }
 }
 
-fn choice(row: &Row, value: &Json, findings: &mut Findings) {
+/// Checks a key that allows only certain strings. Other keys pass.
+fn check_choice(row: &Row, value: &Json, findings: &mut Findings) {
     let key = row.key;
     let choices = row.choices;
     let Some(text) = value.as_str() else {
@@ -116,7 +121,7 @@ fn choice(row: &Row, value: &Json, findings: &mut Findings) {
 
 /// Reports security settings that would not protect anything, either because they are incomplete or
 /// because this release does not implement them.
-fn guards(settings: &Settings, findings: &mut Findings) {
+fn check_ineffective_security(settings: &Settings, findings: &mut Findings) {
     let content_path: String = settings.get("ui_config.content_path");
     let ui_path = format!("/{}/", content_path.trim_matches('/'));
     for path in settings.get::<Vec<String>>("http_config.block_endpoints") {
@@ -135,7 +140,7 @@ fn guards(settings: &Settings, findings: &mut Findings) {
         let is_configured = settings
             .rows()
             .any(|(row, value)| row.key == key && is_turned_on(value));
-        if is_configured && !settings.is_set(switch) && !settings.get::<bool>(switch) {
+        if is_configured && is_off_by_default(settings, switch) {
             findings.warn(format!("{key} has no effect, since {switch} is not set"));
         }
     }
@@ -147,6 +152,11 @@ fn guards(settings: &Settings, findings: &mut Findings) {
             findings.rule(format!("{}: {advice}", settings.origin(row.key)));
         }
     }
+}
+
+/// True if the boolean key `switch` is off only because nobody has set it.
+fn is_off_by_default(settings: &Settings, switch: &str) -> bool {
+    !settings.is_set(switch) && !settings.get::<bool>(switch)
 }
 
 /// Says how to fix an entry of `block_endpoints` that matches no request. Returns `None` if the
@@ -187,9 +197,9 @@ pub fn complete(
     host: Host,
     findings: &mut Findings,
 ) {
-    editions(settings, findings);
-    guards(settings, findings);
-    node(&mut config.node, host, findings);
+    check_enterprise_keys(settings, findings);
+    check_ineffective_security(settings, findings);
+    complete_node(&mut config.node, host, findings);
     kv_replication::complete(config, settings, host, findings);
     cluster::role(&mut config.role, settings, host, findings);
     cluster::gossip(&config.join, findings);
@@ -199,23 +209,23 @@ pub fn complete(
         *agent = cluster::gossip_address(agent, &config.network);
     }
 
-    dns(&mut config.dns, &config.node.datacenter, findings);
+    complete_dns(&mut config.dns, &config.node.datacenter, findings);
     if !config.ui.dir.is_empty() && !config.settings.is_set("ui_config.enabled") {
         config.ui.enabled = true;
     }
-    ui(&mut config.ui, findings);
-    flap(&config.flap, findings);
-    rates(&config.limits, settings, findings);
+    complete_ui(&mut config.ui, findings);
+    check_flap(&config.flap, findings);
+    check_rate_limits(&config.limits, settings, findings);
     telemetry::collectors(&config.telemetry, settings, host, findings);
     telemetry::prefix_filter(&config.telemetry, findings);
     backup::complete(config, settings, findings);
-    acls(settings, findings);
-    entries(
+    check_acl(settings, findings);
+    check_bootstrap_entries(
         &settings.get::<Vec<Json>>("config_entries.bootstrap"),
         findings,
     );
-    watches(config.watches.expose(), findings);
-    if let Some(balancer) = entrance(config, settings) {
+    check_watches(config.watches.expose(), findings);
+    if let Some(balancer) = built_in_balancer(config, settings) {
         config.load_balancers.push(balancer);
     }
 
@@ -228,7 +238,7 @@ pub fn complete(
              discard_check_output flag",
         );
     }
-    definitions(config, host, findings);
+    check_services_and_checks(config, host, findings);
     if !config.network.https.is_empty()
         && let Err(error) = tls::provider(&config.https, "https")
     {
@@ -239,13 +249,13 @@ pub fn complete(
 }
 
 /// Reports the configured services and checks that the agent would refuse to register.
-fn definitions(config: &mut RuntimeConfig, host: Host, findings: &mut Findings) {
+fn check_services_and_checks(config: &mut RuntimeConfig, host: Host, findings: &mut Findings) {
     let mut refusals = local_services::refusals(config);
-    if !host.is_local
-        && refusals
-            .iter()
-            .any(|error| matches!(error, RequestError::Refused(_)))
-    {
+    let is_validate_command = !host.is_local;
+    let may_be_about_scripts = refusals
+        .iter()
+        .any(|error| matches!(error, RequestError::Refused(_)));
+    if is_validate_command && may_be_about_scripts {
         // Script checks may have been refused only because `validate` cannot see the flags that the
         // agent will get. So validate again with scripts enabled. The errors that remain are real,
         // and those that go away become one warning.
@@ -264,7 +274,7 @@ fn definitions(config: &mut RuntimeConfig, host: Host, findings: &mut Findings) 
         // `NotFound` means that a check refers to a service that no configuration file defines. The
         // service may have been registered through the API, which a starting agent learns only
         // later. So the agent ignores this error here, and only the `validate` command reports it.
-        if !host.is_local || !matches!(refusal, RequestError::NotFound(_)) {
+        if is_validate_command || !matches!(refusal, RequestError::NotFound(_)) {
             findings.rule(refusal.to_string());
         }
     }
@@ -272,7 +282,7 @@ fn definitions(config: &mut RuntimeConfig, host: Host, findings: &mut Findings) 
 
 /// Reports the keys of Consul Enterprise. Most only cause a warning, but network segments are
 /// refused because they would change the layout of the cluster.
-fn editions(settings: &Settings, findings: &mut Findings) {
+fn check_enterprise_keys(settings: &Settings, findings: &mut Findings) {
     if !settings.get::<String>("segment").is_empty()
         || !settings.get::<Vec<Json>>("segments").is_empty()
     {
@@ -287,7 +297,7 @@ fn editions(settings: &Settings, findings: &mut Findings) {
     }
 }
 
-fn node(node: &mut NodeConfig, host: Host, findings: &mut Findings) {
+fn complete_node(node: &mut NodeConfig, host: Host, findings: &mut Findings) {
     if node.name.is_empty() {
         node.name = host.environment.hostname().unwrap_or_else(|error| {
             findings.rule(format!("node_name cannot be empty: {error}"));
@@ -310,6 +320,7 @@ fn node(node: &mut NodeConfig, host: Host, findings: &mut Findings) {
     }
 }
 
+/// Converts the name of a datacenter to lower case, and checks its characters.
 fn datacenter(key: &str, name: &mut String, findings: &mut Findings) {
     *name = name.to_lowercase();
     let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c);
@@ -323,7 +334,7 @@ fn datacenter(key: &str, name: &mut String, findings: &mut Findings) {
 }
 
 /// Normalises domains: lower case, with a final dot.
-fn dns(dns: &mut DnsConfig, datacenter: &str, findings: &mut Findings) {
+fn complete_dns(dns: &mut DnsConfig, datacenter: &str, findings: &mut Findings) {
     let dotted = |domain: &str| format!("{}.", domain.trim_matches('.').to_lowercase());
     dns.domain = dotted(&dns.domain);
     if dns.alt_domain.is_empty() {
@@ -339,7 +350,8 @@ fn dns(dns: &mut DnsConfig, datacenter: &str, findings: &mut Findings) {
     }
 }
 
-fn ui(ui: &mut UiConfig, findings: &mut Findings) {
+/// Normalises the UI's path to begin and end with a slash, and checks its characters.
+fn complete_ui(ui: &mut UiConfig, findings: &mut Findings) {
     let path = ui.content_path.trim_matches('/');
     let path = if path.is_empty() {
         "/".to_owned()
@@ -357,7 +369,8 @@ fn ui(ui: &mut UiConfig, findings: &mut Findings) {
     ui.content_path = path;
 }
 
-fn flap(flap: &FlapConfig, findings: &mut Findings) {
+/// Checks the settings that suppress a health check whose status keeps changing.
+fn check_flap(flap: &FlapConfig, findings: &mut Findings) {
     if flap.penalty == 0 || flap.half_life.is_zero() {
         findings.rule("flap.penalty and flap.half_life must be positive");
     }
@@ -371,7 +384,7 @@ fn flap(flap: &FlapConfig, findings: &mut Findings) {
 
 /// Refuses a rate limit of zero, which would stop every request. Warns about a rate limit that has
 /// no effect because `limits.request_limits.mode` is not set.
-fn rates(limits: &LimitsConfig, settings: &Settings, findings: &mut Findings) {
+fn check_rate_limits(limits: &LimitsConfig, settings: &Settings, findings: &mut Findings) {
     let mode = "limits.request_limits.mode";
     for (key, rate) in [
         ("limits.request_limits.read_rate", limits.reads_per_s),
@@ -398,7 +411,7 @@ fn rates(limits: &LimitsConfig, settings: &Settings, findings: &mut Findings) {
     }
 }
 
-fn acls(settings: &Settings, findings: &mut Findings) {
+fn check_acl(settings: &Settings, findings: &mut Findings) {
     for key in ["acl.tokens.initial_management", "acl.tokens.agent_recovery"] {
         let secret: String = settings.get(key);
         let is_unusable =
@@ -423,8 +436,9 @@ fn acls(settings: &Settings, findings: &mut Findings) {
             ));
         }
     }
-    let is_unset = !settings.get::<bool>("acl.enabled") && !settings.is_set("acl.enabled");
-    if is_unset && settings.get::<String>("acl.default_policy") == "deny" {
+    if is_off_by_default(settings, "acl.enabled")
+        && settings.get::<String>("acl.default_policy") == "deny"
+    {
         let policy = settings.origin("acl.default_policy");
         findings.rule(format!(
             "{policy}: \"deny\" has no effect, since acl.enabled is not set: every request would \
@@ -435,7 +449,7 @@ fn acls(settings: &Settings, findings: &mut Findings) {
 
 /// Returns the built-in load balancer on `ports.load_balancer`, for services that opt in through
 /// their metadata. Servers do not run it, except in dev mode.
-fn entrance(config: &RuntimeConfig, settings: &Settings) -> Option<LoadBalancer> {
+fn built_in_balancer(config: &RuntimeConfig, settings: &Settings) -> Option<LoadBalancer> {
     let port = u16::try_from(settings.get::<i64>("ports.load_balancer")).ok()?;
     if port == 0 || (config.role.server && !config.dev) {
         return None;
@@ -445,7 +459,7 @@ fn entrance(config: &RuntimeConfig, settings: &Settings) -> Option<LoadBalancer>
     Some(LoadBalancer::entrance(SocketAddr::new(address, port)))
 }
 
-fn watches(watches: &[Json], findings: &mut Findings) {
+fn check_watches(watches: &[Json], findings: &mut Findings) {
     for (index, watch) in watches.iter().enumerate() {
         if let Err(complaint) = ConfiguredWatch::parse(watch) {
             findings.rule(format!("watches[{index}]: {complaint}"));
@@ -453,11 +467,11 @@ fn watches(watches: &[Json], findings: &mut Findings) {
     }
 }
 
-fn entries(entries: &[Json], findings: &mut Findings) {
+fn check_bootstrap_entries(entries: &[Json], findings: &mut Findings) {
     for (index, entry) in entries.iter().enumerate() {
-        let mut members = entry.as_object().into_iter().flatten();
-        let kind = members.find(|(key, _)| key.eq_ignore_ascii_case("kind"));
-        let problem = match kind.and_then(|(_, kind)| kind.as_str()) {
+        let mut fields = entry.as_object().into_iter().flatten();
+        let kind_field = fields.find(|(key, _)| key.eq_ignore_ascii_case("kind"));
+        let problem = match kind_field.and_then(|(_, kind)| kind.as_str()) {
             Some(kind) if ENTRY_KINDS.contains(&kind) => continue,
             Some(kind) => &format!("invalid config entry kind: {kind}"),
             None => "Payload does not contain a kind/Kind key at the top level",
@@ -495,4 +509,4 @@ const UUID_CHARS: usize = 36;
 
 /// The default size limit of an HTTP request head: 64 KiB for the longest allowed request target,
 /// plus 64 KiB for the headers. Many proxies allow less than that.
-pub const HEADER_BYTES_DEFAULT: usize = 128 << 10;
+pub const HEADER_BYTES_DEFAULT: usize = 128 * 1024;

@@ -35,12 +35,13 @@ impl CachedReads {
     pub fn note(&self, read: &impl Hash, revalidates: bool) -> Cached {
         let mut hasher = DefaultHasher::new();
         read.hash(&mut hasher);
+        let hash = hasher.finish();
         let mut seen = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = seen.contains(&hasher.finish());
-        if !known && seen.len() < READS_MAX {
-            seen.insert(hasher.finish());
+        let is_repeated = seen.contains(&hash);
+        if !is_repeated && seen.len() < READS_MAX {
+            seen.insert(hash);
         }
-        if known && !revalidates {
+        if is_repeated && !revalidates {
             Cached::Hit
         } else {
             Cached::Miss
@@ -55,7 +56,7 @@ impl Cached {
         match self {
             Cached::No => reply,
             Cached::Miss if age_s == 0 => reply.with(CACHE, HeaderValue::from_static("MISS")),
-            _ => reply
+            Cached::Miss | Cached::Hit => reply
                 .with(CACHE, HeaderValue::from_static("HIT"))
                 .with(AGE, age_s),
         }

@@ -1,4 +1,11 @@
 //! Finds the route of a request, and applies the rules that all routes share.
+//!
+//! A request passes through these functions in order:
+//! 1. `answer` finds the route, and at the end hides tokens in errors and compresses the reply.
+//! 2. `answer_audited` writes the audit log, if that is on.
+//! 3. `answer_route` records the metrics.
+//! 4. `start` runs the checks that need no token, and chooses the datacenter.
+//! 5. `run` calls the route's handler, through access control if that is on.
 
 mod all_datacenters;
 pub mod api_handle;
@@ -36,16 +43,17 @@ pub fn answer<'a>(
     path: &'a str,
     mut call: Call,
 ) -> impl Future<Output = Reply> + Send + use<'a> {
-    let gzip = accepts_gzip(&call.headers);
+    let wants_gzip = accepts_gzip(&call.headers);
     let caller = call.caller.clone();
+    // A token may have ended up inside another parameter, where an error could repeat it.
     let misplaced_token = call.params.misplaced_token().map(str::to_owned);
     // This is not an `async fn`, because the future of one would hold two copies of `call`.
     async move {
         let mut reply = match find_route(api, path, &mut call) {
-            Ok((number, route)) if api.security.audit.is_on() => {
-                Box::pin(answer_audited(api, number, route, path, call)).await
+            Ok((route_index, route)) if api.security.audit.is_on() => {
+                Box::pin(answer_audited(api, route_index, route, path, call)).await
             }
-            Ok((number, route)) => answer_route(api, number, route, path, call).await,
+            Ok((route_index, route)) => answer_route(api, route_index, route, path, call).await,
             Err(reply) => *reply,
         };
 
@@ -59,7 +67,7 @@ pub fn answer<'a>(
             reply.headers.insert(name.clone(), value.clone());
         }
 
-        if !gzip {
+        if !wants_gzip {
             return reply;
         }
         if reply.body.len() <= GZIP_INLINE_BYTES_MAX {
@@ -70,8 +78,9 @@ pub fn answer<'a>(
     }
 }
 
-/// Finds the route for a path, with its index in the route table, and sets `call.rest`. If no route
-/// matches, the error holds the reply to send instead, such as a redirect or a 404.
+/// Finds the route for a path, with its index in the route table, and sets `call.rest` to the part
+/// of the path after the route's pattern. If no route matches, the error holds the reply to send
+/// instead, such as a redirect or a 404.
 fn find_route(
     api: &Api,
     path: &str,
@@ -85,9 +94,15 @@ fn find_route(
     }
 
     let found = match api.router.mux.find(path) {
-        Matched::Found { route, rest } => {
+        Matched::Found {
+            route: route_index,
+            rest,
+        } => {
             call.rest = rest;
-            api.router.routes.get(route).map(|row| (route, row))
+            api.router
+                .routes
+                .get(route_index)
+                .map(|route| (route_index, route))
         }
         Matched::Redirect(to) => {
             let is_ui = to == api.config.ui.content_path;
@@ -108,10 +123,10 @@ fn find_route(
         },
     };
 
-    if let Some((number, route)) = found {
+    if let Some((route_index, route)) = found {
         let is_disabled = route.pattern == UI_PATTERN && !api.config.ui.enabled;
         if !is_disabled {
-            return Ok((number, route));
+            return Ok((route_index, route));
         }
     }
     Err(Box::new(if path == "/" {
@@ -121,9 +136,10 @@ fn find_route(
     }))
 }
 
+/// Answers a request to a route, and records its start and its end in the audit log.
 async fn answer_audited(
     api: &Arc<Api>,
-    number: usize,
+    route_index: usize,
     route: &'static Route,
     path: &str,
     mut call: Call,
@@ -132,7 +148,7 @@ async fn answer_audited(
         Ok(request) => request,
         Err(error) => return error.into(),
     };
-    let reply = answer_route(api, number, route, path, call).await;
+    let reply = answer_route(api, route_index, route, path, call).await;
     request.end(reply.status, &reply.body).await;
     reply
 }
@@ -141,7 +157,7 @@ async fn answer_audited(
 /// `Call`, which is large.
 fn answer_route<'a>(
     api: &'a Arc<Api>,
-    number: usize,
+    route_index: usize,
     route: &'static Route,
     path: &str,
     mut call: Call,
@@ -152,7 +168,7 @@ fn answer_route<'a>(
     let method = call.method.clone();
     let from = call.transfer.address();
     let url = tracing::enabled!(tracing::Level::DEBUG).then(|| shown_target(path, &call.query));
-    let service = metrics.names_service(number).then(|| call.rest_text());
+    let service = metrics.names_service(route_index).then(|| call.rest_text());
     let answering = start(api, route, path, call);
     async move {
         let mut reply = match answering.await {
@@ -160,25 +176,27 @@ fn answer_route<'a>(
             Err(error) => Box::pin(explained(api, Err(error))).await,
         };
         if route.pattern.starts_with("/v1/") {
-            let settings = &api.security.access.resolver.settings;
-            let policy = if settings.is_enabled && settings.denies_by_default {
-                "deny"
-            } else {
-                "allow"
-            };
-            reply
-                .headers
-                .insert(DEFAULT_POLICY, HeaderValue::from_static(policy));
+            reply.headers.insert(DEFAULT_POLICY, default_policy(api));
         }
 
         let took = began.elapsed();
         let status = reply.status.as_u16();
         tracing::debug!(%method, url, %from, status, latency = ?took, "Request finished");
-        metrics.answered(number, &method, &reply, took);
+        metrics.answered(route_index, &method, &reply, took);
         if let Some(service) = service {
-            metrics.count_service_read(number, &service, &reply);
+            metrics.count_service_read(route_index, &service, &reply);
         }
         reply
+    }
+}
+
+/// Returns the value of the header that tells clients the default policy of access control.
+fn default_policy(api: &Api) -> HeaderValue {
+    let settings = &api.security.access.resolver.settings;
+    if settings.is_enabled && settings.denies_by_default {
+        HeaderValue::from_static("deny")
+    } else {
+        HeaderValue::from_static("allow")
     }
 }
 
@@ -205,6 +223,7 @@ fn start<'a>(
     }
 }
 
+/// Starts a route's handler. Without access control, the routes that manage it are refused.
 fn run<'a>(
     api: &'a Arc<Api>,
     route: &'static Route,
@@ -254,10 +273,8 @@ fn apply_discovery_max_stale(api: &Api, route: &Route, call: &mut Call) {
         .iter()
         .any(|prefix| route.pattern.starts_with(prefix));
     let consistency_params = ["stale", "consistent", "leader", "max_stale"];
-    if !stale_max.is_zero()
-        && is_discovery
-        && !consistency_params.iter().any(|name| call.params.has(name))
-    {
+    let has_consistency_mode = || consistency_params.iter().any(|name| call.params.has(name));
+    if !stale_max.is_zero() && is_discovery && !has_consistency_mode() {
         call.params
             .push("max_stale", format!("{}ms", stale_max.as_millis().max(1)));
     }
@@ -283,6 +300,6 @@ async fn explained(api: &Api, answer: Result<Reply, HttpError>) -> Reply {
 /// A body up to this size is compressed on the request's own thread, which takes less than a
 /// millisecond. A larger body is compressed on a separate runtime, so that it does not delay other
 /// requests.
-const GZIP_INLINE_BYTES_MAX: usize = 64 << 10;
+const GZIP_INLINE_BYTES_MAX: usize = 64 * 1024;
 
 pub const DEFAULT_POLICY: HeaderName = HeaderName::from_static("x-consul-default-acl-policy");

@@ -1,4 +1,7 @@
-//! A copy of the objects of one kind, kept current by list and watch.
+//! An in-memory copy of the Kubernetes objects of one kind, such as services.
+//!
+//! A mirror lists the objects once, and then watches for changes from the resource version of that
+//! list. After any error it discards its copy, pauses, and starts again with a new list.
 
 use std::convert::Infallible;
 use std::fmt;
@@ -21,7 +24,9 @@ pub(super) type Objects<T> = SortedMap<ObjectName, T>;
 
 pub(super) struct Mirror<'a, T> {
     selection: Selection<'a>,
+    /// `None` while the copy is not known to be current.
     objects: Mutex<Option<Objects<T>>>,
+    /// Notified after each new list, and after each change to an object.
     changed: &'a Notify,
 }
 
@@ -50,8 +55,9 @@ impl<'a, T: Object> Mirror<'a, T> {
     /// Keeps this in-memory copy of Kubernetes objects up to date, and never returns. Unlike
     /// `follow`, it retries even if the API server refuses the very first request.
     pub async fn follow_despite_refusals(&self, kubernetes: &Kubernetes) -> KubernetesError {
-        self.follow_from(kubernetes, Progress::Failing(String::new()))
-            .await
+        // A refusal is final only in the state `Starting`, so begin in another one.
+        let progress = Progress::Failing(String::new());
+        self.follow_from(kubernetes, progress).await
     }
 
     async fn follow_from(
@@ -68,6 +74,7 @@ impl<'a, T: Object> Mirror<'a, T> {
                 return error;
             }
 
+            // An expired resource version is routine: the next list gets a new one.
             let failing = Progress::Failing(error.to_string());
             if !error.is_expired() && progress != failing {
                 progress = failing;
@@ -77,13 +84,14 @@ impl<'a, T: Object> Mirror<'a, T> {
                 );
             }
 
-            let has_worked = started.elapsed() > RETRY_PAUSE_MAX;
-            pause = if has_worked {
+            let has_run_for_long = started.elapsed() > RETRY_PAUSE_MAX;
+            pause = if has_run_for_long {
                 RETRY_PAUSE_MIN
             } else {
                 RETRY_PAUSE_MAX.min(pause * 2)
             };
-            sleep_until((started + pause).max(Instant::now() + error.retry_after())).await;
+            let server_allows_at = Instant::now() + error.retry_after();
+            sleep_until((started + pause).max(server_allows_at)).await;
         }
     }
 
@@ -120,6 +128,7 @@ impl<'a, T: Object> Mirror<'a, T> {
                 self.apply(event);
             };
             watch.read(on_event).await?;
+            // The watch has ended without an error. Open the next one, but not in a busy loop.
             sleep_until(watch_started + RETRY_PAUSE_MIN).await;
             watch_started = Instant::now();
             watch = kubernetes.watch::<T>(self.selection, &version).await?;
@@ -146,6 +155,7 @@ impl<'a, T: Object> Mirror<'a, T> {
 enum Progress {
     Starting,
     Following,
+    /// Holds the message of the error that was last logged.
     Failing(String),
 }
 

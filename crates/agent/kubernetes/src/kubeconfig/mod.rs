@@ -24,6 +24,7 @@ pub(crate) use self::warning::{OtherKeys, Warning};
 pub(crate) use self::yaml::YamlBool;
 use crate::error::ConfigError;
 
+/// The directory in which Kubernetes gives a pod its token and the cluster's CA.
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// Which cluster to talk to, and as whom.
@@ -56,6 +57,7 @@ impl Context {
         fall_back(of_files, Context::of_pod())
     }
 
+    /// Reads the files in `list`, the value of `KUBECONFIG`. Files that do not exist are skipped.
     fn of_list(list: String) -> Result<Context, ConfigError> {
         let paths: Vec<PathBuf> = env::split_paths(&list)
             .filter(|path| path.exists())
@@ -67,6 +69,7 @@ impl Context {
         }
     }
 
+    /// Merges kubeconfig files, and returns their current context.
     fn of_files(paths: &[PathBuf]) -> Result<Context, ConfigError> {
         let mut merged = Kubeconfig::default();
         for path in paths {
@@ -76,14 +79,12 @@ impl Context {
         merged.into_current_context()
     }
 
+    /// Uses the pod's service account. Returns `None` if this process does not run in a pod.
     fn of_pod() -> Option<Context> {
         let host = variable("KUBERNETES_SERVICE_HOST")?;
         let port = variable("KUBERNETES_SERVICE_PORT")?;
-        let host = if host.contains(':') {
-            format!("[{host}]")
-        } else {
-            host
-        };
+        let is_ipv6 = host.contains(':');
+        let host = if is_ipv6 { format!("[{host}]") } else { host };
         let file = |name| Content::File(Path::new(SERVICE_ACCOUNT).join(name));
         let server = format!("https://{host}:{port}");
         Some(Context {

@@ -40,6 +40,7 @@ pub(super) fn entries() -> Vec<Entry> {
         .collect()
 }
 
+/// Divides the instances of `api` into the subsets `stable` and `canary`, by their version.
 fn resolver() -> ServiceResolver {
     let subset = |version| Subset {
         filter: format!("Service.Meta.version == {version}"),
@@ -57,6 +58,7 @@ fn resolver() -> ServiceResolver {
     }
 }
 
+/// Sends `CANARY_PERCENT` of the calls to `api` to its canary.
 fn splitter() -> ServiceSplitter {
     let split = |subset: &str, percent: u8| ServiceSplit {
         subset: subset.into(),
@@ -74,6 +76,7 @@ fn splitter() -> ServiceSplitter {
     }
 }
 
+/// Sends every call with the header `x-canary` to the canary.
 fn router() -> ServiceRouter {
     let header = HeaderMatch {
         name: "x-canary".into(),
@@ -99,6 +102,8 @@ fn router() -> ServiceRouter {
     }
 }
 
+/// Lets `web` call `api` except under `/admin`, lets `api` call `db` and `flaky`, and denies `web`
+/// access to `db`.
 fn intentions() -> [ServiceIntentions; 3] {
     let source = |name: &str| IntentionSource {
         name: name.into(),
@@ -116,6 +121,10 @@ fn intentions() -> [ServiceIntentions; 3] {
         permission(Action::Deny, "/admin"),
         permission(Action::Allow, "/"),
     ];
+    let web_except_admin = IntentionSource {
+        permissions,
+        ..source("web")
+    };
     let api_allowed = IntentionSource {
         action: Action::Allow.into(),
         ..source("api")
@@ -126,13 +135,7 @@ fn intentions() -> [ServiceIntentions; 3] {
         ..source("web")
     };
     [
-        ServiceIntentions::new(
-            "api",
-            vec![IntentionSource {
-                permissions,
-                ..source("web")
-            }],
-        ),
+        ServiceIntentions::new("api", vec![web_except_admin]),
         ServiceIntentions::new("db", vec![api_allowed.clone(), web_denied]),
         ServiceIntentions::new("flaky", vec![api_allowed]),
     ]

@@ -79,29 +79,28 @@ fn history(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         )));
     }
     output::show(console, as_json, &versions, |versions| {
-        let head = ["Index", "Time", "Key", "Author", "Reason", "Value", "Flags"];
-        let mut rows = vec![head.map(str::to_owned).to_vec()];
-        rows.extend(versions.iter().map(|version| row(versions, version)));
-        if versions.iter().all(|version| version.flags == 0) {
-            // The last column, with the flags, would only show zeros.
-            for row in &mut rows {
-                row.pop();
-            }
-        }
-        table(&rows)
+        history_table(versions)
     });
     Ok(())
 }
 
-fn row(all: &[KeyVersion], version: &KeyVersion) -> Vec<String> {
+fn history_table(versions: &[KeyVersion]) -> String {
+    let head = ["Index", "Time", "Key", "Author", "Reason", "Value", "Flags"];
+    let mut rows = vec![head.map(str::to_owned).to_vec()];
+    rows.extend(versions.iter().map(|version| table_row(versions, version)));
+    if versions.iter().all(|version| version.flags == 0) {
+        // The last column, with the flags, would only show zeros.
+        for row in &mut rows {
+            row.pop();
+        }
+    }
+    table(&rows)
+}
+
+/// Returns the cells for `version`, which is one of `versions`.
+fn table_row(versions: &[KeyVersion], version: &KeyVersion) -> Vec<String> {
     let time = version.time.and_then(|time| time.0);
     let time = time.map(|time| time.strftime("%Y-%m-%dT%H:%M:%SZ").to_string());
-    let value = match str::from_utf8(&version.value.0).map(str::trim_end) {
-        _ if version.deleted => "(deleted)".to_owned(),
-        _ if version.missing => "(not kept)".to_owned(),
-        Ok(text) if text.chars().count() <= VALUE_CHARS_MAX => text.to_owned(),
-        _ => format!("({} bytes)", version.value.0.len()),
-    };
     let or_dash = |text: &str| {
         if text.is_empty() {
             "-".to_owned()
@@ -109,9 +108,13 @@ fn row(all: &[KeyVersion], version: &KeyVersion) -> Vec<String> {
             text.to_owned()
         }
     };
+    // A version has no time if the history has kept only its value. That also happens when a burst,
+    // a rapid series of changes, is shortened.
     let reason = match &time {
         Some(_) => &version.reason,
-        None if burst_start(all, version).is_some() => "(burst shortened: changes were dropped)",
+        None if burst_start(versions, version).is_some() => {
+            "(burst shortened: changes were dropped)"
+        }
         None => "(only its value is in the history)",
     };
     let flags = if version.deleted || version.missing {
@@ -125,11 +128,27 @@ fn row(all: &[KeyVersion], version: &KeyVersion) -> Vec<String> {
         version.key.clone(),
         author(version).to_owned(),
         or_dash(reason),
-        value,
+        value_cell(version),
         flags,
     ]
 }
 
+/// Returns the value of a version if it is a short text, and otherwise a remark about it.
+fn value_cell(version: &KeyVersion) -> String {
+    if version.deleted {
+        return "(deleted)".to_owned();
+    }
+    if version.missing {
+        return "(not kept)".to_owned();
+    }
+    let bytes = &version.value.0;
+    match str::from_utf8(bytes).map(str::trim_end) {
+        Ok(text) if text.chars().count() <= VALUE_CHARS_MAX => text.to_owned(),
+        _ => format!("({} bytes)", bytes.len()),
+    }
+}
+
+/// Returns who wrote a version, or a remark if that is not known.
 pub(crate) fn author(version: &KeyVersion) -> &str {
     match &version.time {
         None => "(not kept)",
@@ -143,7 +162,7 @@ fn diff(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let as_json = wants_json(flags)?;
     let requests = Requests::new(console, flags)?;
     requests.require_history()?;
-    let past = KeyHistory {
+    let key_history = KeyHistory {
         requests: &requests,
         key,
         target_params: &target_params,
@@ -152,19 +171,20 @@ fn diff(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if !as_json {
         // Warn if the history has dropped some of a rapid series of changes. This is only a hint,
         // so a failure to read the history is ignored.
-        let (versions, _) = past.recent().unwrap_or_default();
+        let (versions, _) = key_history.recent().unwrap_or_default();
         for note in burst_notes(&versions, index) {
             console.error(&note);
         }
     }
-    let keys = past.diff(index, params(flags, &["to"]))?;
+    let keys = key_history.diff(index, params(flags, &["to"]))?;
     if as_json {
         output::json(console, &keys);
     } else if keys.is_empty() {
         console.line("No differences");
     } else {
         let differences: Vec<_> = keys.iter().map(Difference::of_key).collect();
-        difference::show(console, &differences, usize::MAX);
+        let no_limit = usize::MAX;
+        difference::show(console, &differences, no_limit);
     }
     Ok(())
 }

@@ -40,12 +40,12 @@ impl KeyHistory<'_> {
     }
 
     /// Returns the differences since `index`, or those of the last change if `index` is `None`.
-    /// `more` has additional query parameters.
-    pub fn diff(&self, index: Option<&str>, more: Params) -> Result<Vec<KeyDiff>, Failure> {
+    /// `extra_params` has additional query parameters.
+    pub fn diff(&self, index: Option<&str>, extra_params: Params) -> Result<Vec<KeyDiff>, Failure> {
         let from = vec![("diff", index.unwrap_or_default().to_owned())];
         self.requests.get(
             (KV, self.key),
-            &[self.target_params.clone(), from, more].concat(),
+            &[self.target_params.clone(), from, extra_params].concat(),
         )
     }
 
@@ -54,30 +54,26 @@ impl KeyHistory<'_> {
     /// back.
     pub fn undo_note(&self, versions: &[KeyVersion]) -> Option<String> {
         let last = versions.first()?;
-        let given = last
-            .reason
-            .strip_prefix(UNDO_TO_INDEX_REASON)
-            .and_then(|index| index.parse().ok());
-        let (what, index) = match (given, last.reason.as_str()) {
-            (Some(index), _) => ("was an undo", Some(index)),
-            (None, UNDO_REASON) => ("was an undo", self.index_before_change(last.index - 1)),
-            // `kv undo` always records a reason with its change, so a change without one is not an
-            // undo. A change with any other reason may be an undo, because `-reason` replaces the
-            // default text.
-            (None, "") => return None,
-            (None, _) => {
-                // Guess whether the change was an undo, by testing whether one of its keys went
-                // back to an earlier value. Skip deleted keys: every key was absent once, so a
-                // deletion would always pass that test.
-                let mut changed = versions
-                    .iter()
-                    .take_while(|version| version.index == last.index);
-                let index = self.restored_index(&changed.find(|version| !version.deleted)?.key)?;
-                ("restored earlier values, as an undo does", Some(index))
-            }
+        let (what, restored_index) = if let Some(index) = index_in_undo_reason(&last.reason) {
+            ("was an undo", Some(index))
+        } else if last.reason == UNDO_REASON {
+            ("was an undo", self.index_before_change(last.index - 1))
+        } else if last.reason.is_empty() {
+            // `kv undo` always records a reason, so a change without one is not an undo.
+            return None;
+        } else {
+            // A change with any other reason may be an undo, because `-reason` replaces the default
+            // text. Test whether one of its keys went back to an earlier value. Skip deleted keys:
+            // every key was absent once, so a deletion would always pass that test.
+            let written = versions
+                .iter()
+                .take_while(|version| version.index == last.index)
+                .find(|version| !version.deleted)?;
+            let index = self.restored_index(&written.key)?;
+            ("restored earlier values, as an undo does", Some(index))
         };
-        let further = index.and_then(|index| self.further_back(index, last.index));
-        let advice = match further {
+        let suggested_index = restored_index.and_then(|index| self.further_back(index, last.index));
+        let advice = match suggested_index {
             Some(index) => format!("pass -index={index}, or another index from"),
             None => "pass -index with an index from".to_owned(),
         };
@@ -88,18 +84,19 @@ impl KeyHistory<'_> {
     }
 
     /// Finds an index before `index` to suggest as the target of `kv undo`. Repeated undos only
-    /// alternate between two states: the keys just before the change at `last`, and just after it.
-    /// The keys at the returned index differ from both.
-    fn further_back(&self, index: u64, last: u64) -> Option<u64> {
+    /// alternate between two states: the keys just before the change at `undo_index`, and just
+    /// after it. The keys at the returned index differ from both.
+    fn further_back(&self, index: u64, undo_index: u64) -> Option<u64> {
         let differs = |from: u64, to: u64| {
             let changes = self.diff(Some(&from.to_string()), vec![("to", to.to_string())]);
+            // If the request fails, assume that the keys differ.
             changes.map_or(true, |changes| !changes.is_empty())
         };
         let first = self.index_before_change(index);
         let earlier = std::iter::successors(first, |index| self.index_before_change(*index));
         earlier
             .take(STEPS_BACK_MAX)
-            .find(|from| differs(*from, last - 1) && differs(*from, last))
+            .find(|from| differs(*from, undo_index - 1) && differs(*from, undo_index))
     }
 
     /// Returns the index just before the last change at or before `index`.
@@ -119,36 +116,43 @@ impl KeyHistory<'_> {
     /// keys below the prefix had their current values too. Returns `None` otherwise, or if `key`
     /// cannot be written in a URL.
     fn restored_index(&self, key: &str) -> Option<u64> {
-        let of_key = vec![("recurse", "false".to_owned())];
-        let past = KeyHistory {
+        let only_this_key = vec![("recurse", "false".to_owned())];
+        let key_history = KeyHistory {
             requests: self.requests,
             key,
-            target_params: &of_key,
+            target_params: &only_this_key,
         };
-        let (versions, _) = past.versions(Vec::new()).ok()?;
-        let now = versions.first()?;
+        let (versions, _) = key_history.versions(Vec::new()).ok()?;
+        let current = versions.first()?;
         let is_same = |old: &KeyVersion| {
             !old.missing
-                && old.deleted == now.deleted
-                && old.flags == now.flags
-                && old.value == now.value
+                && old.deleted == current.deleted
+                && old.flags == current.flags
+                && old.value == current.value
         };
-        // The versions are sorted newest first, so `pair[0]` is the one that replaced `pair[1]`.
-        let pair = versions.windows(2).find(|pair| is_same(&pair[1]))?;
-        let index = pair[0].index - 1;
+        // The versions are sorted newest first, so each one has replaced the next in the list.
+        let mut replacements = versions.iter().zip(versions.iter().skip(1));
+        let (replacement, _) = replacements.find(|(_, replaced)| is_same(replaced))?;
+        let index = replacement.index - 1;
         let differences = self.diff(Some(&index.to_string()), Vec::new()).ok()?;
         differences.is_empty().then_some(index)
     }
 
-    fn versions(&self, more: Params) -> Result<(Vec<KeyVersion>, u64), Failure> {
+    /// Reads the history, newest first. Also returns the index of the response.
+    fn versions(&self, extra_params: Params) -> Result<(Vec<KeyVersion>, u64), Failure> {
         let query = [
             self.target_params.clone(),
             vec![("history", String::new())],
-            more,
+            extra_params,
         ]
         .concat();
         self.requests.get_with_index((KV, self.key), &query)
     }
+}
+
+/// Returns the index that `kv undo -index` has recorded in the reason of its change.
+fn index_in_undo_reason(reason: &str) -> Option<u64> {
+    reason.strip_prefix(UNDO_TO_INDEX_REASON)?.parse().ok()
 }
 
 /// Returns the previous version of the same key, if the history has dropped the changes between it
@@ -158,6 +162,7 @@ pub(super) fn burst_start<'a>(
     versions: &'a [KeyVersion],
     version: &KeyVersion,
 ) -> Option<&'a KeyVersion> {
+    // A version has no time if the change that wrote it was dropped.
     if version.time.is_some() {
         return None;
     }
@@ -171,16 +176,19 @@ pub(super) fn burst_start<'a>(
 /// only the bursts that end with the newest change.
 pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<String> {
     let from = from.and_then(|index| index.parse::<u64>().ok());
-    let mut newer = HashMap::<&str, Vec<u64>>::new();
+    // For each key, the indexes of the versions that the loop has passed, newest first.
+    let mut newer_by_key = HashMap::<&str, Vec<u64>>::new();
     let mut notes = Vec::new();
-    let last_index = versions.first().map(|last| last.index);
+    let newest_index = versions.first().map(|last| last.index);
     for version in versions {
-        let newer = newer.entry(&version.key).or_default();
-        let is_concerned = match from {
+        let newer_indexes = newer_by_key.entry(&version.key).or_default();
+        let is_in_diff = match from {
             Some(from) => version.index > from,
-            None => newer.len() <= BURST_KEPT && newer.first().copied() == last_index,
+            None => {
+                newer_indexes.len() <= BURST_KEPT && newer_indexes.first().copied() == newest_index
+            }
         };
-        if is_concerned && let Some(start) = burst_start(versions, version) {
+        if is_in_diff && let Some(start) = burst_start(versions, version) {
             notes.push(format!(
                 "A burst of changes to {} was shortened: the values from index {} to {} were \
                  dropped. For the state before the burst, pass -index={}",
@@ -190,7 +198,7 @@ pub(crate) fn burst_notes(versions: &[KeyVersion], from: Option<&str>) -> Vec<St
                 start.index - 1
             ));
         }
-        newer.push(version.index);
+        newer_indexes.push(version.index);
     }
     notes
 }

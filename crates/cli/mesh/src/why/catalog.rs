@@ -30,6 +30,7 @@ const KINDS: [&str; 8] = [
     kind::TERMINATING,
 ];
 
+/// A connection to the agent, with the configuration entries that have been read through it.
 pub(super) struct Catalog {
     pub agent: Agent,
     pub entries: EntryTables,
@@ -37,6 +38,7 @@ pub(super) struct Catalog {
 }
 
 impl Catalog {
+    /// Reads the configuration entries. Without `datacenter`, the agent's own is assumed.
     pub fn read(agent: Agent, datacenter: Option<&str>) -> Result<Catalog, StepError> {
         let mut catalog = Catalog {
             agent,
@@ -72,6 +74,9 @@ impl Catalog {
         Ok(found.flatten().unwrap_or_default())
     }
 
+    /// Returns the inputs for computing a proxy's configuration. `wildcard` lists the services that
+    /// `*` matches in a gateway's entry. The inputs that do not affect a call's path are left
+    /// empty.
     pub fn inputs<'a>(&'a self, wildcard: &'a [String]) -> PlanInputs<'a> {
         PlanInputs {
             entries: &self.entries,
@@ -96,11 +101,11 @@ impl Catalog {
         service: &str,
     ) -> Result<Vec<String>, StepError> {
         let mut notes = Vec::new();
-        for (name, row) in self.states(proxies) {
-            if let Some(why) = row.fault() {
+        for (name, client) in self.states(proxies) {
+            if let Some(why) = client.fault() {
                 return Err(StepError::Broken(format!("the Envoy {name} {why}")));
             }
-            let Some(state) = row.state else {
+            let Some(state) = client.state else {
                 continue;
             };
             let note = format!("{name} {state}");
@@ -117,35 +122,36 @@ impl Catalog {
     /// explain why its health check fails.
     pub fn rejection(&self, proxies: &[CheckServiceNode]) -> Option<String> {
         self.states(proxies)
-            .find_map(|(name, row)| Some(format!("the Envoy {name} {}", row.fault()?)))
+            .find_map(|(name, client)| Some(format!("the Envoy {name} {}", client.fault()?)))
     }
 
     /// Asks the agents of a few proxies for those proxies' state. Proxies whose checks report a
     /// fault are asked first. An agent that cannot be asked, for example without `agent:read`, is
-    /// skipped.
+    /// skipped. Each state comes with the proxy's name for messages, such as `web-proxy on n1`.
     fn states(&self, proxies: &[CheckServiceNode]) -> impl Iterator<Item = (String, XdsClient)> {
         let has_note = |proxy: &&CheckServiceNode| {
             let mut lines = proxy.checks.iter().flat_map(|check| check.output.lines());
             lines.any(|line| line.starts_with(NOTE_START))
         };
         let (noted, others): (Vec<_>, Vec<_>) = proxies.iter().partition(has_note);
-        noted.into_iter().chain(others).take(PROBES_MAX).flat_map(
-            |CheckServiceNode { node, service, .. }| {
-                let params = [
-                    ("service-id", &*service.id),
-                    ("datacenter", &node.datacenter),
-                ];
-                let rows = self.agent.get::<Vec<XdsClient>>(
-                    "/v1/node/load-balancers/",
-                    &node.node,
-                    &params,
-                );
-                let name = format!("{} on {}", service.id, node.node);
-                rows.unwrap_or_default()
-                    .into_iter()
-                    .map(move |row| (name.clone(), row))
-            },
-        )
+        let asked = noted.into_iter().chain(others).take(PROBES_MAX);
+        asked.flat_map(move |proxy| {
+            let name = format!("{} on {}", proxy.service.id, proxy.node.node);
+            let clients = self.xds_clients(proxy).into_iter();
+            clients.map(move |client| (name.clone(), client))
+        })
+    }
+
+    /// Asks a proxy's agent what it knows about the proxy. The list is empty if the request fails.
+    fn xds_clients(&self, proxy: &CheckServiceNode) -> Vec<XdsClient> {
+        let CheckServiceNode { node, service, .. } = proxy;
+        let params = [
+            ("service-id", &*service.id),
+            ("datacenter", &node.datacenter),
+        ];
+        self.agent
+            .get::<Vec<XdsClient>>("/v1/node/load-balancers/", &node.node, &params)
+            .unwrap_or_default()
     }
 }
 
@@ -164,9 +170,10 @@ pub(super) fn read_failure<E: Display>(route: &str, name: &str) -> impl Fn(E) ->
     move |error| StepError::Unknown(failed(&format!("Error reading {route}{name}"))(error))
 }
 
-pub(super) fn no_sidecar(shown: impl Display, service: &str) -> String {
+/// Returns the message for a service without a sidecar. The sentence begins with `subject`.
+pub(super) fn no_sidecar(subject: impl Display, service: &str) -> String {
     format!(
-        "{shown} has no sidecar that your token may read: add connect.sidecar_service, or see \
+        "{subject} has no sidecar that your token may read: add connect.sidecar_service, or see \
  `why service {service}`"
     )
 }
@@ -200,13 +207,18 @@ pub(super) fn fault(instance: &CheckServiceNode) -> String {
             instance.node.node
         );
     }
-    let check = failing_check(instance, false).or(failing_check(instance, true));
+    let critical_check = instance
+        .checks
+        .iter()
+        .find(|check| check.status == "critical");
+    let only_passing = true;
+    let worst_check = critical_check.or(failing_check(instance, only_passing));
     let HealthCheck {
         name,
         status,
         output,
         ..
-    } = check.cloned().unwrap_or_default();
+    } = worst_check.cloned().unwrap_or_default();
     let output = first_line(&output);
     format!(
         "the check {name:?} on {} is {status}{output}",

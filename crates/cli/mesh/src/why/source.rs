@@ -1,5 +1,8 @@
-//! The source's side of a call: whether its proxies have a route to the destination, and to which
-//! instances it leads.
+//! The first steps of `why connection`, on the side of the source, which is the calling service:
+//! whether its proxies have a route to the destination, and to which instances that route leads.
+//!
+//! The route is found by computing the proxy's configuration (its plan), as its agent would. A
+//! source may have sidecars, join the mesh natively without a proxy, or be an ingress gateway.
 
 use std::collections::BTreeSet;
 
@@ -11,17 +14,18 @@ use tribune_mesh_model::plan::SourceKind;
 use tribune_mesh_model::{EntryTables, ProxyKind, Registration, kind};
 use tribune_mesh_rules::gateway::GatewayService;
 use tribune_mesh_rules::intention::Call;
-use tribune_mesh_rules::plan::{self, PlanInputs, CallPath, check_upstream};
+use tribune_mesh_rules::plan::{self, CallPath, PlanInputs, check_upstream};
 use tribune_sorted::SortedSet;
 
 use super::catalog::{Catalog, failing_check, fault, no_sidecar};
 use super::destination::target_name;
 use super::{PassedStep, StepError};
 
+/// The calling service, and the path that its calls take.
 pub(super) struct Caller {
     /// The source's running sidecars.
     pub proxies: Vec<CheckServiceNode>,
-    way: CallPath,
+    path: CallPath,
 }
 
 /// Finds the source's route to the destination. Returns `None` if the catalog does not show the
@@ -30,19 +34,24 @@ pub(super) fn find(
     catalog: &Catalog,
     call: Call<'_>,
 ) -> Result<Option<PassedStep<Caller>>, StepError> {
-    let all: Vec<CheckServiceNode> = catalog.get("/v1/health/connect/", call.source, &[])?;
-    if all.iter().any(|instance| instance.service.connect.native) {
-        native(catalog, call).map(Some)
-    } else if all
+    let instances: Vec<CheckServiceNode> = catalog.get("/v1/health/connect/", call.source, &[])?;
+    if instances
         .iter()
-        .any(|instance| ProxyKind::Sidecar.to_string() == instance.service.kind)
+        .any(|instance| instance.service.connect.native)
     {
-        with_sidecars(catalog, call, all).map(Some)
+        native(catalog, call).map(Some)
+    } else if instances.iter().any(is_sidecar) {
+        let sidecars = instances.into_iter().filter(is_sidecar).collect();
+        with_sidecars(catalog, call, sidecars).map(Some)
     } else if catalog.entries.get(kind::INGRESS, call.source).is_some() {
         ingress(catalog, call).map(Some)
     } else {
         Ok(None)
     }
+}
+
+fn is_sidecar(instance: &CheckServiceNode) -> bool {
+    ProxyKind::Sidecar.to_string() == instance.service.kind
 }
 
 /// Returns the path of a call that a load balancer makes directly into the mesh, using its
@@ -53,34 +62,30 @@ pub(super) fn direct_way(catalog: &Catalog, call: Call<'_>) -> Result<CallPath, 
         entries: &EntryTables::default(),
         ..catalog.inputs(&[])
     };
-    way_of_sidecar(inputs, &stand_in_sidecar(call), "", call.destination)
+    path_without_sidecar(inputs, call)
 }
 
 /// Returns the path of a call from a Connect-native service, which joins the mesh without a proxy.
 /// We assume that the service routes its calls as a sidecar would.
 fn native(catalog: &Catalog, call: Call<'_>) -> Result<PassedStep<Caller>, StepError> {
-    let way = way_of_sidecar(
-        catalog.inputs(&[]),
-        &stand_in_sidecar(call),
-        "",
-        call.destination,
-    )?;
+    let path = path_without_sidecar(catalog.inputs(&[]), call)?;
     let detail = format!("{} joins the mesh without a sidecar", call.source);
     Ok(PassedStep {
         result: Caller {
             proxies: Vec::new(),
-            way,
+            path,
         },
         detail,
     })
 }
 
-/// Builds an imaginary sidecar for a calling service that has none, with the called service as its
-/// only upstream. This lets us compute the call's path with the code for real sidecars.
-fn stand_in_sidecar(call: Call<'_>) -> NodeService {
+/// Computes the path of a call from a service that has no sidecar. It does so for an imaginary
+/// sidecar, with the called service as its only upstream.
+fn path_without_sidecar(inputs: PlanInputs<'_>, call: Call<'_>) -> Result<CallPath, StepError> {
     let destination_name = call.destination.to_owned();
     let upstream = Upstream {
         destination_name,
+        // Any port will do, because nothing listens on it.
         local_bind_port: 1,
         ..Upstream::default()
     };
@@ -89,48 +94,49 @@ fn stand_in_sidecar(call: Call<'_>) -> NodeService {
         upstreams: Some(vec![upstream]),
         ..ConnectProxy::default()
     };
-    NodeService {
+    let sidecar = NodeService {
         kind: ProxyKind::Sidecar.to_string(),
         proxy,
         ..NodeService::default()
-    }
+    };
+    let no_node = "";
+    path_of_sidecar(inputs, &sidecar, no_node, call.destination)
 }
 
+/// Checks that every sidecar of the source has a route to the destination, and that at least one
+/// of them is running.
 fn with_sidecars(
     catalog: &Catalog,
     call: Call<'_>,
-    mut all: Vec<CheckServiceNode>,
+    sidecars: Vec<CheckServiceNode>,
 ) -> Result<PassedStep<Caller>, StepError> {
     let Call {
         source,
         destination,
     } = call;
-    all.retain(|instance| ProxyKind::Sidecar.to_string() == instance.service.kind);
-    let mut way = None;
-    let mut seen = BTreeSet::new();
-    for CheckServiceNode { node, service, .. } in &all {
-        // Most sidecars of a service have the same upstreams. A set needs them as JSON, because
-        // upstreams do not implement `Ord`.
+    let mut path = None;
+    let mut checked_upstreams = BTreeSet::new();
+    for CheckServiceNode { node, service, .. } in &sidecars {
+        // Most sidecars of a service have the same upstreams, so each list is checked only once.
+        // A set needs them as JSON, because upstreams do not implement `Ord`.
         let upstreams_as_json =
             serde_json::to_string(&service.proxy.upstreams).map_err(|error| {
                 StepError::Unknown(Failure::of_error("Error comparing upstreams", &error))
             })?;
-        if seen.insert(upstreams_as_json) {
-            way = Some(way_of_sidecar(
-                catalog.inputs(&[]),
-                service,
-                &node.node,
-                destination,
-            )?);
+        if checked_upstreams.insert(upstreams_as_json) {
+            let inputs = catalog.inputs(&[]);
+            path = Some(path_of_sidecar(inputs, service, &node.node, destination)?);
         }
     }
-    let way = way.ok_or_else(|| StepError::Broken(no_sidecar(source, source)))?;
+    let path = path.ok_or_else(|| StepError::Broken(no_sidecar(source, source)))?;
+
     // A sidecar's alias check fails when its application does, but that application can still call
     // others.
     let is_running = |sidecar: &CheckServiceNode| {
-        failing_check(sidecar, false).is_none_or(|check| check.kind == "alias")
+        let only_passing = false;
+        failing_check(sidecar, only_passing).is_none_or(|check| check.kind == "alias")
     };
-    let (proxies, stopped): (Vec<_>, Vec<_>) = all.into_iter().partition(is_running);
+    let (proxies, stopped): (Vec<_>, Vec<_>) = sidecars.into_iter().partition(is_running);
     if proxies.is_empty()
         && let Some(first) = stopped.first()
     {
@@ -142,17 +148,19 @@ fn with_sidecars(
     }
     let mut notes = vec![format!(
         "{source} reaches {destination} at its local port {}{}",
-        way.port,
-        through(&way)
+        path.port,
+        detour_text(&path)
     )];
     notes.append(&mut catalog.check_configuration(&proxies, destination)?);
     Ok(PassedStep {
-        result: Caller { proxies, way },
+        result: Caller { proxies, path },
         detail: notes.join("; "),
     })
 }
 
-fn way_of_sidecar(
+/// Computes a sidecar's configuration, and finds the path to `destination` in it. `node` is only
+/// used in the error message.
+fn path_of_sidecar(
     inputs: PlanInputs<'_>,
     sidecar: &NodeService,
     node: &str,
@@ -161,8 +169,8 @@ fn way_of_sidecar(
     let registration = Registration::try_from(sidecar.clone())
         .map_err(|why| StepError::Broken(why.to_string()))?;
     let plan = plan::build(&registration, inputs);
-    if let Some(way) = CallPath::find(&plan, destination) {
-        return Ok(way);
+    if let Some(path) = CallPath::find(&plan, destination) {
+        return Ok(path);
     }
     let mut upstreams = sidecar.proxy.upstreams.iter().flatten();
     let upstream = upstreams.find(|upstream| upstream.destination_name == destination);
@@ -178,23 +186,16 @@ fn way_of_sidecar(
 }
 
 /// Returns the route of an ingress gateway to the destination.
-fn ingress(
-    catalog: &Catalog,
-    Call {
+fn ingress(catalog: &Catalog, call: Call<'_>) -> Result<PassedStep<Caller>, StepError> {
+    let Call {
         source,
         destination,
-    }: Call<'_>,
-) -> Result<PassedStep<Caller>, StepError> {
-    let links: Vec<GatewayService> = catalog.get("/v1/catalog/gateway-services/", source, &[])?;
-    let wildcard: BTreeSet<String> = links
-        .into_iter()
-        .filter(|link| link.from_wildcard)
-        .map(|link| link.service.name)
-        .collect();
-    let wildcard: Vec<String> = wildcard.into_iter().collect();
+    } = call;
+    let wildcard = wildcard_services(catalog, source)?;
     let mut running: Vec<CheckServiceNode> =
         catalog.get("/v1/health/service/", source, &[("passing", "true")])?;
     running.retain(|instance| instance.service.kind == kind::INGRESS);
+    // A missing listener is reported even if no instance runs, so make one up in that case.
     let unregistered = || NodeService {
         kind: kind::INGRESS.to_owned(),
         service: source.to_owned(),
@@ -206,7 +207,7 @@ fn ingress(
     let registration =
         Registration::try_from(gateway).map_err(|why| StepError::Broken(why.to_string()))?;
     let plan = plan::build(&registration, catalog.inputs(&wildcard));
-    let Some(way) = CallPath::find(&plan, destination) else {
+    let Some(path) = CallPath::find(&plan, destination) else {
         let mut why = format!("no listener of the gateway {source} has {destination}");
         if wildcard.iter().any(|name| name == destination) {
             why.push_str(": its protocol is not that of the listener with the wildcard");
@@ -222,29 +223,42 @@ fn ingress(
     }
     let mut notes = vec![format!(
         "the gateway {source} has {destination} at port {}{}",
-        way.port,
-        through(&way)
+        path.port,
+        detour_text(&path)
     )];
     notes.append(&mut catalog.check_configuration(&running, destination)?);
     Ok(PassedStep {
         result: Caller {
             proxies: Vec::new(),
-            way,
+            path,
         },
         detail: notes.join("; "),
     })
 }
 
-fn through(way: &CallPath) -> String {
-    way.through
+/// Returns the sorted names of the services that `*` matches in a gateway's configuration entry.
+fn wildcard_services(catalog: &Catalog, gateway: &str) -> Result<Vec<String>, StepError> {
+    let links: Vec<GatewayService> = catalog.get("/v1/catalog/gateway-services/", gateway, &[])?;
+    let names: BTreeSet<String> = links
+        .into_iter()
+        .filter(|link| link.from_wildcard)
+        .map(|link| link.service.name)
+        .collect();
+    Ok(names.into_iter().collect())
+}
+
+/// Returns the end of a message that names the service through which the calls pass, if any.
+fn detour_text(path: &CallPath) -> String {
+    path.through
         .as_ref()
         .map(|service| format!(", by way of {service}"))
         .unwrap_or_default()
 }
 
 impl Caller {
+    /// Checks that the path leads to targets that this command can follow, and names them.
     pub fn way(&self) -> Result<PassedStep<&CallPath>, StepError> {
-        let targets = || self.way.choices.iter().flatten();
+        let targets = || self.path.choices.iter().flatten();
         if let Some(query) =
             targets().find(|target| target.source.kind == SourceKind::PreparedQuery)
         {
@@ -252,18 +266,20 @@ impl Caller {
             let why = format!("{name} is a query: see /v1/query/{name}/execute?connect=true");
             return Err(StepError::Unknown(Failure::text(why)));
         }
-        let names: SortedSet<_> = targets()
+        let distinct_targets: SortedSet<_> = targets()
             .map(|target| (&target.server_name, target_name(target)))
             .collect();
-        let names: Vec<_> = names.into_iter().map(|(_, name)| name).collect();
-        if self.way.choices.iter().any(Vec::is_empty) {
+        let names: Vec<_> = distinct_targets.into_iter().map(|(_, name)| name).collect();
+        // `choices` has a list of targets for each traffic split.
+        let has_split_without_target = self.path.choices.iter().any(Vec::is_empty);
+        if has_split_without_target {
             return Err(StepError::Broken(
                 "it leads to a peer, and Tribune has no cluster peering".to_owned(),
             ));
         }
         Ok(PassedStep {
-            result: &self.way,
-            detail: format!("{} to {}", self.way.protocol, names.join(", ")),
+            result: &self.path,
+            detail: format!("{} to {}", self.path.protocol, names.join(", ")),
         })
     }
 }

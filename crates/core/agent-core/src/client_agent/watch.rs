@@ -4,6 +4,10 @@
 //! A server that hangs, or whose machine has lost power, closes no connection, so only its silence
 //! reveals the failure. A server that answers may still be unable to finish a request, for example
 //! because it cannot reach the leader.
+//!
+//! So two things are timed: the server's silence after a status request, and the age of the agent's
+//! oldest unanswered request. The parameter `oldest_began_at` is the start of that request, or
+//! `None` if no request is open.
 
 use std::time::Duration;
 
@@ -20,6 +24,7 @@ pub(super) const GONE_AFTER: Duration = Duration::from_secs(3);
 /// current one replies to status requests. If the request still gets no answer, all servers may be
 /// busy, so the wait doubles before each further switch.
 pub(super) const UNFINISHED_FIRST: Duration = Duration::from_millis(2_500);
+/// The longest wait between two switches of server that an unanswered request causes.
 const UNFINISHED_LONGEST: Duration = Duration::from_secs(60);
 
 /// The apparent health of the current server.
@@ -38,19 +43,21 @@ pub(super) enum ServerState {
 #[derive(Debug)]
 pub(super) struct ServerWatch {
     /// When the next routine status request is due.
-    ask_at: Duration,
-    asked_at: Duration,
+    next_ask_at: Duration,
+    /// When the last status request was sent.
+    last_asked_at: Duration,
     pending: Option<StatusRequest>,
     /// The earliest time at which an unanswered request may make the agent switch servers again.
-    unfinished_at: Duration,
+    backoff_ends_at: Duration,
     /// The backoff between switches of server that an unanswered request causes. It doubles as long
     /// as switching does not get the request answered.
-    unfinished_wait: Duration,
+    next_backoff: Duration,
 }
 
 /// A status request that the server has not answered yet.
 #[derive(Debug)]
 struct StatusRequest {
+    /// The id that the reply repeats.
     number: u64,
     /// When the request was sent, or when the server last sent anything since then.
     heard_at: Duration,
@@ -61,11 +68,11 @@ struct StatusRequest {
 impl Default for ServerWatch {
     fn default() -> ServerWatch {
         ServerWatch {
-            ask_at: Duration::ZERO,
-            asked_at: Duration::ZERO,
+            next_ask_at: Duration::ZERO,
+            last_asked_at: Duration::ZERO,
             pending: None,
-            unfinished_at: Duration::ZERO,
-            unfinished_wait: UNFINISHED_FIRST,
+            backoff_ends_at: Duration::ZERO,
+            next_backoff: UNFINISHED_FIRST,
         }
     }
 }
@@ -75,18 +82,18 @@ impl ServerWatch {
     /// connection to the current server was replaced or closed.
     pub fn restart(&mut self, now: Duration) {
         self.pending = None;
-        self.ask_at = now;
+        self.next_ask_at = now;
     }
 
     /// Makes sure that the server is asked for its status no later than `at`.
     pub fn ask_by(&mut self, at: Duration) {
-        self.ask_at = self.ask_at.min(at);
+        self.next_ask_at = self.next_ask_at.min(at);
     }
 
     /// The server has sent its status by itself, which postpones the next status request.
     pub fn reported(&mut self, now: Duration) {
-        if self.pending.is_none() && self.ask_at > now {
-            self.ask_at = now + STATUS_INTERVAL;
+        if self.pending.is_none() && self.next_ask_at > now {
+            self.next_ask_at = now + STATUS_INTERVAL;
         }
     }
 
@@ -106,11 +113,13 @@ impl ServerWatch {
 
     /// Decides whether to ask the server for its status now. If so, records a pending status
     /// request with the id `number`, and returns that id.
-    ///
-    /// `oldest` is the start time of the agent's oldest unanswered request. A request that takes
-    /// long makes the status request due earlier.
-    pub fn ask(&mut self, now: Duration, oldest: Option<Duration>, number: u64) -> Option<u64> {
-        if self.pending.is_some() || self.ask_due(oldest) > now {
+    pub fn ask(
+        &mut self,
+        now: Duration,
+        oldest_began_at: Option<Duration>,
+        number: u64,
+    ) -> Option<u64> {
+        if self.pending.is_some() || self.ask_due(oldest_began_at) > now {
             return None;
         }
         self.pending = Some(StatusRequest {
@@ -118,24 +127,34 @@ impl ServerWatch {
             heard_at: now,
             is_suspected: false,
         });
-        self.asked_at = now;
-        self.ask_at = now + STATUS_INTERVAL;
+        self.last_asked_at = now;
+        self.next_ask_at = now + STATUS_INTERVAL;
         Some(number)
     }
 
     /// Returns when the agent should next ask the server for its status. It asks at regular
     /// intervals, and once more when its oldest request has had no answer for `SLOW_AFTER`.
-    fn ask_due(&self, oldest: Option<Duration>) -> Duration {
-        let slow_at = oldest.map(|began_at| began_at + SLOW_AFTER);
-        let slow_at = slow_at.filter(|slow_at| *slow_at > self.asked_at);
-        slow_at.map_or(self.ask_at, |slow_at| slow_at.min(self.ask_at))
+    fn ask_due(&self, oldest_began_at: Option<Duration>) -> Duration {
+        let Some(began_at) = oldest_began_at else {
+            return self.next_ask_at;
+        };
+        let slow_at = began_at + SLOW_AFTER;
+        let has_asked_since = slow_at <= self.last_asked_at;
+        if has_asked_since {
+            self.next_ask_at
+        } else {
+            slow_at.min(self.next_ask_at)
+        }
     }
 
-    fn unfinished_due(&self, oldest: Option<Duration>) -> Option<Duration> {
-        oldest.map(|began_at| (began_at + UNFINISHED_FIRST).max(self.unfinished_at))
+    /// Returns when the oldest unanswered request makes the agent try another server.
+    fn switch_due(&self, oldest_began_at: Option<Duration>) -> Option<Duration> {
+        oldest_began_at.map(|began_at| (began_at + UNFINISHED_FIRST).max(self.backoff_ends_at))
     }
 
-    pub fn judge(&mut self, now: Duration, oldest: Option<Duration>) -> ServerState {
+    /// Decides whether the server has failed. Each reason for suspicion is reported only once: a
+    /// silence once per status request, and an unanswered request once per backoff.
+    pub fn judge(&mut self, now: Duration, oldest_began_at: Option<Duration>) -> ServerState {
         if let Some(pending) = &mut self.pending {
             if pending.heard_at + GONE_AFTER <= now {
                 return ServerState::Gone;
@@ -145,31 +164,34 @@ impl ServerWatch {
                 return ServerState::Suspect;
             }
         }
-        if self.unfinished_due(oldest).is_some_and(|due| due <= now) {
-            // `unfinished_at` is the end of the backoff after the previous switch of servers. If
-            // every request that began before then has finished, that switch has helped, so the
-            // backoff is reset.
-            let has_helped = oldest.is_some_and(|began_at| began_at >= self.unfinished_at);
+        if self
+            .switch_due(oldest_began_at)
+            .is_some_and(|due| due <= now)
+        {
+            // If every request that began before the end of the last backoff has finished, the last
+            // switch of servers has helped, so the backoff is reset.
+            let has_helped =
+                oldest_began_at.is_some_and(|began_at| began_at >= self.backoff_ends_at);
             let wait = if has_helped {
                 UNFINISHED_FIRST
             } else {
-                self.unfinished_wait
+                self.next_backoff
             };
-            self.unfinished_at = now + wait;
-            self.unfinished_wait = (wait * 2).min(UNFINISHED_LONGEST);
+            self.backoff_ends_at = now + wait;
+            self.next_backoff = (wait * 2).min(UNFINISHED_LONGEST);
             return ServerState::Suspect;
         }
         ServerState::Works
     }
 
     /// The next time at which `ask` or `judge` has something to do.
-    pub fn next_deadline(&self, oldest: Option<Duration>) -> Duration {
+    pub fn next_deadline(&self, oldest_began_at: Option<Duration>) -> Duration {
         let next = match &self.pending {
-            None => self.ask_due(oldest),
+            None => self.ask_due(oldest_began_at),
             Some(pending) if pending.is_suspected => pending.heard_at + GONE_AFTER,
             Some(pending) => pending.heard_at + SILENT_AFTER,
         };
-        self.unfinished_due(oldest)
+        self.switch_due(oldest_began_at)
             .map_or(next, |due| due.min(next))
     }
 }

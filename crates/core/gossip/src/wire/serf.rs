@@ -1,5 +1,8 @@
 //! The messages of serf's layer: join and leave intents, user events, and the state that members
 //! add to a push/pull exchange.
+//!
+//! Each message is one byte for its type, followed by a MessagePack map of its fields. A decoder
+//! skips unknown fields, and leaves missing ones at zero or empty.
 
 use std::net::SocketAddr;
 
@@ -60,6 +63,7 @@ pub struct SerfState<'a> {
     pub query_time: LamportTime,
     /// The Lamport time of the latest intent about each member.
     pub status_times: Vec<(&'a str, LamportTime)>,
+    /// The names of the members that have left.
     pub left: Vec<&'a str>,
 }
 
@@ -72,18 +76,21 @@ impl<'a> SerfMessage<'a> {
         let (&kind, rest) = bytes.split_first().ok_or(WireError::Truncated)?;
         let reader = &mut Reader::new(rest);
         match kind {
-            RELAY => return relay(reader),
-            QUERY => return QueryMessage::read(reader).map(SerfMessage::Query),
-            QUERY_RESPONSE => return QueryResponse::read(reader).map(SerfMessage::QueryResponse),
-            LEAVE | JOIN | EVENT => {}
-            _ => return Err(WireError::UnknownType(kind)),
+            LEAVE | JOIN | EVENT => Self::read_intent_or_event(kind, reader),
+            RELAY => read_relay(reader),
+            QUERY => QueryMessage::read(reader).map(SerfMessage::Query),
+            QUERY_RESPONSE => QueryResponse::read(reader).map(SerfMessage::QueryResponse),
+            _ => Err(WireError::UnknownType(kind)),
         }
+    }
 
+    /// Reads the fields of a message whose type `kind` is `LEAVE`, `JOIN` or `EVENT`.
+    fn read_intent_or_event(kind: u8, reader: &mut Reader<'a>) -> Result<Self, WireError> {
         let mut time = 0;
         let mut node = "";
         let mut prune = false;
         let mut name = "";
-        let mut payload = &[][..];
+        let mut payload: &[u8] = &[];
         reader.record(|key, value| {
             match key {
                 "LTime" => time = value.unsigned()?,
@@ -111,12 +118,9 @@ impl LeaveIntent<'_> {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![LEAVE];
         let writer = &mut Writer::new(&mut out);
-        writer
-            .map(3)
-            .text("LTime")
-            .unsigned(self.time)
-            .text("Node")
-            .text(self.node);
+        writer.map(3);
+        writer.text("LTime").unsigned(self.time);
+        writer.text("Node").text(self.node);
         writer.text("Prune").boolean(self.prune);
         out
     }
@@ -126,18 +130,12 @@ impl EventMessage<'_> {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![EVENT];
         let writer = &mut Writer::new(&mut out);
+        writer.map(4);
         // With `CC` set to false, serf agents do not coalesce this event with others of its name.
-        writer
-            .map(4)
-            .text("CC")
-            .boolean(false)
-            .text("LTime")
-            .unsigned(self.time);
-        writer
-            .text("Name")
-            .text(self.name)
-            .text("Payload")
-            .bytes(self.payload);
+        writer.text("CC").boolean(false);
+        writer.text("LTime").unsigned(self.time);
+        writer.text("Name").text(self.name);
+        writer.text("Payload").bytes(self.payload);
         out
     }
 }
@@ -146,12 +144,9 @@ impl JoinIntent<'_> {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![JOIN];
         let writer = &mut Writer::new(&mut out);
-        writer
-            .map(2)
-            .text("LTime")
-            .unsigned(self.time)
-            .text("Node")
-            .text(self.node);
+        writer.map(2);
+        writer.text("LTime").unsigned(self.time);
+        writer.text("Node").text(self.node);
         out
     }
 }
@@ -175,13 +170,15 @@ impl<'a> SerfState<'a> {
                 "QueryLTime" => state.query_time = value.unsigned()?,
                 "StatusLTimes" => {
                     refuse_repeated(&state.status_times)?;
-                    for _ in 0..check_member_count(value.map()?)? {
+                    let count = check_member_count(value.map()?)?;
+                    for _ in 0..count {
                         state.status_times.push((value.text()?, value.unsigned()?));
                     }
                 }
                 "LeftMembers" => {
                     refuse_repeated(&state.left)?;
-                    for _ in 0..check_member_count(value.array()?)? {
+                    let count = check_member_count(value.array()?)?;
+                    for _ in 0..count {
                         state.left.push(value.text()?);
                     }
                 }
@@ -195,17 +192,11 @@ impl<'a> SerfState<'a> {
     pub fn encode(&self) -> Vec<u8> {
         let mut out = vec![STATE];
         let writer = &mut Writer::new(&mut out);
-        writer
-            .map(6)
-            .text("EventLTime")
-            .unsigned(self.event_time)
-            .text("Events")
-            .nil();
-        writer
-            .text("LTime")
-            .unsigned(self.time)
-            .text("LeftMembers")
-            .array(self.left.len());
+        writer.map(6);
+        writer.text("EventLTime").unsigned(self.event_time);
+        writer.text("Events").nil();
+        writer.text("LTime").unsigned(self.time);
+        writer.text("LeftMembers").array(self.left.len());
         for name in &self.left {
             writer.text(name);
         }
@@ -237,7 +228,8 @@ fn check_member_count(members: usize) -> Result<usize, WireError> {
     Ok(members)
 }
 
-fn relay<'a>(reader: &mut Reader<'a>) -> Result<SerfMessage<'a>, WireError> {
+/// Reads the address of a relayed message. All bytes after it are the message itself.
+fn read_relay<'a>(reader: &mut Reader<'a>) -> Result<SerfMessage<'a>, WireError> {
     let mut ip = None;
     let mut port = 0;
     reader.record(|key, value| match key {
@@ -258,6 +250,7 @@ fn relay<'a>(reader: &mut Reader<'a>) -> Result<SerfMessage<'a>, WireError> {
     })
 }
 
+// The first byte of each type of message.
 const LEAVE: u8 = 0;
 const JOIN: u8 = 1;
 const STATE: u8 = 2;

@@ -27,9 +27,11 @@ pub enum Priority {
 
 impl Priority {
     pub fn of_read(query: &Query, read: &Read) -> Priority {
+        // A query that waits for index 0 is answered at once.
+        let is_blocking = read.wait.is_some_and(|wait| wait.index.0 > 0);
         if read.source == Source::Agent {
             Priority::Essential
-        } else if read.wait.is_some_and(|wait| wait.index.0 > 0) {
+        } else if is_blocking {
             Priority::Watch
         } else if query.reads_many() {
             Priority::List
@@ -56,6 +58,7 @@ impl Priority {
         }
     }
 
+    /// A signal is a request about data that only the leader holds, in memory.
     pub fn of_signal(signal: &Signal) -> Priority {
         match signal {
             Signal::SessionRenew(_) | Signal::TransferLeadership { .. } => Priority::Essential,
@@ -85,6 +88,7 @@ impl Priority {
     /// True if a queue with the limit `bytes_max` accepts a request of this priority. `bytes` is
     /// the size that the queue would have with the request.
     pub fn has_room(self, bytes: usize, bytes_max: usize) -> bool {
+        // How many quarters of the queue this priority may fill.
         let quarters = match self {
             Priority::List => 1,
             Priority::Read => 2,
@@ -145,8 +149,8 @@ mod tests {
             read(list, Consistency::Default, wait(1)),
             Priority::of_write(&Command::Kv(KvCommand::Set(set)), Source::Http),
         ];
-        for (refused, priority) in order.into_iter().enumerate() {
-            let used = 100 * (refused + 1);
+        for (rank, priority) in order.into_iter().enumerate() {
+            let used = 100 * (rank + 1);
             assert!(priority.has_room(used, 400) && !priority.has_room(used + 1, 400));
         }
         assert_eq!(read(get, Consistency::Stale, None), Priority::Essential);

@@ -41,10 +41,12 @@ pub struct RelayedRequest {
 /// What a relayed request asks the agent on the target node to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub enum NodeWork {
+    /// Turns maintenance mode on or off.
     Maintain {
         enable: bool,
         reason: String,
     },
+    /// Starts or stops draining an instance, which makes load balancers avoid it.
     Drain {
         enable: bool,
     },
@@ -64,7 +66,7 @@ pub struct RelayedAnswer {
 
 /// The maximum size of an answer's body. It is large enough for the state of load balancers with
 /// thousands of instances.
-pub const RELAYED_BYTES_MAX: usize = 1 << 20;
+pub const RELAYED_BYTES_MAX: usize = 1024 * 1024;
 
 impl Relay {
     pub(super) fn need(&self) -> Need<'_> {

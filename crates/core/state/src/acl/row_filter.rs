@@ -26,6 +26,7 @@ impl<'a> RowFilter<'a> {
         }
     }
 
+    /// True if the caller may read the named resource. Otherwise the answer is marked as filtered.
     pub fn shows(&self, resource: Resource, name: &(impl AsRef<[u8]> + ?Sized)) -> bool {
         self.allows(resource.read(name))
     }
@@ -34,12 +35,15 @@ impl<'a> RowFilter<'a> {
     /// as filtered.
     pub fn allows(&self, need: Need<'_>) -> bool {
         let is_shown = self.permissions.allows(need);
-        self.has_hidden.set(self.has_hidden.get() || !is_shown);
+        if !is_shown {
+            self.has_hidden.set(true);
+        }
         is_shown
     }
 
     /// Like `shows`, but also records the read permission in the token's usage counts.
     pub fn uses(&self, resource: Resource, name: &(impl AsRef<[u8]> + ?Sized)) -> bool {
+        // `require` repeats the test, and is called only because it counts the use.
         self.shows(resource, name) && self.permissions.require(resource.read(name)).is_ok()
     }
 
@@ -69,7 +73,8 @@ impl<'a> RowFilter<'a> {
         if !self.shows(Node, &row.node) {
             return false;
         }
-        row.service_id.is_empty() || self.shows(Service, &row.service_name)
+        let is_node_check = row.service_id.is_empty();
+        is_node_check || self.shows(Service, &row.service_name)
     }
 
     /// True if the caller may read this check in a transaction's result or in an agent's own list
@@ -86,6 +91,7 @@ impl<'a> RowFilter<'a> {
         }
     }
 
+    /// Removes the results of a transaction that the caller may not read.
     pub fn filter_results(&self, outcome: &mut TxnOutcome) {
         outcome.results.retain(|result| match result {
             TxnResult::Kv(row) => self.uses(Key, row.key()),

@@ -161,6 +161,7 @@ macro_rules! check_types {
     };
 }
 
+// The fields that `CheckDefinition` and `CheckRegistration` have in common.
 check_types! {
     name: String,
     status: String,
@@ -241,15 +242,17 @@ pub struct Member {
     pub tags: TextMap,
     /// The status of the member: 0 is none, 1 alive, 2 leaving, 3 left, and 4 failed.
     pub status: i64,
+    /// The lowest, highest and current version of the memberlist protocol that the member speaks.
     pub protocol_min: u8,
     pub protocol_max: u8,
     pub protocol_cur: u8,
+    /// The lowest, highest and current version of the serf protocol that the member speaks.
     pub delegate_min: u8,
     pub delegate_max: u8,
     pub delegate_cur: u8,
 }
 
-/// The response of `GET /v1/agent/self`.
+/// The response of `GET /v1/agent/self`. The name has an underscore because `Self` is a keyword.
 ///
 /// Source: transcripts/status/basic.txt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -94,7 +94,7 @@ pub const TAGS_BYTES_MAX: usize = 64 * 1024;
 pub const CHECKS_MAX: usize = 256;
 
 /// Returns an error message if a service has too many bytes of tags, or too many checks.
-pub fn definition_complaint(tags: Option<&[String]>, checks: usize) -> Option<String> {
+pub fn definition_complaint(tags: Option<&[String]>, check_count: usize) -> Option<String> {
     let tag_bytes = |tag: &String| size_of::<String>() + tag.len();
     let bytes: usize = tags.unwrap_or_default().iter().map(tag_bytes).sum();
     if bytes > TAGS_BYTES_MAX {
@@ -102,9 +102,9 @@ pub fn definition_complaint(tags: Option<&[String]>, checks: usize) -> Option<St
             "Invalid Tags: they take {bytes} bytes, but the limit is {TAGS_BYTES_MAX}"
         ));
     }
-    if checks > CHECKS_MAX {
+    if check_count > CHECKS_MAX {
         return Some(format!(
-            "Invalid Checks: there are {checks}, at most {CHECKS_MAX} are allowed"
+            "Invalid Checks: there are {check_count}, at most {CHECKS_MAX} are allowed"
         ));
     }
     None

@@ -53,14 +53,15 @@ impl SelectionSettings {
     /// preferred, and drained instances come last.
     pub(super) fn distance(&self, instance: &Instance) -> u8 {
         let own_place = &self.own;
-        let is_region = !own_place.region.is_empty() && own_place.region == instance.region;
-        let is_zone = is_region && !own_place.zone.is_empty() && own_place.zone == instance.zone;
-        let is_node = own_place.node.eq_ignore_ascii_case(&instance.node);
+        let is_same_region = !own_place.region.is_empty() && own_place.region == instance.region;
+        let is_same_zone =
+            is_same_region && !own_place.zone.is_empty() && own_place.zone == instance.zone;
+        let is_same_node = own_place.node.eq_ignore_ascii_case(&instance.node);
         match self.prefer {
             _ if instance.is_drained => 4,
-            Prefer::Node if is_node => 0,
-            Prefer::Node | Prefer::Zone if is_zone => 1,
-            Prefer::Node | Prefer::Zone | Prefer::Region if is_region => 2,
+            Prefer::Node if is_same_node => 0,
+            Prefer::Node | Prefer::Zone if is_same_zone => 1,
+            Prefer::Node | Prefer::Zone | Prefer::Region if is_same_region => 2,
             _ => 3,
         }
     }

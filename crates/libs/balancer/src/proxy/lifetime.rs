@@ -60,9 +60,9 @@ impl LifetimeWatch {
     /// the task runs on the same single-threaded runtime as the socket.
     pub fn start(lifetime: Lifetime) -> LifetimeWatch {
         let stage = Arc::<Stage>::default();
-        let follower: Pin<Box<dyn Future<Output = ()> + Send>> =
-            Box::pin(stage.clone().follow(lifetime));
-        let task = tokio::spawn(follower);
+        let run: Pin<Box<dyn Future<Output = ()> + Send>> =
+            Box::pin(stage.clone().run_until_end(lifetime));
+        let task = tokio::spawn(run);
         LifetimeWatch {
             stage,
             _task: AbortOnDropHandle::new(task),
@@ -93,11 +93,13 @@ impl LifetimeWatch {
 }
 
 impl Stage {
-    async fn follow(self: Arc<Self>, lifetime: Lifetime) {
+    /// Records the retirement and the end as they happen, and then wakes the socket's tasks.
+    async fn run_until_end(self: Arc<Self>, lifetime: Lifetime) {
         let Lifetime {
             retirement,
             mut end,
         } = lifetime;
+        // A connection may end without having been retired.
         tokio::select! {
             () = &mut end => {}
             () = retirement => {
@@ -123,7 +125,7 @@ impl Stage {
 /// Stores a waker, without a copy if the slot already wakes the same task.
 fn remember(slot: &mut Option<Waker>, waker: &Waker) {
     match slot {
-        Some(known) => known.clone_from(waker),
+        Some(stored) => stored.clone_from(waker),
         None => *slot = Some(waker.clone()),
     }
 }

@@ -20,11 +20,18 @@ use crate::Stream;
 
 /// The first byte of a connection for Consul's Raft protocol.
 const RAFT: u8 = 1;
+/// The first byte of a connection for RPC calls.
+const CALLS: u8 = 4;
+/// The first byte of a connection that saves or restores a snapshot.
+const SNAPSHOT: u8 = 5;
 /// The first byte of a connection on which TLS follows, and then a request for a certificate.
 pub(super) const AUTO_ENCRYPT: u8 = 7;
+/// The first byte of a connection for gRPC.
+const STREAMING: u8 = 8;
 /// The most connections of Consul agents that may be queued until this server handles them.
 pub(super) const WAITING_MAX: usize = 1024;
 
+// The reasons for refusing a connection, as the log gives them.
 const IS_OFF: &str =
     "it is a Consul agent; to serve those, set serve_consul_agents = true on the servers";
 const WANTS_RAFT: &str = "it is a Consul server that treats this server as a member of \
@@ -52,13 +59,13 @@ pub enum ConsulProtocol {
 
 impl ConsulProtocol {
     /// Identifies the protocol by its first byte, which follows the TLS handshake if there is one.
-    async fn of(byte: u8, stream: &mut Stream) -> io::Result<Option<ConsulProtocol>> {
+    async fn of(first_byte: u8, stream: &mut Stream) -> io::Result<Option<ConsulProtocol>> {
         let has_tls = stream.certificates().is_some();
-        Ok(match byte {
-            4 => Some(ConsulProtocol::Calls),
-            5 => Some(ConsulProtocol::Snapshot),
+        Ok(match first_byte {
+            CALLS => Some(ConsulProtocol::Calls),
+            SNAPSHOT => Some(ConsulProtocol::Snapshot),
             AUTO_ENCRYPT => Some(ConsulProtocol::AutoEncrypt),
-            8 => Some(ConsulProtocol::Streaming),
+            STREAMING => Some(ConsulProtocol::Streaming),
             // gRPC directly in TLS begins with `PRI`, the preface of HTTP/2.
             b'P' if has_tls => {
                 let second_byte = stream.read_u8().await?;
@@ -82,23 +89,23 @@ impl ConsulProtocol {
 pub(super) async fn accept(
     access: &PortAccess,
     tls: &PortTls,
-    changes: watch::Receiver<Arc<PortTls>>,
+    tls_changes: watch::Receiver<Arc<PortTls>>,
     mut stream: Stream,
-    byte: u8,
+    first_byte: u8,
 ) -> io::Result<()> {
     let peer = stream.peer_ip()?;
     let refuse = |reason: &str| access.report(peer, REFUSAL, reason);
-    let protocol = match ConsulProtocol::of(byte, &mut stream).await? {
+    let protocol = match ConsulProtocol::of(first_byte, &mut stream).await? {
         Some(protocol) => protocol,
-        None if byte == RAFT => return Err(refuse(WANTS_RAFT)),
+        None if first_byte == RAFT => return Err(refuse(WANTS_RAFT)),
         None => {
             return Err(io::Error::new(
                 ErrorKind::InvalidData,
-                format!("unknown protocol {byte}"),
+                format!("unknown protocol {first_byte}"),
             ));
         }
     };
-    let connections = access.consul_agents.get().ok_or_else(|| refuse(IS_OFF))?;
+    let queue = access.consul_agents.get().ok_or_else(|| refuse(IS_OFF))?;
     let role = match access.admit(tls, &stream, protocol.purpose()) {
         Ok(role) => role,
         Err(fault) => {
@@ -109,13 +116,13 @@ pub(super) async fn accept(
         }
     };
 
-    let session = Session::new(&stream, changes, Some((protocol.purpose(), role)));
-    let passed = connections.try_send(ConsulConnection {
+    let session = Session::new(&stream, tls_changes, Some((protocol.purpose(), role)));
+    let queued = queue.try_send(ConsulConnection {
         stream,
         protocol,
         session,
     });
-    passed.map_err(|_| {
+    queued.map_err(|_| {
         io::Error::other("too many Consul agents are waiting, or this server is stopping")
     })
 }

@@ -1,5 +1,9 @@
-//! Computes the status of every kind of copy in one way, for the datacenter reports,
-//! `/v1/acl/replication` and the metrics.
+//! Computes the status of replication between datacenters, for the datacenter reports, the
+//! diagnosis, `/v1/acl/replication` and the metrics. All four build on `condition`, so they agree.
+//!
+//! A *copy* is a set of rows that this datacenter replicates from another one, its *source*. The
+//! copy's *scope* says which rows: access control, the mesh's configuration entries, or the keys
+//! with one prefix. Only keys can have a source other than the primary datacenter.
 
 use std::time::Duration;
 
@@ -29,6 +33,7 @@ struct Condition {
     failure: Option<String>,
 }
 
+/// Returns the lag and the failure of one copy. `permissions` limit what an error text reveals.
 fn condition(
     server: &Server,
     current: &CurrentContext,
@@ -41,9 +46,10 @@ fn condition(
         .filter(|status| status.source == source);
     // If the replication task has not started yet, nothing shows that the rows are up to date.
     // Treat them as lagging from this moment on.
-    let since = status
-        .as_ref()
-        .map_or(Some(current.now), |status| status.behind_since);
+    let behind_since = match &status {
+        Some(status) => status.behind_since,
+        None => Some(current.now),
+    };
     let follows_primary = !matches!(scope, CopyScope::Keys(_));
     let copy_error = status.and_then(|status| status.error).map(|error| {
         let text = error.text(permissions);
@@ -68,14 +74,14 @@ fn condition(
         failure = server.profile.calls.mesh.root_error();
     }
     Condition {
-        lag: since.map(|since| current.now.saturating_sub(since)),
+        lag: behind_since.map(|since| current.now.saturating_sub(since)),
         failure,
     }
 }
 
 /// Summarises the replicated rows in `scope` that differ from those in the original datacenter.
 /// Names the rows only if the caller may read them.
-fn summary(
+fn differences_summary(
     current: &CurrentContext,
     scope: &CopyScope,
     permissions: Option<&Permissions>,
@@ -106,33 +112,36 @@ pub(super) fn subject(scope: &CopyScope) -> String {
 }
 
 /// Reports the state of this datacenter, and of its replication from other datacenters. Replicated
-/// key prefixes are included only if they overlap `wanted`. A caller without permissions sees only
-/// what `/v1/acl/replication` shows to everybody.
+/// key prefixes are included only if they overlap `wanted_prefix`. A caller without permissions
+/// sees only what `/v1/acl/replication` shows to everybody.
 pub fn report(
     server: &Server,
-    wanted: &str,
+    wanted_prefix: &str,
     permissions: Option<&Permissions>,
 ) -> DatacenterReport {
     let current = CurrentContext::of(server);
-    let allows = |need| permissions.is_some_and(|permissions| permissions.allows(need));
     let mut replication = Vec::new();
     let mut incomplete = false;
-    let mut others_failure = other_servers_failure(server, allows(Resource::Operator.read("")));
+    let is_operator =
+        permissions.is_some_and(|permissions| permissions.allows(Resource::Operator.read("")));
+    let mut others_failure = other_servers_failure(server, is_operator);
     for (scope, source) in current.context().sources() {
         let prefix = prefix(&scope);
-        let is_operator = allows(Resource::Operator.read(""));
         match scope {
-            CopyScope::Entries if !wanted.is_empty() => continue,
-            CopyScope::Keys(_) if !prefix.starts_with(wanted) && !wanted.starts_with(&prefix) => {
-                continue;
-            }
+            CopyScope::Entries if !wanted_prefix.is_empty() => continue,
             CopyScope::Keys(_) => {
+                let overlaps =
+                    prefix.starts_with(wanted_prefix) || wanted_prefix.starts_with(&prefix);
+                if !overlaps {
+                    continue;
+                }
                 // The caller must be allowed to read the keys that are under both `prefix` and
-                // `wanted`. One of the two starts with the other, so `max` returns the longer one.
-                let permission = Resource::Key.read(prefix.as_str().max(wanted));
-                if !is_operator
-                    && !permissions.is_some_and(|permissions| permissions.allows(permission))
-                {
+                // `wanted_prefix`. One of the two starts with the other, so `max` returns the
+                // longer one.
+                let permission = Resource::Key.read(prefix.as_str().max(wanted_prefix));
+                let may_read = is_operator
+                    || permissions.is_some_and(|permissions| permissions.allows(permission));
+                if !may_read {
                     incomplete = true;
                     continue;
                 }
@@ -146,8 +155,9 @@ pub fn report(
         let failure = failure.or_else(|| others_failure.take());
         let problems: Vec<String> = failure
             .into_iter()
-            .chain(summary(&current, &scope, permissions))
+            .chain(differences_summary(&current, &scope, permissions))
             .collect();
+        // A lag of 0 means up to date, so any real lag is at least 1 ms.
         let lag_ms = lag.map_or(0, |lag| whole_ms(lag).max(1));
         replication.push(Replication {
             prefix,
@@ -173,7 +183,9 @@ pub fn report(
 pub(crate) fn states(server: &Server) -> Vec<CopyState> {
     let current = CurrentContext::of(server);
     let now_ms = wall_ms();
-    let mut others_failure = other_servers_failure(server, true);
+    let names_servers = true;
+    let names_rows = false;
+    let mut others_failure = other_servers_failure(server, names_servers);
     let mut states = Vec::new();
     for (scope, source) in current.context().sources() {
         let Condition { lag, failure } = condition(server, &current, &scope, &source, None);
@@ -184,7 +196,7 @@ pub(crate) fn states(server: &Server) -> Vec<CopyState> {
             follows_primary: !matches!(scope, CopyScope::Keys(_)),
             behind_since_ms: lag.map(|lag| now_ms.saturating_sub(whole_ms(lag))),
             failure: failure.or_else(|| others_failure.take()).or(revocations),
-            differences: differences::summary_to_settle(&current.view, &scope, false),
+            differences: differences::summary_to_settle(&current.view, &scope, names_rows),
         });
     }
     states
@@ -240,7 +252,7 @@ fn is_disputed(server: &Server, current: &CurrentContext) -> Option<bool> {
         .filter(|member| has_acl(member) == current.settings.has_acl)
         .filter_map(|member| member.tags.get(PRIMARY))
         .map(|primary| primary != current.context().primary())
-        .max()
+        .reduce(|any_differs, differs| any_differs || differs)
 }
 
 /// The name of the primary datacenter, or `None` if access control is disabled.
@@ -262,25 +274,28 @@ pub fn of_tokens(server: &Server, permissions: Option<&Permissions>) -> Replicat
     }
     let primary = context.primary().to_owned();
     let has_all_tokens = !context.lacks_tokens();
-    let mut shown = ReplicationStatus {
+    let mut response = ReplicationStatus {
         primary,
         has_all_tokens,
         ..Default::default()
     };
     let status = state(server)
         .status(&scope)
-        .filter(|status| status.source == shown.primary);
-    let Some(status) = status else { return shown };
-    shown.policy_index = status.index.0;
-    shown.role_index = status.index.0;
-    shown.token_index = if has_all_tokens { status.index.0 } else { 0 };
-    shown.last_success_ms = status.last_success_ms;
+        .filter(|status| status.source == response.primary);
+    let Some(status) = status else {
+        return response;
+    };
+    // Policies, roles and tokens are replicated together, so they share one index.
+    response.policy_index = status.index.0;
+    response.role_index = status.index.0;
+    response.token_index = if has_all_tokens { status.index.0 } else { 0 };
+    response.last_success_ms = status.last_success_ms;
     if let Some((at_ms, reason)) = status.last_error {
-        shown.last_error_ms = at_ms;
-        shown.error = reason.text(permissions);
+        response.last_error_ms = at_ms;
+        response.error = reason.text(permissions);
     }
 
-    let differences = summary(&current, &scope, permissions);
+    let differences = differences_summary(&current, &scope, permissions);
     let is_foreign = current
         .view
         .copies()
@@ -293,21 +308,23 @@ pub fn of_tokens(server: &Server, permissions: Option<&Permissions>) -> Replicat
     if failure.is_none() && is_foreign {
         failure = differences.clone();
     }
-    // Adjust the time of the last error, so that it is before the last success exactly when
-    // replication works. A client can then tell the status by comparing the two times.
-    match failure {
-        Some(reason) => {
-            shown.last_error_ms = shown.last_error_ms.max(shown.last_success_ms);
-            shown.error = reason;
-        }
-        None => {
-            shown.last_error_ms = shown
-                .last_error_ms
-                .min(shown.last_success_ms.saturating_sub(1));
-            shown.error = differences.unwrap_or(shown.error);
+    set_error(&mut response, failure, differences);
+    response
+}
+
+/// Sets the error text, and adjusts the time of the last error so that it is before the last
+/// success exactly when replication works. A client can then tell the status by comparing the two.
+fn set_error(status: &mut ReplicationStatus, failure: Option<String>, differences: Option<String>) {
+    if let Some(reason) = failure {
+        status.last_error_ms = status.last_error_ms.max(status.last_success_ms);
+        status.error = reason;
+    } else {
+        let before_success_ms = status.last_success_ms.saturating_sub(1);
+        status.last_error_ms = status.last_error_ms.min(before_success_ms);
+        if let Some(differences) = differences {
+            status.error = differences;
         }
     }
-    shown
 }
 
 pub(super) fn register_gauges(server: &Server, registry: &Registry) {
@@ -324,16 +341,16 @@ pub(super) fn register_gauges(server: &Server, registry: &Registry) {
         for (scope, source) in current.context().sources() {
             let Condition { lag, failure } = condition(&server, &current, &scope, &source, None);
             let labels = vec![("copy", subject(&scope)), ("source", source)];
-            let mut put = |name, value| {
+            let mut add_gauge = |name, value| {
                 gauges.push(ComputedGauge {
                     name,
                     labels: labels.clone(),
                     value,
                 })
             };
-            put("copies.lag", lag.unwrap_or_default().as_secs_f64());
-            put("copies.failing", failure.is_some().into());
-            put(
+            add_gauge("copies.lag", lag.unwrap_or_default().as_secs_f64());
+            add_gauge("copies.failing", failure.is_some().into());
+            add_gauge(
                 "copies.differences",
                 count_as_f64(current.view.copies().conflicts(&scope).count()),
             );

@@ -1,5 +1,8 @@
 //! Writes lines in batches, on a thread of its own. A file is opened for each batch, so that it can
 //! be rotated without a signal.
+//!
+//! Requests push their lines onto a queue, which is split into shards so that threads rarely share
+//! a lock. The writing thread empties all shards in each round, and counts the lines that are lost.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -16,6 +19,7 @@ pub struct LineWriter {
     pub(crate) worker: Worker,
 }
 
+/// Where the lines go.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sink {
     Stdout,
@@ -23,6 +27,7 @@ pub enum Sink {
     File(PathBuf),
 }
 
+/// A function that writes a batch of lines.
 type Append = Box<dyn FnMut(&[u8]) -> io::Result<()> + Send>;
 
 impl LineWriter {
@@ -40,17 +45,18 @@ impl LineWriter {
         LineWriter::with_output(path, shards, Box::new(move |lines| sink.append(lines)))
     }
 
+    /// Starts a thread that writes with `append`. `path` only names the output in warnings.
     pub(super) fn with_output(
         path: String,
         shards: usize,
         mut append: Append,
     ) -> Result<LineWriter, SetupError> {
         let queue = Arc::new(Queue::new(shards));
-        let waiting = queue.clone();
+        let worker_queue = queue.clone();
         let mut batch = Batch::default();
         let mut losses = Losses::default();
         let round = move |priority| {
-            for shard in waiting.shards() {
+            for shard in worker_queue.shards() {
                 shard.take(&mut batch);
                 losses.add(batch.dropped, "it takes lines more slowly than they come");
                 if batch.count > 0
@@ -62,6 +68,7 @@ impl LineWriter {
             if let Some((lost_lines, error)) = losses.take_report(priority) {
                 tracing::warn!(path, lost_lines, error, "cannot write the access log");
             }
+            // Losses that are not yet reported need another round, even if no line arrives.
             if losses.is_empty() {
                 NextRound::OnDemand
             } else {
@@ -83,20 +90,23 @@ impl LineWriter {
 }
 
 impl Sink {
+    /// Checks that an existing file can be opened, or that the directory of a new one exists.
     pub(super) fn check(&self) -> Result<(), SetupError> {
         let Sink::File(path) = self else {
             return Ok(());
         };
         let checked = match path.metadata() {
-            Ok(found) if found.is_file() || found.is_dir() => {
+            // Opening a directory fails, which gives the right error.
+            Ok(metadata) if metadata.is_file() || metadata.is_dir() => {
                 File::options().append(true).open(path).map(drop)
             }
             // Special files are not opened here, since opening a named pipe waits for its reader.
             Ok(_) => Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Path::new(".")
-                .join(path.parent().unwrap_or(path))
-                .metadata()
-                .map(drop),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                // The parent of a bare file name is empty, which the `.` turns into a valid path.
+                let directory = Path::new(".").join(path.parent().unwrap_or(path));
+                directory.metadata().map(drop)
+            }
             Err(error) => Err(error),
         };
         checked.map_err(|error| SetupError::File(path.clone(), error))

@@ -19,8 +19,10 @@ pub(super) static METHODS: &[Method] = &[method!(Write, "AutoEncrypt.Sign", sign
 #[serde(rename_all = "PascalCase")]
 struct SignedReply {
     issued_cert: IssuedCertificate,
+    /// The roots of the mesh's own CA.
     #[serde(rename = "ConnectCARoots")]
     built_in_cas: IndexedRoots,
+    /// The CA certificates from this server's TLS configuration.
     #[serde(rename = "ManualCARoots")]
     configured_cas: Vec<String>,
     verify_server_hostname: bool,

@@ -1,5 +1,10 @@
 //! The interfaces that preceded [`Handler`], as adapters to it. They exist only so that programs
 //! that were written for them keep working. Tribune itself uses nothing in this file.
+//!
+//! The old traits come first. Below them, one adapter for each implements its replacement:
+//! - a `Router` becomes an `Acceptor`;
+//! - a `Session` becomes a `Handler` or a `TcpHandler`;
+//! - a `Session` with a `Director` becomes a `Handler`.
 
 #![allow(deprecated, reason = "this file implements the deprecated items")]
 
@@ -88,6 +93,7 @@ pub struct Choice {
     pub backend: Arc<Backend>,
     /// With the hash policy, requests with the same key go to the same instance.
     pub key: u64,
+    /// The observer that the proxy notifies of what happens to the request.
     pub exchange: Rc<dyn Exchange>,
     pub retries: Option<Arc<RetryPolicy>>,
 }
@@ -134,6 +140,7 @@ pub enum Direction<'a> {
     Later(Pin<Box<dyn Future<Output = Result<Forwarding, Refusal>> + 'a>>),
 }
 
+/// Where a `Director` forwards a request.
 #[deprecated(note = "use `Forward`")]
 #[non_exhaustive]
 pub struct Forwarding {
@@ -188,6 +195,7 @@ impl Admitted {
         Admitted::of_socket(socket, addresses, handler_of(session))
     }
 
+    /// Accepts a client's connection whose TLS handshake is complete.
     #[deprecated(note = "use `Admitted::of_tls_stream`")]
     pub fn decrypted(
         stream: Box<TlsStream<Socket>>,
@@ -238,6 +246,7 @@ impl Acceptor for RouterAdapter {
     }
 }
 
+/// Wraps a session in the adapter that fits its protocol.
 fn handler_of(session: Rc<dyn Session>) -> ConnectionHandler {
     if !session.is_http() {
         return ConnectionHandler::Tcp(Rc::new(SessionAdapter(session)));
@@ -277,6 +286,7 @@ impl Handler for SessionAdapter {
 
 impl TcpHandler for SessionAdapter {
     fn decide(self: Rc<Self>, client: IpAddr) -> Option<Forward> {
+        // There is no request: the session chooses for the whole connection.
         let choice = self.0.clone().route(None, client).ok()?;
         Some(choice.into_forward())
     }

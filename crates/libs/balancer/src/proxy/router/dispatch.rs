@@ -1,4 +1,5 @@
-//! The services that the proxy offers to a handler while it decides about a request.
+//! What a `Handler`, the code that routes a request, can ask of the proxy meanwhile: to observe the
+//! request, to edit its trailers, or to send another request first.
 
 use std::cell::OnceCell;
 use std::rc::Rc;
@@ -21,9 +22,12 @@ use crate::proxy::upload::RequestBody;
 /// What a handler can do while it decides about one request.
 #[derive(Clone, Copy)]
 pub struct Dispatch<'a> {
+    /// The instances and connections of the backends that requests have been routed to.
     pub(in crate::proxy) routed: &'a RoutedUpstreams,
     pub(in crate::proxy) client: &'a Client,
+    /// Sends interim (1xx) responses to the client.
     pub(in crate::proxy) interim: &'a Interim<'a>,
+    /// The observer that `watch` has registered, if any.
     pub(in crate::proxy) exchange: &'a OnceCell<Rc<dyn Exchange>>,
     pub(in crate::proxy) body: &'a RequestBody,
 }
@@ -53,41 +57,43 @@ impl Dispatch<'_> {
         body_bytes_max: usize,
     ) -> Result<Response<Bytes>, Refusal> {
         let wants_http2 = backend.is_http2 || is_grpc_call(&head);
-        let (current, mut route) =
-            NextHop::of_backend(backend, &mut head, ProxyMode::Reverse, self)?.prepare(
-                &mut head,
-                ProxyMode::Reverse,
-                wants_http2,
-            )?;
+        let next_hop = NextHop::of_backend(backend, &mut head, ProxyMode::Reverse, self)?;
+        let (rules_and_pools, mut route) =
+            next_hop.prepare(&mut head, ProxyMode::Reverse, wants_http2)?;
+        // The hash policy picks an instance by this key. For this request, any instance will do.
         route.key = random();
+        // Every new request adds a little to the service's budget of retries.
         route.service.retries.earn();
         let delivery = Delivery {
-            settings: &current.rules.settings,
-            upstreams: &current.upstreams,
+            settings: &rules_and_pools.rules.settings,
+            upstreams: &rules_and_pools.upstreams,
             route: &route,
-            // NTLM and Negotiate authenticate a whole connection, which then must not serve other
-            // clients. `logins` stores those connections for reuse. This one is temporary, so any
-            // connection in it is closed after the call.
+            // `logins` keeps the connections that NTLM or Negotiate have authenticated for one
+            // client. It is a temporary value here, so they are closed after the call.
             logins: &Rc::default(),
             interim: &self.interim.silent(),
             deadline: None,
         };
         let mut request = Request::from_parts(head, RequestBody::default());
         let (answer, lease) = delivery.run(&mut request).await?;
-        let broken = |text| Refusal::failed(StatusCode::BAD_GATEWAY, text, Failure::Broken);
+        let bad_gateway = |text| Refusal::failed(StatusCode::BAD_GATEWAY, text, Failure::Broken);
         if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
-            return Err(broken(
+            return Err(bad_gateway(
                 "the instance switched protocols without being asked".to_owned(),
             ));
         }
-        let (mut head, body) = pass_on(answer, lease)?.into_parts();
-        let body = body
+        let (mut response_head, body) = pass_on(answer, lease)?.into_parts();
+        let whole_body = body
             .collect(body_bytes_max)
             .await
-            .map_err(|error| broken(error.to_string()))?;
-        if body.is_none() {
-            head.headers.remove(CONTENT_ENCODING);
+            .map_err(|error| bad_gateway(error.to_string()))?;
+        let is_too_long = whole_body.is_none();
+        if is_too_long {
+            response_head.headers.remove(CONTENT_ENCODING);
         }
-        Ok(Response::from_parts(head, body.unwrap_or_default()))
+        Ok(Response::from_parts(
+            response_head,
+            whole_body.unwrap_or_default(),
+        ))
     }
 }

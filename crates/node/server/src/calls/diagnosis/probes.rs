@@ -27,9 +27,10 @@ pub(super) async fn run(server: &Server) {
     };
     let mut members = pool.watch();
     loop {
+        // Mark the list as seen before reading it, so that `changed` below misses nothing.
         members.mark_unchanged();
         let names = other_datacenters(server);
-        let next_at = Instant::now() + PROBE_INTERVAL;
+        let next_round_at = Instant::now() + PROBE_INTERVAL;
         lock(&server.profile.calls.diagnosis.probes).retain(|name, _| names.contains(name));
         if names.is_empty() {
             match members.changed().await {
@@ -38,7 +39,7 @@ pub(super) async fn run(server: &Server) {
             }
         }
         join_all(names.into_iter().map(|name| probe(server, name))).await;
-        sleep_until(next_at).await;
+        sleep_until(next_round_at).await;
     }
 }
 
@@ -54,11 +55,13 @@ pub(super) fn other_datacenters(server: &Server) -> BTreeSet<String> {
         .collect_set()
 }
 
+/// Asks one datacenter for its status, and records how it has answered.
 async fn probe(server: &Server, name: String) {
     let asked_at_ms = wall_ms();
     let report = async {
         let link = copies::link(server, &name).await?;
-        link.call(ServerCall::Report(String::new()), Caller::Anonymous)
+        let key_prefix = String::new();
+        link.call(ServerCall::Report(key_prefix), Caller::Anonymous)
             .await
     };
     let outcome = match timeout(PROBE_INTERVAL, Box::pin(report)).await {
