@@ -31,8 +31,12 @@ pub(crate) const BUILD: Build = Build {
     },
 };
 
-/// The default, lowest and highest gossip protocol versions of the compatible Consul release.
-const PROTOCOL: (u8, u8, u8) = (2, 2, 3);
+/// The gossip protocol version that the compatible Consul release speaks by default.
+const PROTOCOL_DEFAULT: u8 = 2;
+/// The lowest gossip protocol version that the compatible Consul release understands.
+const PROTOCOL_MIN: u8 = 2;
+/// The highest gossip protocol version that the compatible Consul release understands.
+const PROTOCOL_MAX: u8 = 3;
 
 /// Prints the version as text or as JSON. The JSON has Consul's fields, plus `TribuneVersion`.
 ///
@@ -42,16 +46,15 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         print(console);
         return Ok(());
     }
-    let (default, min, max) = PROTOCOL;
-    let shown = json!({
+    let version = json!({
         "Version": CONSUL_VERSION,
         "Revision": BUILD.revision,
         "Prerelease": "",
         "BuildDate": BUILD.date,
-        "RPC": { "Default": default, "Min": min, "Max": max },
+        "RPC": { "Default": PROTOCOL_DEFAULT, "Min": PROTOCOL_MIN, "Max": PROTOCOL_MAX },
         "TribuneVersion": TRIBUNE_VERSION,
     });
-    console.write(indented(&shown, "   ")?.as_bytes());
+    console.write(indented(&version, "   ")?.as_bytes());
     Ok(())
 }
 
@@ -68,9 +71,9 @@ pub(crate) fn print(console: &mut Console) {
         }
     }
     console.line(&format!("Build Date {}", BUILD.date));
-    let (default, min, max) = PROTOCOL;
     console.line(&format!(
-        "Protocol {default} spoken by default, understands {min} to {max} (agent will \
-         automatically use protocol >{default} when speaking to compatible agents)"
+        "Protocol {PROTOCOL_DEFAULT} spoken by default, understands {PROTOCOL_MIN} to \
+         {PROTOCOL_MAX} (agent will automatically use protocol >{PROTOCOL_DEFAULT} when speaking \
+         to compatible agents)"
     ));
 }

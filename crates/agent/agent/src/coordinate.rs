@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tribune_cluster::{Read, Signal};
 use tribune_http_api::Api;
-use tribune_state::coordinate::{CoordinateQuery, CoordinateRow};
+use tribune_state::coordinate::{Coordinate, CoordinateQuery, CoordinateRow};
 use tribune_state::{NodeName, query};
 
 /// The lower bound for `sync_coordinate_interval_min`, so that zero does not cause a busy loop.
@@ -27,21 +27,24 @@ pub async fn report(api: Arc<Api>) {
     let node = NodeName::from(api.config.node.name.as_str());
     let period = api.config.role.coordinate_interval_min.max(PERIOD_MIN);
     loop {
-        let agents = pool.watch().borrow().len() as u64;
-        tokio::time::sleep(period.max(Duration::from_secs(agents / CHECKS_PER_S))).await;
+        let agent_count = pool.watch().borrow().len() as u64;
+        let period_for_pool = Duration::from_secs(agent_count / CHECKS_PER_S);
+        tokio::time::sleep(period.max(period_for_pool)).await;
         let coordinate = match pool.handle() {
-            Some(pool) => pool.coordinate().await,
+            Some(gossip) => gossip.coordinate().await,
             // An agent without gossip measures nothing, so it stays at the origin.
-            None => Some(Default::default()),
+            None => Some(Coordinate::default()),
         };
         let Some(coordinate) = coordinate else {
             // Gossip has stopped, so the last stored coordinate remains the best estimate.
             continue;
         };
-        let query = query::coordinates(CoordinateQuery::Node(node.clone(), None));
+        let any_segment = None;
+        let query = query::coordinates(CoordinateQuery::Node(node.clone(), any_segment));
         let stored = cluster
             .read(query, Read::stale(&access.agent_token()))
             .await;
+        // This is also true if no coordinate is stored yet.
         let has_moved =
             stored.is_ok_and(|rows| rows.iter().all(|row| coordinate.replaces(&row.coordinate)));
         if !has_moved {

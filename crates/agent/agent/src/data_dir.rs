@@ -58,11 +58,14 @@ impl Data {
             accepted: accepted.to_vec(),
             is_client: !config.role.server,
         };
-        let is_locked = |error: &_| matches!(error, DataDirError::Lock(LockError::Held { .. }));
-        let mut dir = await_exit(|| DataDir::open(path, &options), is_locked)?;
-        let consul_runs = |error: &_| matches!(error, TakeoverError::Running { .. });
+        let is_locked =
+            |error: &DataDirError| matches!(error, DataDirError::Lock(LockError::Held { .. }));
+        let mut dir = retry_while_in_use(|| DataDir::open(path, &options), is_locked)?;
+        let consul_runs = |error: &TakeoverError| matches!(error, TakeoverError::Running { .. });
         let import = match takeover {
-            Some(takeover) => await_exit(|| takeover.import(config, &mut dir), consul_runs)?,
+            Some(takeover) => {
+                retry_while_in_use(|| takeover.import(config, &mut dir), consul_runs)?
+            }
             None => None,
         };
         Ok(Data {
@@ -85,7 +88,7 @@ pub fn persistent_path(config: &RuntimeConfig) -> Option<&Path> {
 /// Retries `attempt` for a few seconds while another process uses the data directory, because that
 /// process may be about to exit.
 #[expect(clippy::print_stdout, reason = "logging is not set up yet")]
-fn await_exit<T, E: Display>(
+fn retry_while_in_use<T, E: Display>(
     mut attempt: impl FnMut() -> Result<T, E>,
     is_in_use: impl Fn(&E) -> bool,
 ) -> Result<T, E> {
@@ -115,7 +118,8 @@ pub async fn refuse_consul_servers(
     if has_taken_over(config)
         && let Err(error) = servers::verify(pool).await
     {
-        if !identity.is_complete {
+        let is_data_dir_new = !identity.is_complete;
+        if is_data_dir_new {
             return error.into();
         }
         // All live servers run Consul, which this agent cannot use. It keeps running anyway,
@@ -128,12 +132,14 @@ pub async fn refuse_consul_servers(
 /// Reports when a part of the data directory is removed, and when it is back. Runs until the
 /// shutdown.
 pub async fn watch(mut monitor: DirMonitor, is_server: bool, shutdown: CancellationToken) {
+    // The path that was last reported as removed.
     let mut reported = None;
-    while shutdown
-        .run_until_cancelled(sleep(MONITOR_INTERVAL))
-        .await
-        .is_some()
-    {
+    loop {
+        let slept = shutdown.run_until_cancelled(sleep(MONITOR_INTERVAL)).await;
+        let is_shutting_down = slept.is_none();
+        if is_shutting_down {
+            return;
+        }
         // Check on a blocking thread, because a disk that hangs must not hold up other tasks.
         let checked = spawn_blocking(move || (monitor.removed(), monitor)).await;
         let Ok((removed, returned_monitor)) = checked else {
@@ -150,23 +156,22 @@ pub async fn watch(mut monitor: DirMonitor, is_server: bool, shutdown: Cancellat
 /// Periodically records in the data directory how far the Raft log reaches. The last record is
 /// written when the shutdown begins.
 pub async fn mark_log(server: Server, path: PathBuf, shutdown: CancellationToken) {
-    let mut marked = None;
-    let mut is_last = false;
-    while !is_last {
-        is_last = shutdown
-            .run_until_cancelled(sleep(MONITOR_INTERVAL))
-            .await
-            .is_none();
+    let mut last_mark = None;
+    let mut is_shutting_down = false;
+    while !is_shutting_down {
+        let slept = shutdown.run_until_cancelled(sleep(MONITOR_INTERVAL)).await;
+        is_shutting_down = slept.is_none();
         if let Some(mark) = log_mark::of(&server.view())
-            && marked != Some(mark)
+            && last_mark != Some(mark)
         {
-            marked = Some(mark);
+            last_mark = Some(mark);
             let path = path.clone();
             let _ = spawn_blocking(move || log_mark::write(&path, mark)).await;
         }
     }
 }
 
+/// Logs that the path `removed` is missing, or, for `None`, that nothing is missing any more.
 fn report(removed: Option<&PathBuf>, is_server: bool) {
     match removed.map(|path| path.display()) {
         None => tracing::info!("the data directory is complete again"),

@@ -1,5 +1,9 @@
 //! Listens for HTTP and gRPC on all configured addresses: ports, ports with TLS, unix sockets. All
 //! of them serve one [`ApiHandle`], whose API a reload replaces for later requests.
+//!
+//! A TLS listener gets its settings through a `watch` channel, so a reload can give it a new
+//! certificate while the port stays open.
+//!
 //! Invariant: the agent never takes a socket file on which another process listens.
 
 use std::io;
@@ -28,14 +32,20 @@ use crate::grpc::GrpcServer;
 use crate::rlimit;
 use crate::run::spawn_until;
 
+/// The `purpose` of the gRPC ports, as messages name it.
 const GRPC: &str = "gRPC";
+
+/// Publishes TLS settings to the listeners that use them.
+type TlsSender = watch::Sender<Arc<ServerConfig>>;
 
 /// The agent's open HTTP and gRPC listeners. Dropping this value removes their socket files.
 pub struct Listeners {
-    https: Option<watch::Sender<Arc<ServerConfig>>>,
-    grpc_tls: Option<watch::Sender<Arc<ServerConfig>>>,
+    /// The TLS settings of the HTTPS ports, or `None` if there are no such ports.
+    https: Option<TlsSender>,
+    /// The TLS settings of `ports.grpc_tls`, or `None` if that port is closed.
+    grpc_tls: Option<TlsSender>,
     /// The certificate that the agent obtains from the servers with `auto_encrypt`.
-    automatic: Arc<OwnCertificate>,
+    auto_certificate: Arc<OwnCertificate>,
     limits: ServerLimits,
     sockets: Vec<SocketFile>,
 }
@@ -56,28 +66,21 @@ impl Listeners {
             connections: Arc::new(Semaphore::new(rlimit::connections_max())),
         };
         let network = &config.network;
-        let has_https = !network.https.is_empty();
-        let automatic = handle.api().security.tls.automatic.clone();
+        let auto_certificate = handle.api().security.tls.automatic.clone();
         let mut https = None;
-        if has_https {
-            let tls = https::server(&config.https, "https", &automatic)?;
+        if !network.https.is_empty() {
+            let tls = https::server(&config.https, "https", &auto_certificate)?;
             https = Some(watch::Sender::new(tls));
-        }
-        if has_https
-            && config.https.cert_file.is_none()
-            && !tribune_auth::agent_tokens::has_auto_encrypt(config)
-        {
-            tracing::warn!(
-                "HTTPS refuses every client: set tls.https.cert_file and key_file, then reload"
-            );
+            warn_if_https_lacks_certificate(config);
         }
         let mut listeners = Listeners {
             https,
             grpc_tls: None,
-            automatic,
+            auto_certificate,
             limits: limits.clone(),
             sockets: Vec::new(),
         };
+        // Each address is paired with whether it serves HTTPS.
         let http_addresses = network.http.iter().map(|address| (address, false));
         let https_addresses = network.https.iter().map(|address| (address, true));
         for (address, is_https) in http_addresses.chain(https_addresses) {
@@ -104,6 +107,7 @@ impl Listeners {
         let server = GrpcServer::new(handle.clone(), self.limits.clone());
         self.grpc_tls = self.initial_grpc_tls(config).map(watch::Sender::new);
 
+        // The addresses to open, each with its TLS settings if it uses TLS.
         let mut ports = Vec::new();
         for address in &config.network.grpc {
             ports.push((address, None));
@@ -119,11 +123,11 @@ impl Listeners {
             }
         }
 
-        let mut open = Vec::new();
+        let mut open_addresses = Vec::new();
         for (address, tls) in ports {
             match self.bind(address, GRPC, tls, config).await {
                 Ok(listener) => {
-                    open.push(address.clone());
+                    open_addresses.push(address.clone());
                     tracing::info!(%address, "serving xDS by gRPC");
                     let serving = server.clone().serve(listener);
                     spawn_until(&api.lifecycle.ending, tasks, serving);
@@ -137,7 +141,7 @@ impl Listeners {
                 }
             }
         }
-        api.monitoring.grpc_addresses.get_or_init(|| open);
+        api.monitoring.grpc_addresses.get_or_init(|| open_addresses);
     }
 
     /// Returns the TLS settings for `ports.grpc_tls`, or `None` if that port stays closed. The
@@ -163,19 +167,21 @@ impl Listeners {
         None
     }
 
+    /// Reads the gRPC certificate, and builds TLS settings that prefer HTTP/2.
     fn prepare_grpc(&self, config: &RuntimeConfig) -> Result<Arc<ServerConfig>, Failure> {
-        let mut tls = https::server(&config.grpc.tls, "grpc", &self.automatic)?;
+        let mut tls = https::server(&config.grpc.tls, "grpc", &self.auto_certificate)?;
         Arc::make_mut(&mut tls)
             .alpn_protocols
             .insert(0, b"h2".to_vec());
         Ok(tls)
     }
 
+    /// Opens one listener. `purpose` names it in messages, such as "HTTP".
     async fn bind(
         &mut self,
         address: &ListenAddress,
         purpose: &'static str,
-        tls: Option<watch::Sender<Arc<ServerConfig>>>,
+        tls: Option<TlsSender>,
         config: &RuntimeConfig,
     ) -> Result<Listener, Failure> {
         // The gRPC ports open last, when a previous agent process has already exited, so there
@@ -185,7 +191,7 @@ impl Listeners {
         } else {
             ENDING_TIME_MAX
         };
-        let failed = cannot_listen(address, purpose);
+        let to_failure = cannot_listen(address, purpose);
         let tls = tls.map(|tls| Tls {
             config: tls.subscribe(),
             handshake_time_max: config.limits.https_handshake_timeout,
@@ -198,15 +204,15 @@ impl Listeners {
                     TcpListener::from_std(listener)
                 };
                 let listener = open_at_start(address, purpose, wait_max, bind).await;
-                Ok(Listener::Tcp(listener.map_err(failed)?, tls))
+                Ok(Listener::Tcp(listener.map_err(to_failure)?, tls))
             }
             // `tls` is ignored here, because validation rejects unix sockets with TLS.
             ListenAddress::Unix(path) => {
                 let bind = async || bind_unix(path);
                 let listener = open_at_start(address, purpose, wait_max, bind).await;
-                let listener = listener.map_err(&failed)?;
+                let listener = listener.map_err(&to_failure)?;
                 self.sockets.push(SocketFile(path.clone()));
-                set_owner(path, &config.network.unix_sockets).map_err(&failed)?;
+                set_owner(path, &config.network.unix_sockets).map_err(&to_failure)?;
                 Ok(Listener::Unix(listener))
             }
         }
@@ -220,7 +226,7 @@ impl Listeners {
         if self.https.is_none() {
             return Ok(None);
         }
-        https::server(&config.https, "https", &self.automatic).map(Some)
+        https::server(&config.https, "https", &self.auto_certificate).map(Some)
     }
 
     /// Uses the prepared HTTPS certificate for new connections, and reloads the gRPC certificate.
@@ -239,6 +245,14 @@ impl Listeners {
         if let (Some(https), Some(prepared)) = (&self.https, prepared) {
             https.send_replace(prepared);
         }
+    }
+}
+
+fn warn_if_https_lacks_certificate(config: &RuntimeConfig) {
+    if config.https.cert_file.is_none() && !tribune_auth::agent_tokens::has_auto_encrypt(config) {
+        tracing::warn!(
+            "HTTPS refuses every client: set tls.https.cert_file and key_file, then reload"
+        );
     }
 }
 

@@ -23,6 +23,7 @@ use crate::dispatch::audit::AuditLine;
 /// can name them. The wait is short, because the routes for an agent's own services and checks must
 /// respond even if no server is reachable.
 const READ_TIME_MAX: Duration = Duration::from_secs(1);
+/// The longest wait of one blocking query for changes to the sessions.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
@@ -31,12 +32,15 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// log, or if no server answers.
 pub struct EndingSessions(Option<Box<Ending>>);
 
+/// What is needed to look up the deleted keys once the request's write is done.
 struct Ending {
     notes: AuditNotes,
+    /// The options for the lookup, including the token that it uses.
     read: Read,
     /// The index of the session table just before the audited request. The request's audit line
     /// names only keys that were deleted after this index.
     since: Index,
+    /// Selects the sessions that this request may have ended.
     cause: EndCause,
 }
 
@@ -52,11 +56,12 @@ impl EndingSessions {
         caller: &Caller,
         cause: impl FnOnce() -> Option<EndCause>,
     ) -> impl Future<Output = EndingSessions> + Send {
-        let cause = if notes.0.is_some() { cause() } else { None };
-        EndingSessions::read(api, notes, caller, cause)
+        let has_audit_log = notes.0.is_some();
+        let cause = if has_audit_log { cause() } else { None };
+        EndingSessions::read_start_index(api, notes, caller, cause)
     }
 
-    async fn read(
+    async fn read_start_index(
         api: &Api,
         notes: &AuditNotes,
         caller: &Caller,
@@ -69,9 +74,11 @@ impl EndingSessions {
         // caller's token, so it sees only the keys that the caller may read.
         let has_state = api.config.role.server && !api.membership.is_remote;
         let read = stale_read(if has_state { &Caller::Server } else { caller });
+        // This query matches no session. Only the index of its answer is needed.
         let sessions = api
             .cluster
             .read(query::sessions(SessionQuery::None), read.clone());
+        // Give up both on a timeout and on a failed read.
         let Ok(Ok(sessions)) = Box::pin(timeout(READ_TIME_MAX, sessions)).await else {
             return EndingSessions(None);
         };
@@ -137,6 +144,7 @@ async fn next_deletions(
         }),
         ..read.clone()
     };
+    // This query matches no session, and serves only to wait for a change.
     api.cluster
         .read(query::sessions(SessionQuery::None), blocking)
         .await?;
@@ -145,13 +153,15 @@ async fn next_deletions(
         .await
 }
 
+/// Writes an audit line for the end of a session, as if this server had sent a request for it.
 fn write_line(api: &Api, deletion: &SessionDeletion) {
     let notes = AuditNotes(Some(Arc::default()));
     note_deletion(&notes, deletion);
+    let no_port = 0;
     let line = AuditLine {
         wall_ms: deletion.wall_ms,
         accessor: None,
-        from: SocketAddr::new(api.config.network.advertise, 0),
+        from: SocketAddr::new(api.config.network.advertise, no_port),
         method: &Method::DELETE,
         route: "session",
         path: "session",

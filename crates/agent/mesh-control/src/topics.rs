@@ -1,10 +1,16 @@
-//! Reads each topic that an updater subscribes to, and waits for its next change.
+//! Reads the data that a mesh proxy's configuration depends on, and waits for its next change.
+//!
+//! Each piece of data, such as the instances of one service, is a *topic*. `follow` runs one loop
+//! per topic: it reads the data, sends it to the task that updates the proxy, and waits. Every
+//! function that reads a topic returns `Watched`: the data, and the task to wait on.
+
+use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tribune_base::task::{BoxFuture, Task, boxed};
 use tribune_cluster::ClusterError;
-use tribune_cluster::shared_answer::Rows;
+use tribune_cluster::shared_answer::{Rows, SharedAnswer};
 use tribune_mesh_ca::signing::trust_domain;
 use tribune_mesh_control_core::{Input, Reader, Reading, Subscription, SubscriptionId, Topic};
 use tribune_mesh_model::ProxyKind;
@@ -22,6 +28,7 @@ use crate::{ControlError, MeshControl, instances, leaves};
 /// that completes when the data may have changed.
 pub(crate) struct Watched {
     reading: Reading,
+    /// Yields the new answer if it has one, or `None` if the data must be read again.
     change: Task<NextAnswer>,
 }
 
@@ -36,6 +43,7 @@ impl Watched {
     }
 }
 
+/// Wraps `change` in a task that yields `None`, which tells the caller to read the data again.
 fn without_answer(change: impl Future<Output = ()> + Send + 'static) -> Task<NextAnswer> {
     boxed(async {
         change.await;
@@ -53,17 +61,22 @@ pub(crate) async fn follow(
     Subscription { reader, topic }: Subscription,
     inputs: mpsc::Sender<Box<Input>>,
 ) {
+    // For a topic of instances, the nodes that had them at the previous read.
     let mut earlier_nodes = Vec::new();
     let mut last_caller = Caller::Anonymous;
-    let mut next = None;
+    let mut next_answer = None;
     loop {
         let caller = match reader {
             Reader::Proxy => proxy_token.clone(),
             Reader::Agent => (control.own_token)(),
         };
-        // `next` may hold the result of the previous blocking query. Discard it if the agent's
-        // token has been replaced since, because it was read with the old token.
-        let awaited = if caller == last_caller { next } else { None };
+        // `next_answer` may hold the result of the previous blocking query. Discard it if the
+        // agent's token has been replaced since, because it was read with the old token.
+        let awaited = if caller == last_caller {
+            next_answer
+        } else {
+            None
+        };
         let watched = read(&control, &caller, &topic, awaited, &mut earlier_nodes);
         let (result, change) = match watched.await {
             Ok(Watched { reading, change }) => (Ok(reading), change),
@@ -72,9 +85,11 @@ pub(crate) async fn follow(
         if inputs.send(Input::Read(id, result).into()).await.is_err() {
             return;
         }
-        next = tokio::select! {
-            next = change => next,
-            () = control.own_token_change(&caller), if reader == Reader::Agent => None,
+        // Data that was read with the agent's own token is also read again when that token changes.
+        let uses_agent_token = reader == Reader::Agent;
+        next_answer = tokio::select! {
+            answer = change => answer,
+            () = control.own_token_change(&caller), if uses_agent_token => None,
         };
         last_caller = caller;
     }
@@ -125,23 +140,25 @@ async fn permissions(control: &MeshControl, caller: &Caller) -> Result<Watched, 
     let permissions = control.permissions(caller).await?;
     // With `down_policy = "deny"`, a token that no server could check gets no permissions. Report
     // that as an outage, because it would otherwise look like a revocation.
-    if permissions.accessor() == TokenRules::unchecked().accessor {
+    let is_unchecked = permissions.accessor() == TokenRules::unchecked().accessor;
+    if is_unchecked {
         return Err(ClusterError::NoLeader.into());
     }
     let change = control.permissions_change(caller.clone(), permissions.clone());
     Ok(Watched::new(Reading::Permissions(permissions), change))
 }
 
+/// Reads the configuration entries that `which` selects, or takes them from `awaited`.
 async fn entries(
     control: &MeshControl,
     caller: &Caller,
     which: &EntryQuery,
     awaited: NextAnswer,
 ) -> Result<Watched, ControlError> {
-    let typed = query::entries(which.clone());
+    let typed_query = query::entries(which.clone());
     let rows = match awaited {
-        Some(answer) => Rows::of(answer, typed.rows)?,
-        None => control.read(caller, typed.clone()).await?,
+        Some(answer) => Rows::of(answer, typed_query.rows)?,
+        None => control.read(caller, typed_query.clone()).await?,
     };
     let reading = Reading::Entries(rows.to_vec());
     let control = control.clone();
@@ -154,14 +171,15 @@ async fn entries(
         let waits = &control.memory.entry_waits;
         let key = (caller.clone(), which);
         waits
-            .next(key, rows, |known| {
-                control.next_answer(&caller, typed.query, known)
+            .next(key, rows, |last_answer| {
+                control.next_answer(&caller, typed_query.query, last_answer)
             })
             .await
     });
     Ok(Watched { reading, change })
 }
 
+/// Reads the services that the wildcard `*` in a gateway's configuration stands for.
 async fn wildcard(
     control: &MeshControl,
     caller: &Caller,
@@ -184,12 +202,13 @@ async fn wildcard(
 pub(crate) fn service_names_change(
     control: &MeshControl,
     caller: &Caller,
-    known: &std::sync::Arc<tribune_cluster::shared_answer::SharedAnswer>,
+    last_answer: &Arc<SharedAnswer>,
 ) -> Task {
-    let change = control.change(caller, query::services().query.into(), known);
+    let change = control.change(caller, query::services().query.into(), last_answer);
     boxed(async { _ = tokio::join!(change, sleep(RETRY_PAUSE)) })
 }
 
+/// Returns the current certificate of `service`, with its key and the trusted roots.
 async fn certificate(
     control: &MeshControl,
     caller: &Caller,

@@ -53,23 +53,30 @@ impl Noun {
         }
     }
 
+    /// Returns the name of this kind of object with a capital first letter.
     fn title(self) -> String {
         let (first, rest) = self.name().split_at(1);
         first.to_uppercase() + rest
     }
 
+    /// Returns the route for single objects of this kind, such as `auth-method`.
     pub fn route(self) -> String {
         self.name().replace(' ', "-")
     }
 
+    /// Runs the `list` command for this kind of object.
     pub fn list(self, console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
-        let method = flags.given("method").map(|name| ("authmethod", name));
+        let method_filter = flags.given("method").map(|name| ("authmethod", name));
         let failure = format!("Failed to retrieve the {} list", self.name());
-        let all =
-            Requests::new(console, flags)?.get(self.list_route(), method.as_slice(), &failure)?;
-        show::list(console, flags, self, &all)
+        let objects = Requests::new(console, flags)?.get(
+            self.list_route(),
+            method_filter.as_slice(),
+            &failure,
+        )?;
+        show::list(console, flags, self, &objects)
     }
 
+    /// Runs the `read` command for this kind of object.
     pub fn read(self, console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let mut requests = Requests::new(console, flags)?;
         let found = match (flags.given("id"), flags.given("name")) {
@@ -88,6 +95,7 @@ impl Noun {
         }
     }
 
+    /// Runs the `delete` command for this kind of object.
     pub fn delete(self, console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         let mut requests = Requests::new(console, flags)?;
         let id = requests.selected_id(self)?;
@@ -112,6 +120,9 @@ pub(super) struct Requests<'a> {
 }
 
 const ROUTES: &str = "/v1/acl/";
+
+/// The fields of an object that an update with `-no-merge` keeps.
+const IDENTIFYING_FIELDS: [&str; 4] = ["ID", "Name", "Type", "AuthMethod"];
 
 impl<'a> Requests<'a> {
     pub fn new(console: &'a mut Console, flags: &'a Parsed) -> Result<Self, Failure> {
@@ -187,11 +198,12 @@ impl<'a> Requests<'a> {
         if self.flags.bool("no-merge")
             && let Value::Object(fields) = &mut found
         {
-            fields.retain(|name, _| ["ID", "Name", "Type", "AuthMethod"].contains(&name.as_str()));
+            fields.retain(|name, _| IDENTIFYING_FIELDS.contains(&name.as_str()));
         }
         Ok(found)
     }
 
+    /// Returns the full id of the object that `-id`, `-accessor-id` or `-name` selects.
     pub fn selected_id(&mut self, noun: Noun) -> Result<String, Failure> {
         let flags = self.flags;
         if noun == Noun::Token && flags.given("id").is_some() {
@@ -227,29 +239,29 @@ impl<'a> Requests<'a> {
 
     /// Expands a unique prefix of an id to the full id. The name of a built-in policy or token is
     /// accepted too, because their ids are fixed.
-    pub fn full_id(&self, noun: Noun, start: &str) -> Result<String, Failure> {
-        match (noun, start) {
-            (Noun::Policy, "global-management") => return Ok(uuid::Uuid::from_u128(1).to_string()),
-            (Noun::Token, "anonymous") | (Noun::Policy, "builtin/global-read-only") => {
-                return Ok(uuid::Uuid::from_u128(2).to_string());
-            }
-            _ if start.len() == uuid::fmt::Hyphenated::LENGTH => return Ok(start.to_owned()),
-            _ => {}
+    pub fn full_id(&self, noun: Noun, prefix: &str) -> Result<String, Failure> {
+        if let Some(id) = built_in_id(noun, prefix) {
+            return Ok(id.to_owned());
         }
+        let is_full_id = prefix.len() == uuid::fmt::Hyphenated::LENGTH;
+        if is_full_id {
+            return Ok(prefix.to_owned());
+        }
+
         let what = noun.name();
         let failure = format!("Error determining {what} ID");
-        let all = self.get(noun.list_route(), &[], &failure)?;
-        let mut ids = items(&all)
+        let objects = self.get(noun.list_route(), &[], &failure)?;
+        let mut matching_ids = items(&objects)
             .iter()
-            .map(|row| text(row, noun.id_field()))
-            .filter(|id| id.starts_with(start));
-        let why = match (ids.next(), ids.next()) {
+            .map(|object| text(object, noun.id_field()))
+            .filter(|id| id.starts_with(prefix));
+        let why = match (matching_ids.next(), matching_ids.next()) {
             (Some(id), None) => return Ok(id.to_owned()),
-            (Some(_), _) => format!("Partial {what} ID is not unique"),
-            _ if noun == Noun::BindingRule => {
-                format!("no such rule ID with prefix: {start}: ACL not found")
+            (Some(_), Some(_)) => format!("Partial {what} ID is not unique"),
+            (None, _) if noun == Noun::BindingRule => {
+                format!("no such rule ID with prefix: {prefix}: ACL not found")
             }
-            _ => format!("No such {what} ID with prefix: {start}"),
+            (None, _) => format!("No such {what} ID with prefix: {prefix}"),
         };
         Err(Failure::text(format!("{failure}: {why}")))
     }
@@ -271,6 +283,18 @@ impl<'a> Requests<'a> {
     }
 }
 
+/// Returns the fixed id of the built-in policy or token that is called `name`.
+fn built_in_id(noun: Noun, name: &str) -> Option<&'static str> {
+    match (noun, name) {
+        (Noun::Policy, "global-management") => Some("00000000-0000-0000-0000-000000000001"),
+        (Noun::Policy, "builtin/global-read-only") | (Noun::Token, "anonymous") => {
+            Some("00000000-0000-0000-0000-000000000002")
+        }
+        _ => None,
+    }
+}
+
+/// Returns the value of the flag `name`, and fails if it is missing or empty.
 pub(super) fn required<'a>(flags: &'a Parsed, name: &str) -> Result<&'a str, Failure> {
     flags
         .given(name)

@@ -28,18 +28,20 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let prefix = without_slash(one_word(&flags.words)?.unwrap_or(""));
     let client = console.client(flags)?;
     let pairs = console.wait(client.kv().list(prefix), "Error querying Consul agent")?;
-    let entry = |pair: KvPair| {
-        // An export has `""` for an empty value, whereas the HTTP API has `null`.
-        Entry {
-            key: pair.key,
-            flags: pair.flags,
-            value: STANDARD.encode(&pair.value.0),
-            ..Entry::default()
-        }
-    };
-    let entries: Vec<Entry> = pairs.into_iter().map(entry).collect();
+    let entries: Vec<Entry> = pairs.into_iter().map(to_entry).collect();
     console.write(render(&entries)?.as_bytes());
     Ok(())
+}
+
+/// Converts a key to its form in an export. An empty value is `""` there, whereas the HTTP API has
+/// `null`.
+fn to_entry(pair: KvPair) -> Entry {
+    Entry {
+        key: pair.key,
+        flags: pair.flags,
+        value: STANDARD.encode(&pair.value.0),
+        ..Entry::default()
+    }
 }
 
 /// Formats an export as Consul does: indented with tabs, and with Go's escapes for HTML characters.
@@ -50,6 +52,7 @@ fn render(entries: &[Entry]) -> Result<String, Failure> {
     for symbol in ['<', '>', '&', '\u{2028}', '\u{2029}'] {
         text = text.replace(symbol, &format!("\\u{:04x}", u32::from(symbol)));
     }
+    // Also escape the control characters that a terminal would act on.
     Ok(visible::json(&text).into_owned())
 }
 

@@ -1,5 +1,9 @@
-//! Copying during a rolling upgrade, while a server on either side records no lineage. All rows are
-//! compared each time, and written with the commands that earlier versions know.
+//! Replicates rows from another datacenter during a rolling upgrade, while a server on either side
+//! is too old to record which writes it has seen. All rows are compared each time, and written
+//! with the commands that earlier versions know.
+//!
+//! An *origin* is a value that identifies the cluster from which rows were copied. A *scope* is the
+//! set of rows that is copied: ACLs, configuration entries, or the keys under a prefix.
 //!
 //! Invariant: rows are deleted or replaced only for the cluster that they were copied from.
 
@@ -61,6 +65,7 @@ pub(crate) fn origins(view: &View, scope: &CopyScope, source: &str) -> Vec<Strin
     }
 }
 
+/// Returns the KV key that stores the id of the cluster from which `prefix` is copied.
 fn origin_key(source: &str, prefix: &Key) -> Key {
     Key::from(format!("{KEY_ORIGINS}{source}/{prefix}origin").as_str())
 }
@@ -85,9 +90,9 @@ pub fn plan(
     answer: &EarlierRows,
 ) -> Result<Vec<Command>, CopyError> {
     let changes = changes(context, scope, answer)?;
-    let is_known = is_origin(context.view, scope, source, &answer.origins);
-    let is_restored = answer.is_restored && !origins(context.view, scope, source).is_empty();
-    if !is_known && !is_restored {
+    let is_same_cluster = is_origin(context.view, scope, source, &answer.origins);
+    let may_have_new_id = answer.is_restored && !origins(context.view, scope, source).is_empty();
+    if !is_same_cluster && !may_have_new_id {
         let lost_rows = changes
             .iter()
             .filter(|change| loses_local_row(change))
@@ -103,7 +108,7 @@ pub fn plan(
         CopyScope::Entries => entry_commands(context, changes),
         CopyScope::Keys(prefix) => {
             let mut commands = Vec::new();
-            if !is_known && let Some(origin) = answer.origins.first() {
+            if !is_same_cluster && let Some(origin) = answer.origins.first() {
                 commands.push(record_origin(context, source, prefix, origin));
             }
             commands.extend(key_commands(context, prefix, changes));
@@ -135,7 +140,8 @@ fn changes(
     scope: &CopyScope,
     answer: &EarlierRows,
 ) -> Result<Vec<Change>, CopyError> {
-    let mut pairs = context
+    // Maps each id to the local row and the other datacenter's row.
+    let mut old_and_new = context
         .view
         .copied_rows(scope)
         .map(|local| (local.row.id(), (Some(local.row), None)))
@@ -143,17 +149,15 @@ fn changes(
     for row in answer.rows.iter().filter(|row| !has_expired(context, row)) {
         let id = row.id();
         let is_hidden = has_hidden_secret(row);
-        if let (CopiedRow::Acl(token), RowId::Acl(AclKind::Token, _)) = (row, &id) {
-            let held = context.view.acl().get(AclKind::Token, &token.id);
-            let is_wanted = held.map_or(!context.lacks_tokens(), |held| held.is_global());
-            if !is_wanted || !token.is_global() {
-                continue;
-            }
+        if let (CopiedRow::Acl(token), RowId::Acl(AclKind::Token, _)) = (row, &id)
+            && !should_copy_token(context, token)
+        {
+            continue;
         }
         if is_hidden && !context.lacks_tokens() {
             return Err(CopyError::HiddenSecrets);
         }
-        let (_, new) = pairs.entry(id).or_default();
+        let (_, new) = old_and_new.entry(id).or_default();
         *new = if is_hidden {
             with_secret(context, row)
         } else {
@@ -161,7 +165,7 @@ fn changes(
         };
     }
 
-    let changes = pairs
+    let changes = old_and_new
         .into_iter()
         .map(|(id, (old, new))| Change { id, old, new });
     Ok(changes
@@ -169,6 +173,19 @@ fn changes(
         .collect())
 }
 
+/// Returns true if the other datacenter's `token` belongs here. Only global tokens are copied, and
+/// they never replace a local token.
+fn should_copy_token(context: ServerContext<'_>, token: &AclRow) -> bool {
+    let is_wanted = match context.view.acl().get(AclKind::Token, &token.id) {
+        Some(stored) => stored.is_global(),
+        // With token replication off, only the tokens that are already stored are updated.
+        None => !context.lacks_tokens(),
+    };
+    is_wanted && token.is_global()
+}
+
+/// Returns true if the two sides of `change` differ, and the local row may be changed. A key that
+/// a session has locked on either side is left alone.
 fn must_apply(context: ServerContext<'_>, change: &Change) -> bool {
     let old = change.old.as_ref();
     let new = change.new.as_ref();
@@ -181,9 +198,9 @@ fn must_apply(context: ServerContext<'_>, change: &Change) -> bool {
         // runs an older version of Tribune would keep it anyway. Normal replication deletes it
         // after the upgrade.
         (Some(CopiedRow::Acl(old)), None) => {
-            let initial = context.settings.initial_management.expose();
+            let initial_secret = context.settings.initial_management.expose();
             old.token()
-                .is_none_or(|token| token.secret.expose() != initial)
+                .is_none_or(|token| token.secret.expose() != initial_secret)
         }
         (old, new) => old.is_some() || new.is_some(),
     }
@@ -198,6 +215,18 @@ fn loses_local_row(change: &Change) -> bool {
     }
 }
 
+/// The order in which changes to ACL rows are applied.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum CopyOrder {
+    /// The anonymous token comes first, because its creation time is how we later recognize the
+    /// cluster that the rows came from.
+    AnonymousToken(AclKind),
+    /// Ordering by kind puts every row after the rows that it links to.
+    OtherRow(AclKind),
+    Deletion,
+}
+
+/// Returns the commands that apply `changes` to tokens, policies and other ACL rows.
 fn access_commands(context: ServerContext<'_>, changes: Vec<Change>) -> Vec<Command> {
     let changes = changes
         .into_iter()
@@ -209,15 +238,14 @@ fn access_commands(context: ServerContext<'_>, changes: Vec<Change>) -> Vec<Comm
             _ => None,
         });
     let mut changes: Vec<_> = changes.collect();
-    // The anonymous token comes first, because its creation time is how we later recognize the
-    // cluster that these rows came from. Every other row comes after the rows that it links to, and
-    // deletions come last.
     changes.order_by_key(|change| match change {
-        CopyChange::Put(row) => (false, row.id != ANONYMOUS_ID, Some(row.kind())),
-        CopyChange::Delete(..) => (true, true, None),
+        CopyChange::Put(row) if row.id == ANONYMOUS_ID => CopyOrder::AnonymousToken(row.kind()),
+        CopyChange::Put(row) => CopyOrder::OtherRow(row.kind()),
+        CopyChange::Delete(..) => CopyOrder::Deletion,
     });
     let mut batches = batches(changes);
     if batches.is_empty() && !context.view.has_acl_copies() {
+        // Even an empty batch records that this datacenter has copied the ACLs.
         batches.push(Vec::new());
     }
     batches
@@ -249,37 +277,49 @@ fn entry_commands(context: ServerContext<'_>, changes: Vec<Change>) -> Vec<Comma
     vec![Command::Entries(Box::new(command))]
 }
 
+/// Returns the commands that apply `changes` to the keys under `prefix`, as bulk writes (pushes).
 fn key_commands(context: ServerContext<'_>, prefix: &Key, changes: Vec<Change>) -> Vec<Command> {
-    let edits = changes.into_iter().filter_map(|change| {
-        let old = key_row(change.old);
-        let new = key_row(change.new);
-        let expected = Some(old.as_ref().map_or(Index(0), |old| old.modify_index));
-        Some(Edit {
-            is_delete: new.is_none(),
-            row: new.or(old)?,
-            expected,
-        })
-    });
+    let commands_of = |edits| {
+        let rollout_plan = None;
+        push::commands(context.random, prefix.clone(), edits, rollout_plan)
+    };
+    split_into_pushes(changes)
+        .into_iter()
+        .flat_map(commands_of)
+        .map(Command::Push)
+        .collect()
+}
 
+/// Converts changes to edits, and groups them so that each group fits the limits of one bulk write.
+fn split_into_pushes(changes: Vec<Change>) -> Vec<Vec<Edit>> {
     let mut pushes = Vec::<Vec<Edit>>::new();
-    let mut bytes = 0;
-    for edit in edits {
-        let size = edit.row.key().len() + edit.row.value().len();
-        bytes += size;
+    let mut push_bytes = 0;
+    for edit in changes.into_iter().filter_map(key_edit) {
+        let edit_bytes = edit.row.key().len() + edit.row.value().len();
+        push_bytes += edit_bytes;
         match pushes.last_mut() {
-            Some(push) if bytes <= PUSH_BYTES_MAX && push.len() < PUSH_KEYS_MAX => push.push(edit),
+            Some(push) if push_bytes <= PUSH_BYTES_MAX && push.len() < PUSH_KEYS_MAX => {
+                push.push(edit);
+            }
             _ => {
                 pushes.push(vec![edit]);
-                bytes = size;
+                push_bytes = edit_bytes;
             }
         }
     }
-    let commands = |edits| push::commands(context.random, prefix.clone(), edits, None);
     pushes
-        .into_iter()
-        .flat_map(commands)
-        .map(Command::Push)
-        .collect()
+}
+
+/// Returns the write or deletion of a key, which applies only if the local key is still unchanged.
+fn key_edit(change: Change) -> Option<Edit> {
+    let old = key_row(change.old);
+    let new = key_row(change.new);
+    let expected = Some(old.as_ref().map_or(Index(0), |old| old.modify_index));
+    Some(Edit {
+        is_delete: new.is_none(),
+        row: new.or(old)?,
+        expected,
+    })
 }
 
 fn key_row(row: Option<CopiedRow>) -> Option<Arc<KvRow>> {

@@ -16,8 +16,10 @@ pub(crate) struct Suspicion {
     accusers: Vec<Box<str>>,
     /// The number of confirmations that reduces the timeout to its minimum.
     pub confirmations_max: usize,
-    min: Duration,
-    max: Duration,
+    /// The timeout once enough nodes have confirmed the suspicion.
+    timeout_min: Duration,
+    /// The timeout while no node has confirmed the suspicion.
+    timeout_max: Duration,
     /// A suspect gets a few last probes just before it is declared dead. This counts how many of
     /// them have been sent.
     pub final_probes: u32,
@@ -26,17 +28,18 @@ pub(crate) struct Suspicion {
 impl Suspicion {
     /// Starts a suspicion that the node `from` has raised, in a pool of `nodes` nodes.
     pub fn new(now: Duration, from: &str, nodes: usize, timing: &Timing) -> Self {
-        let wanted = usize::try_from(timing.suspicion_mult.saturating_sub(2));
-        let confirmations_max = wanted.unwrap_or_default();
-        let min = timing.probe_interval.mul_f64(scale(nodes)) * timing.suspicion_mult;
-        let max = min * timing.suspicion_max_mult;
+        let confirmations_max =
+            usize::try_from(timing.suspicion_mult.saturating_sub(2)).unwrap_or_default();
+        let timeout_min =
+            timing.probe_interval.mul_f64(pool_size_factor(nodes)) * timing.suspicion_mult;
+        let timeout_max = timeout_min * timing.suspicion_max_mult;
         let accusers = vec![from.into()];
         Self {
             started_at: now,
             accusers,
             confirmations_max,
-            min,
-            max,
+            timeout_min,
+            timeout_max,
             final_probes: 0,
         }
     }
@@ -44,13 +47,14 @@ impl Suspicion {
     /// Records that the node `from` also suspects the suspect. Returns true if that shortens the
     /// time until the suspect is declared dead.
     pub fn confirm(&mut self, from: &str) -> bool {
-        let counts = self.may_confirm(from)
-            && self.final_probes == 0
-            && self.accusers.len() <= self.confirmations_max;
-        if counts {
+        let is_final_stage = self.final_probes > 0;
+        // The first accuser has raised the suspicion, and is not a confirmation.
+        let needs_confirmations = self.accusers.len() <= self.confirmations_max;
+        let shortens_timeout = self.may_confirm(from) && !is_final_stage && needs_confirmations;
+        if shortens_timeout {
             self.accusers.push(from.into());
         }
-        counts
+        shortens_timeout
     }
 
     /// Returns true if any node other than `own_name` suspects the node.
@@ -72,25 +76,29 @@ impl Suspicion {
     /// Returns the time at which the suspect is declared dead unless it answers. `witnesses` is the
     /// number of live nodes that could still confirm the suspicion.
     pub fn deadline(&self, witnesses: usize) -> Duration {
-        let possible = self.accusers.len() + witnesses;
-        let accusers_max = possible.min(self.confirmations_max + 1);
+        let possible_accusers = self.accusers.len() + witnesses;
+        let accusers_max = possible_accusers.min(self.confirmations_max + 1);
         if accusers_max <= 1 {
-            return self.started_at + self.min;
+            return self.started_at + self.timeout_min;
         }
-        let log = |count: usize| f64::from(u32::try_from(count).unwrap_or(u32::MAX)).ln();
-        let progress = log(self.accusers.len()) / log(accusers_max);
-        let reduction = self.max.saturating_sub(self.min).mul_f64(progress.min(1.0));
-        self.started_at + self.max.saturating_sub(reduction)
+        // The timeout falls logarithmically: `progress` is 0 with one accuser, and 1 with
+        // `accusers_max` of them.
+        let progress = to_f64(self.accusers.len()).ln() / to_f64(accusers_max).ln();
+        let reduction_max = self.timeout_max.saturating_sub(self.timeout_min);
+        let reduction = reduction_max.mul_f64(progress.min(1.0));
+        self.started_at + self.timeout_max.saturating_sub(reduction)
     }
 }
 
 /// Returns the factor by which suspicions last longer in a large pool, where gossip is slower. The
 /// factor is the base-32 logarithm of the pool size, and at least 1. memberlist uses base 10, but a
 /// smaller factor is enough here, because every node probes a suspect itself.
-fn scale(nodes: usize) -> f64 {
-    f64::from(u32::try_from(nodes).unwrap_or(u32::MAX))
-        .log(32.0)
-        .max(1.0)
+fn pool_size_factor(nodes: usize) -> f64 {
+    to_f64(nodes).log(32.0).max(1.0)
+}
+
+fn to_f64(count: usize) -> f64 {
+    f64::from(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
 #[cfg(test)]

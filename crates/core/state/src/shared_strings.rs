@@ -60,12 +60,12 @@ impl OtherFields {
             return T::default();
         }
         let members: Map<String, Value> = self.read();
-        let members = members
+        let prefixed = members
             .into_iter()
             .map(|(name, value)| (format!("{prefix}{name}"), value));
         // The value is decoded from a string, because `serde_json::from_value` would compile a
         // second decoder for every nested type.
-        let text = members.collect::<Value>().to_string();
+        let text = prefixed.collect::<Value>().to_string();
         serde_json::from_slice(text.as_bytes()).unwrap_or_default()
     }
 }
@@ -82,11 +82,11 @@ pub struct TextMap(Arc<[(Box<str>, Box<str>)]>);
 
 impl TextMap {
     pub fn get(&self, key: &str) -> Option<&str> {
-        let at = self
+        let position = self
             .0
             .binary_search_by(|(name, _)| name.as_ref().cmp(key))
             .ok()?;
-        self.0.get(at).map(|(_, text)| text.as_ref())
+        self.0.get(position).map(|(_, text)| text.as_ref())
     }
 
     /// Iterates over the pairs in ascending order of their keys.

@@ -1,6 +1,9 @@
-//! Samples: measured numbers, mostly milliseconds, with their quantiles.
+//! Records measurements, mostly milliseconds, in a histogram, and estimates their quantiles.
+//!
 //! There are eight buckets between two powers of two, so that the error of a quantile is at most a
-//! sixteenth.
+//! sixteenth. The bits of a positive float sort like its value. So a value's *key*, which is its
+//! exponent and the top three bits of its mantissa, numbers the buckets in order, and no logarithm
+//! is needed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -26,8 +29,9 @@ impl Sample {
         } else {
             0.0
         };
-        let empty = || (0..BUCKETS).map(|_| AtomicU32::new(0)).collect();
-        let buckets = self.0.add(value).buckets.get_or_init(empty);
+        let empty_buckets = || (0..BUCKETS).map(|_| AtomicU32::new(0)).collect();
+        let current_slot = self.0.add(value);
+        let buckets = current_slot.buckets.get_or_init(empty_buckets);
         if let Some(bucket) = buckets.get(bucket_of(value)) {
             bucket.fetch_add(1, Ordering::Relaxed);
         }
@@ -37,28 +41,33 @@ impl Sample {
 /// Estimates the `QUANTILES` of the measurements in the current and the previous reporting
 /// interval, which `slots` holds. Returns `None` if there are no measurements.
 pub(super) fn quantiles(slots: &[Slot; 2]) -> Option<[f64; 3]> {
-    let mut sums = [0_u64; BUCKETS];
+    let mut counts = [0_u64; BUCKETS];
     for buckets in slots.iter().filter_map(|slot| slot.buckets.get()) {
-        for (sum, bucket) in sums.iter_mut().zip(buckets) {
-            *sum += u64::from(bucket.load(Ordering::Relaxed));
+        for (count, bucket) in counts.iter_mut().zip(buckets) {
+            *count += u64::from(bucket.load(Ordering::Relaxed));
         }
     }
-    let total: u64 = sums.iter().sum();
+    let total: u64 = counts.iter().sum();
     if total == 0 {
         return None;
     }
 
-    let filled = slots
+    let (min, max) = value_range(slots)?;
+    Some(QUANTILES.map(|quantile| {
+        let bucket = bucket_at_rank(&counts, quantile * count_as_f64(total));
+        // `clamp` panics if its bounds are reversed, which a concurrent update could cause.
+        middle_of(bucket).clamp(min.min(max), max)
+    }))
+}
+
+/// Returns the smallest and the largest measurement in `slots`, or `None` if there is none.
+fn value_range(slots: &[Slot; 2]) -> Option<(f64, f64)> {
+    slots
         .iter()
         .map(Slot::aggregate)
-        .filter(|slot| slot.count > 0);
-    let (least, most) = filled
-        .map(|slot| (slot.min, slot.max))
-        .reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))?;
-    Some(QUANTILES.map(|quantile| {
-        let bucket = bucket_at_rank(&sums, quantile * count_as_f64(total));
-        middle_of(bucket).clamp(least.min(most), most)
-    }))
+        .filter(|aggregate| aggregate.count > 0)
+        .map(|aggregate| (aggregate.min, aggregate.max))
+        .reduce(|(min, max), (other_min, other_max)| (min.min(other_min), max.max(other_max)))
 }
 
 /// Finds the first bucket at which the running total of the counts reaches `rank`.
@@ -78,19 +87,20 @@ fn bucket_at_rank(counts: &[u64; BUCKETS], rank: f64) -> usize {
 pub(super) fn numbers(slot: &Slot) -> Vec<(f64, u64)> {
     let Aggregate { min, max, .. } = slot.aggregate();
     let buckets = slot.buckets.get().into_iter().flatten().enumerate();
-    let mut numbers = Vec::new();
-    for (at, count) in buckets {
+    let mut histogram = Vec::new();
+    for (bucket, count) in buckets {
         let count = count.load(Ordering::Relaxed);
         if count > 0 {
-            numbers.push((middle_of(at).clamp(min, min.max(max)), count.into()));
+            let midpoint = middle_of(bucket).clamp(min, min.max(max));
+            histogram.push((midpoint, count.into()));
         }
     }
-    numbers
+    histogram
 }
 
 /// Returns the bucket for a number, given by its exponent and the top three bits of its mantissa.
 pub(super) fn bucket_of(value: f64) -> usize {
-    let key = value.to_bits() >> DIGITS_DROPPED;
+    let key = value.to_bits() >> DROPPED_BITS;
     let from_first = key.saturating_sub(FIRST_KEY);
     usize::try_from(from_first)
         .unwrap_or(BUCKETS)
@@ -103,13 +113,17 @@ pub(super) fn middle_of(bucket: usize) -> f64 {
         return 0.0;
     }
     let key = FIRST_KEY + u64::try_from(bucket).unwrap_or(0);
-    f64::from_bits((key << DIGITS_DROPPED) | (1 << (DIGITS_DROPPED - 1)))
+    let bucket_start = key << DROPPED_BITS;
+    let half_bucket: u64 = 1 << (DROPPED_BITS - 1);
+    f64::from_bits(bucket_start | half_bucket)
 }
 
 /// How many of the 52 mantissa bits of a float are dropped, so that three remain to pick a bucket.
-const DIGITS_DROPPED: u32 = 49;
+const DROPPED_BITS: u32 = 49;
 /// The exponent and top three mantissa bits of 2^-20, the float at which the first histogram bucket
 /// starts. That bucket also holds all smaller values (in milliseconds: below about a nanosecond).
-const FIRST_KEY: u64 = (1023 - 20) << 3;
+const FIRST_KEY: u64 = (EXPONENT_BIAS - 20) << 3;
+/// A float stores its exponent with this number added.
+const EXPONENT_BIAS: u64 = 1023;
 /// The buckets cover 50 powers of two, up to 2^30 milliseconds, which is twelve days.
 const BUCKETS: usize = 50 * 8;

@@ -33,6 +33,10 @@ impl Validity {
     pub fn contains(&self, now_s: i64) -> bool {
         (self.not_before_s..self.not_after_s).contains(&now_s)
     }
+
+    fn has_expired(&self, now_s: i64) -> bool {
+        self.not_after_s <= now_s
+    }
 }
 
 /// The error for a new certificate that is not valid according to this machine's clock.
@@ -51,11 +55,19 @@ impl WrongDate {
 /// Stores a new certificate that is not valid yet by this machine's clock, until it becomes valid.
 /// If the clock is a few minutes behind, every freshly signed certificate seems to start in the
 /// future, so the agent could otherwise never use one.
-pub struct EarlyCertificate<T>(Option<(Validity, T)>);
+pub struct EarlyCertificate<T> {
+    set_aside: Option<SetAside<T>>,
+}
+
+/// A certificate that is kept until it becomes valid.
+struct SetAside<T> {
+    validity: Validity,
+    certificate: T,
+}
 
 impl<T> Default for EarlyCertificate<T> {
     fn default() -> Self {
-        EarlyCertificate(None)
+        EarlyCertificate { set_aside: None }
     }
 }
 
@@ -85,28 +97,33 @@ impl<T: Clone> EarlyCertificate<T> {
     /// that is valid now. If neither is, fails and sets aside the one that becomes valid first.
     fn choose_valid(&mut self, new: T, validity: Validity, now_s: i64) -> Result<T, WrongDate> {
         if validity.contains(now_s) {
-            self.0 = None;
+            self.set_aside = None;
             return Ok(new);
         }
 
         // Drop the certificate that was set aside for later use if it has expired, or if it is from
         // another CA than `new`.
-        self.0
-            .take_if(|(held, _)| held.not_after_s <= now_s || held.issuer != validity.issuer);
-        let now_valid = self.0.take_if(|(held, _)| held.contains(now_s));
-        if let Some((_, certificate)) = now_valid {
-            return Ok(certificate);
+        if let Some(old) = &self.set_aside
+            && (old.validity.has_expired(now_s) || old.validity.issuer != validity.issuer)
+        {
+            self.set_aside = None;
         }
-        if validity.not_after_s <= now_s {
+        if let Some(old) = self.set_aside.take_if(|old| old.validity.contains(now_s)) {
+            return Ok(old.certificate);
+        }
+        if validity.has_expired(now_s) {
             return Err(WrongDate::EXPIRED);
         }
 
-        let starts_first = self
-            .0
+        let new_starts_first = self
+            .set_aside
             .as_ref()
-            .is_none_or(|(held, _)| validity.not_before_s < held.not_before_s);
-        if starts_first {
-            self.0 = Some((validity, new));
+            .is_none_or(|old| validity.not_before_s < old.validity.not_before_s);
+        if new_starts_first {
+            self.set_aside = Some(SetAside {
+                validity,
+                certificate: new,
+            });
         }
         Err(WrongDate::EARLY)
     }

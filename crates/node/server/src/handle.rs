@@ -1,4 +1,11 @@
 //! The handle through which the HTTP API and DNS use a server. None of its calls blocks a thread.
+//!
+//! The *replica* is the core of the server, which runs Raft and owns the state. The handle sends it
+//! writes and other requests as jobs through a queue, and awaits each answer on a one-shot channel.
+//! Reads use the state that the replica has published in `Shared`.
+//!
+//! During a migration, this cluster is *superseded* while Consul's servers may be in charge. It
+//! then refuses the reads that need current data.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,7 +35,7 @@ use tribune_send_sync::SendSync;
 use tribune_sorted::SortedMap;
 use tribune_state::stamp::Origin;
 use tribune_state::system::{LeaveReason, SystemCommand};
-use tribune_state::{Caller, Command, Outcome, Query, Source, View};
+use tribune_state::{Caller, Command, Outcome, Permissions, Query, Source, View};
 
 use super::access;
 use crate::job_queue::{JobSender, ReplicaJob, Responder};
@@ -57,6 +64,9 @@ const LEADER_SILENT: &str =
 /// agent waits for the explanation.
 const LEADER_PROBE_MAX: Duration = Duration::from_millis(500);
 
+/// The value of `Role::leader` while no leader accepts requests.
+const NO_LEADER: u64 = 0;
+
 /// A running server.
 #[derive(Clone, SendSync)]
 pub struct Server {
@@ -82,6 +92,13 @@ pub(crate) struct Profile {
     pub calls: super::CallSettings,
 }
 
+/// Selects which of the two rate limits a request counts against.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RequestKind {
+    Read,
+    Write,
+}
+
 /// A read in progress. Dropping it, as when the client disconnects, unregisters a blocking query.
 struct ActiveRead<'a> {
     shared: &'a Shared,
@@ -98,21 +115,18 @@ impl Server {
     /// Counts a request against `limits.request_limits`, and fails if the limit refuses it.
     fn check_rate(
         &self,
-        is_write: bool,
+        kind: RequestKind,
         caller: &Caller,
         address: Option<IpAddr>,
     ) -> Result<(), ClusterError> {
         let Some(limits) = &*self.shared.limits.load() else {
             return Ok(());
         };
+        let is_write = kind == RequestKind::Write;
         let now = self.shared.now();
         let permissions = access::known_permissions(self, caller);
         let accessor = permissions
-            .filter(|permissions| {
-                permissions
-                    .caller()
-                    .is_some_and(|caller| !caller.is_anonymous())
-            })
+            .filter(has_own_token)
             .map(|permissions| permissions.accessor().to_owned());
         let sender = RequestSender { accessor, address };
         let verdict = limits
@@ -143,7 +157,7 @@ impl Server {
     fn check_write_rate(&self, command: &Command, write: &Write) -> Result<(), ClusterError> {
         match Priority::of_write(command, write.source) {
             Priority::Essential => Ok(()),
-            _ => self.check_rate(true, &write.caller, write.client),
+            _ => self.check_rate(RequestKind::Write, &write.caller, write.client),
         }
     }
 
@@ -154,7 +168,8 @@ impl Server {
         self.metrics.request_error.incr();
     }
 
-    /// The maximum number of client agent connections from one IP address.
+    /// The maximum number of client agent connections from one IP address. A setting of 0 means
+    /// that there is no limit.
     pub(super) fn agents_per_address_max(&self) -> usize {
         match self.shared.agents.per_address_max.load(Ordering::Relaxed) {
             0 => usize::MAX,
@@ -173,8 +188,8 @@ impl Server {
         let met = role.wait_for(condition);
         match tokio::time::timeout(until.saturating_sub(self.shared.now()), met).await {
             Ok(Ok(_)) => Ok(true),
-            Ok(Err(_)) => Err(ClusterError::Stopping),
-            Err(_) => Ok(false),
+            Ok(Err(_closed)) => Err(ClusterError::Stopping),
+            Err(_timed_out) => Ok(false),
         }
     }
 
@@ -194,7 +209,7 @@ impl Server {
         check_datacenter(read.datacenter.as_deref(), &self.profile.datacenter)?;
         match read.source {
             Source::Agent => Ok(()),
-            _ => self.check_rate(false, &read.caller, read.client),
+            _ => self.check_rate(RequestKind::Read, &read.caller, read.client),
         }
     }
 
@@ -210,6 +225,7 @@ impl Server {
         let needs_current_data = needs_current_data(&query, &read);
         let request = ReadRequest::new(query, read);
         let mut reading = ActiveRead { shared, request };
+        // `Park` registers a blocking query and sets this channel, on which `Wait` then waits.
         let mut wakeup = None;
         let mut step = reading.request.begin(shared);
         loop {
@@ -233,8 +249,8 @@ impl Server {
                     reading.request.confirmed(shared, result)
                 }
                 ReadStep::Park => {
-                    let (waker, woken) = oneshot::channel();
-                    wakeup = Some(woken);
+                    let (waker, receiver) = oneshot::channel();
+                    wakeup = Some(receiver);
                     reading.request.park(shared, waker, random_u64())
                 }
                 ReadStep::Wait(until) => {
@@ -276,7 +292,7 @@ impl Server {
         origin: Option<Origin>,
     ) -> impl Future<Output = Result<Outcome, ClusterError>> {
         let began = self.shared.now();
-        let sample = self.metrics.write(&command);
+        let latency = self.metrics.write(&command);
         // The results of a transaction are filtered by its caller's permissions afterwards.
         let txn_caller = if matches!(command, Command::Txn(_)) {
             Some(write.caller.clone())
@@ -297,8 +313,8 @@ impl Server {
         self.count(async move {
             queued?;
             let outcome = answer.await.unwrap_or(Err(ClusterError::Stopping));
-            if let Some(sample) = sample {
-                sample.record_time(self.shared.now().saturating_sub(began));
+            if let Some(latency) = latency {
+                latency.record_time(self.shared.now().saturating_sub(began));
             }
             if matches!(outcome, Ok(Outcome::Refused(_))) {
                 self.metrics.request_error.incr();
@@ -395,7 +411,7 @@ impl Server {
         } = *self.profile;
         let reason = LeaveReason::Stopped { process };
         let command = Command::System(SystemCommand::Leave { raft_id, reason });
-        let reason = match self.propose(command, Write::of_server()).await {
+        let failure = match self.propose(command, Write::of_server()).await {
             Ok(Outcome::Refused(refusal)) => refusal.to_string(),
             Err(error) => error.to_string(),
             Ok(_) => {
@@ -408,7 +424,7 @@ impl Server {
             }
         };
         tracing::warn!(
-            why = reason,
+            why = failure,
             "this server is stopping but remains a member of its cluster: start it again, or run \
              force-leave on another server"
         );
@@ -465,13 +481,22 @@ impl Server {
     /// Fails if no leader is elected in time, or if this server is stopping.
     pub async fn await_writable(&self) -> Result<(), ClusterError> {
         let until = self.shared.now() + self.shared.leader_wait;
-        let has_leader = self.await_role(until, |role| role.leader != 0).await?;
+        let has_leader = self
+            .await_role(until, |role| role.leader != NO_LEADER)
+            .await?;
         if has_leader {
             Ok(())
         } else {
             Err(ClusterError::NoLeader)
         }
     }
+}
+
+/// Returns true if `permissions` belong to a token other than the anonymous one.
+fn has_own_token(permissions: &Permissions) -> bool {
+    permissions
+        .caller()
+        .is_some_and(|caller| !caller.is_anonymous())
 }
 
 impl ClusterStatus for Server {
@@ -516,7 +541,7 @@ impl ClusterStatus for Server {
         let silence = self.shared.now().saturating_sub(role.heard_at);
         let last_contact_ms = if role.is_leader { 0 } else { whole_ms(silence) };
         Contact {
-            known_leader: role.leader != 0,
+            known_leader: role.leader != NO_LEADER,
             last_contact_ms,
         }
     }
@@ -525,7 +550,7 @@ impl ClusterStatus for Server {
         let role = self.shared.role();
         let view = self.shared.view();
         let own_address = &self.profile.rpc_address;
-        let address = |id| view.server(id).map(|row| row.address.clone());
+        let address_of = |id| view.server(id).map(|row| row.address.clone());
         let peers: Vec<String> = view
             .current_servers()
             .map(|row| row.address.clone())
@@ -534,7 +559,7 @@ impl ClusterStatus for Server {
             leader: if role.is_leader {
                 Some(own_address.clone())
             } else {
-                address(role.leader)
+                address_of(role.leader)
             },
             peers: if peers.is_empty() {
                 vec![own_address.clone()]
@@ -562,18 +587,14 @@ impl Upkeep for Server {
         for row in self.view().backup_rows() {
             *tables.entry(row.table()).or_default() += row.bytes();
         }
+        let answer_bytes = self.shared.with_answers(|cache| cache.bytes());
+        let journal_bytes = self.view().journal_bytes();
+        let query_bytes = self.shared.with_waiters(|waiters| waiters.query_bytes());
+        // Each item is a name, a group and a size.
         let others = [
-            (
-                "answers",
-                "caches",
-                self.shared.with_answers(|cache| cache.bytes()),
-            ),
-            ("journal of the feed", "caches", self.view().journal_bytes()),
-            (
-                "blocking queries",
-                "queues",
-                self.shared.with_waiters(|waiters| waiters.query_bytes()),
-            ),
+            ("answers", "caches", answer_bytes),
+            ("journal of the feed", "caches", journal_bytes),
+            ("blocking queries", "queues", query_bytes),
             ("writes", "queues", self.jobs.bytes()),
         ];
         tables

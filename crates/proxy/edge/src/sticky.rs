@@ -1,11 +1,15 @@
-//! The cookie that keeps a client at one split and one instance. Its value consists of hashes of
-//! their names, so it means the same on every balancer, and shows no name or address.
+//! The cookie that keeps a client at one split and one instance. A *split* is one of the backends
+//! among which a route divides its traffic.
+//!
+//! The cookie's value is a hash of the split in 8 hex digits, followed by a hash of the instance in
+//! 16. So it means the same on every balancer, and shows no name or address.
 
 use hyper::HeaderMap;
 use hyper::header::{COOKIE, HeaderValue, SET_COOKIE};
 use tribune_balancer::selection::hash_of;
 use tribune_routes::model::{BackendKey, Forward, SameSite, StickyCookie, Subset};
 
+/// Reads and writes the sticky cookie of one route.
 pub(crate) struct Sticky {
     name: String,
     /// The cookie attributes, such as `; Path=/`, that follow the value in `Set-Cookie`.
@@ -49,17 +53,20 @@ impl Sticky {
                 .strip_prefix(self.name.as_bytes())?
                 .strip_prefix(b"=")
         });
-        values.find_map(|value| {
-            let (hash, pin) = str::from_utf8(value)
-                .ok()?
-                .split_at_checked(SPLIT_HASH_DIGITS)?;
-            let hash = u64::from_str_radix(hash, 16).ok()?;
-            let pin = u64::from_str_radix(pin, 16).ok()?;
-            let split = self.split_hashes.iter().position(|known| *known == hash)?;
-            Some(Affinity { split, pin })
-        })
+        values.find_map(|value| self.parse_value(value))
     }
 
+    /// Parses a cookie's value. Returns `None` if it is invalid or names no backend of this route.
+    fn parse_value(&self, value: &[u8]) -> Option<Affinity> {
+        let value = str::from_utf8(value).ok()?;
+        let (split_digits, pin_digits) = value.split_at_checked(SPLIT_HASH_DIGITS)?;
+        let wanted = u64::from_str_radix(split_digits, 16).ok()?;
+        let pin = u64::from_str_radix(pin_digits, 16).ok()?;
+        let split = self.split_hashes.iter().position(|hash| *hash == wanted)?;
+        Some(Affinity { split, pin })
+    }
+
+    /// Adds the `Set-Cookie` header for `affinity` to the headers of a response.
     pub fn write(&self, affinity: Affinity, headers: &mut HeaderMap) {
         let Some(hash) = self.split_hashes.get(affinity.split) else {
             return;
@@ -77,18 +84,21 @@ impl Sticky {
 /// Returns the 32-bit hash that represents a split in the cookie. The hash depends only on the
 /// backend, so it survives changes to the shares or to the order of the splits.
 fn split_hash(key: &BackendKey) -> u64 {
-    let subset = match &key.subset {
+    let subset_texts = match &key.subset {
         Subset::All => Vec::new(),
         Subset::Selected { tags, filter } => tags.iter().chain([filter]).collect(),
         Subset::Declared(name) => vec![name],
     };
-    let mut hash = hash_of(key.service.as_bytes(), key.port.unwrap_or(0).into());
-    for name in subset {
-        hash = hash_of(name.as_bytes(), hash);
+    let seed = key.port.unwrap_or(0).into();
+    let mut hash = hash_of(key.service.as_bytes(), seed);
+    for text in subset_texts {
+        hash = hash_of(text.as_bytes(), hash);
     }
     hash >> 32
 }
 
+/// Formats the attributes that follow the cookie's value in `Set-Cookie`.
+///
 /// Source: RFC 6265, section 4.1.
 fn attributes(cookie: &StickyCookie) -> String {
     let mut text = format!("; Path={}", cookie.path.as_deref().unwrap_or("/"));

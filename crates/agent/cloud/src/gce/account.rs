@@ -1,5 +1,8 @@
 //! How to log in to Google Cloud, and in which project to search.
 //!
+//! The credentials come from a file, or from the metadata server of the instance that runs this
+//! agent. A *universe* is a separate installation of Google Cloud, with a domain of its own.
+//!
 //! Source: Google's AIP-4110, "Application Default Credentials"; google-auth 2.63 for the variables
 //! and the metadata server.
 
@@ -14,14 +17,19 @@ use crate::environment::Environment;
 use crate::log::{SearchLog, Unsupported};
 use crate::{CloudError, oauth};
 
+/// The environment variables that can name the project, in order of precedence.
 const PROJECT_VARIABLES: [&str; 4] = [
     "GOOGLE_CLOUD_PROJECT",
     "GCLOUD_PROJECT",
     "GOOGLE_PROJECT",
     "CLOUDSDK_CORE_PROJECT",
 ];
+/// Explains in a warning why a separate project for quotas is ignored.
 const QUOTA_ADVICE: &str = "requests count against the project that is searched";
+/// How an error names the credentials that come from the metadata server.
 pub(super) const INSTANCE_ORIGIN: &str = "the instance's service account";
+/// The environment variables of Google's tools that Tribune ignores, with the advice for each
+/// warning.
 pub(super) const UNSUPPORTED: [Unsupported; 7] = [
     Unsupported {
         variables: &[
@@ -71,6 +79,7 @@ pub(super) const UNSUPPORTED: [Unsupported; 7] = [
     },
 ];
 
+/// The result of a login.
 pub(super) struct Account {
     pub token: String,
     /// The project that the key file names, if the credentials come from a file that names one.
@@ -97,10 +106,13 @@ impl Account {
         })
     }
 
+    /// Logs in with the service account of this instance. `endpoint` is the API that will receive
+    /// the access token.
     pub async fn of_instance(
         environment: &Environment,
         endpoint: &str,
     ) -> Result<Account, CloudError> {
+        // An error message names this as the action that has failed.
         let action = "use the instance's service account, and there is no credentials_file";
         let call = metadata(
             environment,
@@ -151,10 +163,10 @@ impl Account {
             }
         };
         for name in PROJECT_VARIABLES {
-            if environment
+            let names_other_project = environment
                 .value(name)
-                .is_some_and(|other| other != project)
-            {
+                .is_some_and(|other| other != project);
+            if names_other_project {
                 log.ignore(
                     name,
                     format!("it searches {project}, unless project_name is set"),
@@ -168,10 +180,10 @@ impl Account {
 /// Returns the credentials file that the operator has chosen, either with `credentials_file` or
 /// with `GOOGLE_APPLICATION_CREDENTIALS`.
 pub(super) fn chosen_file(join: &CloudJoin, environment: &Environment) -> Option<PathBuf> {
-    let of_entry = join
+    let configured = join
         .value("credentials_file")
         .map(|path| environment.expand(path));
-    of_entry.or_else(|| environment.path("GOOGLE_APPLICATION_CREDENTIALS"))
+    configured.or_else(|| environment.path("GOOGLE_APPLICATION_CREDENTIALS"))
 }
 
 /// The files that `gcloud auth application-default login` has written.
@@ -190,6 +202,8 @@ pub(super) fn gcloud_files(environment: &Environment) -> Vec<PathBuf> {
     paths
 }
 
+/// Builds a request for `path` to the instance's metadata server. `action` describes the purpose of
+/// the request for error messages.
 fn metadata(environment: &Environment, action: &'static str, path: &str) -> Call {
     let host = environment.first(&["GCE_METADATA_HOST", "GCE_METADATA_ROOT"]);
     let host = host

@@ -1,5 +1,7 @@
 //! Splits a template into text and actions, and an action into tokens. The syntax is that of Go's
-//! text/template.
+//! text/template: an *action* is the part between `{{` and `}}`. The markers `{{- ` and ` -}}` also
+//! trim the white space before and after the action.
+//!
 //! Source: Go 1.22 documentation, package text/template.
 
 use super::error::SyntaxError;
@@ -44,34 +46,44 @@ const SIGNS: [&str; 6] = ["(", ")", "|", ",", ":=", "="];
 pub fn split(template: &str) -> Result<Vec<Piece>, SyntaxError> {
     let mut pieces = Vec::new();
     let mut rest = template;
-    let mut trims_start = false;
     loop {
-        let (text, action) = match rest.split_once("{{") {
-            Some((text, action)) => (text, Some(action)),
-            None => (rest, None),
-        };
-        let mut text = if trims_start { text.trim_start() } else { text };
-        let trimmed = action.and_then(|action| action.strip_prefix('-'));
-        let trimmed = trimmed.filter(|after| after.starts_with(char::is_whitespace));
-        if trimmed.is_some() {
-            text = text.trim_end();
-        }
-        if !text.is_empty() {
-            pieces.push(Piece::Text(text.to_owned()));
-        }
-        let Some(action) = trimmed.or(action) else {
+        let Some((text, after_braces)) = rest.split_once("{{") else {
+            push_text(&mut pieces, rest);
             return Ok(pieces);
         };
+        let (text, action) = match strip_trim_marker(after_braces) {
+            Some(action) => (text.trim_end(), action),
+            None => (text, after_braces),
+        };
+        push_text(&mut pieces, text);
+
         let (action, is_comment) = without_comment(action)?;
-        let tokens;
-        (tokens, rest, trims_start) = tokens_of(action)?;
-        match (tokens.is_empty(), is_comment) {
-            (true, true) => {}
-            (true, false) => return Err(SyntaxError::EmptyAction),
-            (false, true) => return Err(SyntaxError::TokenAfterComment),
-            (false, false) => pieces.push(Piece::Action(tokens)),
+        let (tokens, after_action) = tokens_of(action)?;
+        if is_comment {
+            if !tokens.is_empty() {
+                return Err(SyntaxError::TokenAfterComment);
+            }
+        } else if tokens.is_empty() {
+            return Err(SyntaxError::EmptyAction);
+        } else {
+            pieces.push(Piece::Action(tokens));
         }
+        rest = after_action;
     }
+}
+
+fn push_text(pieces: &mut Vec<Piece>, text: &str) {
+    if !text.is_empty() {
+        pieces.push(Piece::Text(text.to_owned()));
+    }
+}
+
+/// Removes the `-` of `{{- ` from the start of an action. Returns `None` if there is no such
+/// marker. Without white space after it, a `-` is the sign of a number.
+fn strip_trim_marker(action: &str) -> Option<&str> {
+    action
+        .strip_prefix('-')
+        .filter(|after| after.starts_with(char::is_whitespace))
 }
 
 /// Skips the comment at the start of an action. Returns the rest, and whether there was a comment.
@@ -85,22 +97,22 @@ fn without_comment(action: &str) -> Result<(&str, bool), SyntaxError> {
     Ok((after, true))
 }
 
-/// Returns the tokens of an action, the text after it, and whether it ends with the trim marker
-/// `-}}`.
-fn tokens_of(action: &str) -> Result<(Vec<Token>, &str, bool), SyntaxError> {
+/// Returns the tokens of an action, and the text after it. If the action ends with `-}}`, the white
+/// space at the start of that text is removed.
+fn tokens_of(action: &str) -> Result<(Vec<Token>, &str), SyntaxError> {
     let mut tokens = Vec::new();
     let mut rest = action;
     loop {
         let next = rest.trim_start();
         let follows_space = next.len() < rest.len();
         if let Some(after) = next.strip_prefix("}}") {
-            return Ok((tokens, after, false));
+            return Ok((tokens, after));
         }
         if follows_space && let Some(after) = next.strip_prefix("-}}") {
-            return Ok((tokens, after, true));
+            return Ok((tokens, after.trim_start()));
         }
-        let kind;
-        (kind, rest) = token(next)?;
+        let (kind, after_token) = token(next)?;
+        rest = after_token;
         tokens.push(Token {
             kind,
             follows_space,
@@ -116,9 +128,9 @@ fn token(text: &str) -> Result<(TokenKind, &str), SyntaxError> {
         }
     }
 
-    let mut after = text.chars();
-    let first = after.next().ok_or(SyntaxError::UnclosedAction)?;
-    let after = after.as_str();
+    let mut characters = text.chars();
+    let first = characters.next().ok_or(SyntaxError::UnclosedAction)?;
+    let after = characters.as_str();
     Ok(match first {
         '"' => quoted(after)?,
         '`' => {
@@ -152,6 +164,7 @@ fn is_word_character(character: char) -> bool {
     character.is_alphanumeric() || character == '_'
 }
 
+/// Splits `text` before the first character for which `belongs` is false.
 pub fn split_while(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
     let end = text
         .find(|character| !belongs(character))
@@ -161,23 +174,28 @@ pub fn split_while(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
 
 /// A whole number, as Go writes it: `12`, `-3`, `0x1f`, `0o17`, `017`, `0b11`, `1_000`.
 fn number(text: &str) -> Result<(TokenKind, &str), SyntaxError> {
-    let (digits, after) = split_while(text, |character| {
+    let (literal, after) = split_while(text, |character| {
         is_word_character(character) || "+-.".contains(character)
     });
-    let unsigned = digits.strip_prefix(['+', '-']).unwrap_or(digits);
+    let sign = if literal.starts_with('-') { "-" } else { "+" };
+    let unsigned = literal.strip_prefix(['+', '-']).unwrap_or(literal);
     let unsigned = unsigned.replace('_', "").to_lowercase();
-    let bases = [("0x", 16), ("0o", 8), ("0b", 2), ("0", 8)];
-    let based = bases.iter().find_map(|(prefix, base)| {
-        let digits = unsigned
-            .strip_prefix(prefix)
-            .filter(|digits| !digits.is_empty())?;
-        Some((digits, *base))
-    });
-    let (unsigned, base) = based.unwrap_or((&unsigned, 10));
-    let sign = if digits.starts_with('-') { "-" } else { "+" };
-    let number = i64::from_str_radix(&format!("{sign}{unsigned}"), base);
-    let number = number.map_err(|_| SyntaxError::InvalidNumber(digits.to_owned()))?;
+    let (digits, base) = split_base(&unsigned);
+    let number = i64::from_str_radix(&format!("{sign}{digits}"), base)
+        .map_err(|_| SyntaxError::InvalidNumber(literal.to_owned()))?;
     Ok((TokenKind::Literal(Value::Integer(number)), after))
+}
+
+/// Removes a prefix such as `0x` from a number. Returns the remaining digits and their base.
+fn split_base(number: &str) -> (&str, u32) {
+    for (prefix, base) in [("0x", 16), ("0o", 8), ("0b", 2), ("0", 8)] {
+        if let Some(digits) = number.strip_prefix(prefix)
+            && !digits.is_empty()
+        {
+            return (digits, base);
+        }
+    }
+    (number, 10)
 }
 
 /// Reads a string literal whose opening quote has been consumed. Also returns the text that follows
@@ -196,7 +214,7 @@ pub(crate) fn go_string(text: &str) -> Result<(String, &str), SyntaxError> {
             None | Some('\n') => return Err(SyntaxError::UnclosedQuote),
             Some('"') => break,
             Some('\\') => escaped(&mut rest, &mut bytes)?,
-            Some(other) => bytes.extend_from_slice(other.encode_utf8(&mut [0; 4]).as_bytes()),
+            Some(other) => push_utf8(&mut bytes, other),
         }
     }
     let text = String::from_utf8(bytes).map_err(|_| SyntaxError::NotUtf8)?;
@@ -206,32 +224,30 @@ pub(crate) fn go_string(text: &str) -> Result<(String, &str), SyntaxError> {
 /// Appends the bytes that an escape sequence stands for. The backslash has already been consumed.
 fn escaped(rest: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Result<(), SyntaxError> {
     let kind = rest.next().unwrap_or(' ');
-    let (length, base) = match kind {
-        'x' => (2, 16),
-        'u' => (4, 16),
-        'U' => (8, 16),
-        '0'..='7' => (2, 8),
-        _ => (0, 0),
-    };
     let unknown = || SyntaxError::UnknownEscape(kind);
-    if length == 0 {
-        bytes.push(if kind == '\'' {
-            b'\''
-        } else {
-            unescape(kind).ok_or_else(unknown)?
-        });
-        return Ok(());
-    }
-    let mut digits: String = rest.by_ref().take(length).collect();
-    if base == 8 {
-        digits.insert(0, kind);
-    }
-    let code = u32::from_str_radix(&digits, base).map_err(|_| unknown())?;
-    if matches!(kind, 'u' | 'U') {
-        let character = char::from_u32(code).ok_or_else(unknown)?;
-        bytes.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
-    } else {
-        bytes.push(u8::try_from(code).map_err(|_| unknown())?);
+    let mut take_digits = |count: usize| -> String { rest.by_ref().take(count).collect() };
+    match kind {
+        'x' => {
+            let byte = u8::from_str_radix(&take_digits(2), 16).map_err(|_| unknown())?;
+            bytes.push(byte);
+        }
+        '0'..='7' => {
+            // `kind` is itself the first of three octal digits.
+            let mut digits = take_digits(2);
+            digits.insert(0, kind);
+            bytes.push(u8::from_str_radix(&digits, 8).map_err(|_| unknown())?);
+        }
+        'u' | 'U' => {
+            let digit_count = if kind == 'u' { 4 } else { 8 };
+            let code = u32::from_str_radix(&take_digits(digit_count), 16).map_err(|_| unknown())?;
+            push_utf8(bytes, char::from_u32(code).ok_or_else(unknown)?);
+        }
+        '\'' => bytes.push(b'\''),
+        _ => bytes.push(unescape(kind).ok_or_else(unknown)?),
     }
     Ok(())
+}
+
+fn push_utf8(bytes: &mut Vec<u8>, character: char) {
+    bytes.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
 }

@@ -57,8 +57,8 @@ pub fn expand(text: &str, machine: &[InterfaceAddress]) -> Result<Expanded, Temp
         .into());
     }
     let printed = evaluate::evaluate(&parser::parse(text)?, machine)?;
-    let is_nothing = |word: &str| word.chars().all(|symbol| symbol == NOTHING);
-    let lacks_word = printed.split_whitespace().any(is_nothing);
+    let is_only_placeholders = |word: &str| word.chars().all(|symbol| symbol == NOTHING);
+    let lacks_word = printed.split_whitespace().any(is_only_placeholders);
     Ok(Expanded {
         text: printed.replace(NOTHING, ""),
         lacks_word,
@@ -70,37 +70,38 @@ pub fn expand(text: &str, machine: &[InterfaceAddress]) -> Result<Expanded, Temp
 const NOTHING: char = '\0';
 
 /// Builds the message for a template, or a part of one, that finds no address. The message lists
-/// the addresses that the machine does have.
+/// the addresses that the machine does have. `what` introduces the template's `text`, as in "the
+/// template".
 pub fn finds_nothing(what: &str, text: &str, machine: &[InterfaceAddress]) -> String {
-    let mut shown = Vec::new();
+    let mut facts = Vec::new();
     for address in machine.iter().take(SHOWN_MAX) {
         let state = if address.interface.has(InterfaceFlags::IFF_UP) {
             ""
         } else {
             " (down)"
         };
-        shown.push(format!(
+        facts.push(format!(
             "{} {}{state}",
             address.interface.name,
             address.with_prefix()
         ));
     }
     if machine.len() > SHOWN_MAX {
-        shown.push(format!("and {} more", machine.len() - SHOWN_MAX));
+        facts.push(format!("and {} more", machine.len() - SHOWN_MAX));
     }
-    let is_default = |address: &InterfaceAddress| {
+    let has_default_route = |address: &InterfaceAddress| {
         address.interface.has_default_route || address.interface.has_other_default_route
     };
-    if text.contains("GetDefaultInterfaces") && !machine.iter().any(is_default) {
-        shown.push("no default route".to_owned());
+    if text.contains("GetDefaultInterfaces") && !machine.iter().any(has_default_route) {
+        facts.push("no default route".to_owned());
     }
-    let has = if shown.is_empty() {
+    let summary = if facts.is_empty() {
         "no addresses".to_owned()
     } else {
-        shown.join(", ")
+        facts.join(", ")
     };
     format!(
-        "{what} {text:?} finds no address. This machine has {has}. Correct the \
+        "{what} {text:?} finds no address. This machine has {summary}. Correct the \
          template, or start the agent when the interface has its address"
     )
 }

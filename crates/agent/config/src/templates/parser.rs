@@ -1,4 +1,8 @@
-//! Parses a template into nodes. The types of values are not checked until evaluation.
+//! Parses a template in the syntax of Go's text/template into nodes, by recursive descent. The
+//! types of values are not checked until evaluation.
+//!
+//! An *action* is the part between `{{` and `}}`. `Parser` handles the blocks that span several
+//! actions, such as `if` to `end`, and `Tokens` parses the inside of one action.
 
 use std::collections::HashMap;
 use std::vec::IntoIter;
@@ -61,6 +65,7 @@ pub struct Command {
     pub arguments: Vec<Operand>,
 }
 
+/// A value or a function name, with the fields that are selected from it, such as `$a.Name`.
 #[derive(Debug)]
 pub struct Operand {
     pub base: Base,
@@ -68,15 +73,20 @@ pub struct Operand {
     pub fields: Vec<String>,
 }
 
+/// The start of an operand, before any field names.
 #[derive(Debug)]
 pub enum Base {
     Literal(Value),
+    /// `.`, the current value.
     Dot,
     Variable(String),
     Function(String),
+    /// A pipeline in parentheses.
     Pipeline(Box<Pipeline>),
 }
 
+/// Parses the text of a whole template.
+///
 /// # Errors
 /// If the template is invalid, or nested deeper than `DEPTH_MAX`.
 pub fn parse(template: &str) -> Result<Template, SyntaxError> {
@@ -98,9 +108,14 @@ pub fn parse(template: &str) -> Result<Template, SyntaxError> {
 /// The nesting limit for blocks, and for parentheses.
 const DEPTH_MAX: usize = 40;
 
+/// The most variables that one pipeline can set, as in `range $index, $item := ...`.
+const VARIABLES_MAX: usize = 2;
+
 struct Parser {
     pieces: IntoIter<Piece>,
+    /// The named templates that `define` and `block` have declared so far.
     named: HashMap<String, Vec<Node>>,
+    /// How deeply the current list of nodes is nested. The top level is 1.
     depth: usize,
 }
 
@@ -108,12 +123,14 @@ struct Parser {
 enum Ending {
     /// The template has no more input.
     EndOfInput,
+    /// An `end` action.
     End,
     /// An `else` action, with the tokens that follow the keyword.
     Else(Tokens),
 }
 
 impl Parser {
+    /// Parses nodes up to the next unmatched `end` or `else`, or to the end of the input.
     fn nodes(&mut self) -> Result<(Vec<Node>, Ending), SyntaxError> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
@@ -136,25 +153,24 @@ impl Parser {
                     depth: 0,
                 },
             };
-            match tokens.keyword() {
+            match tokens.take_keyword() {
                 Some("end") => break Ending::End,
                 Some("else") => break Ending::Else(tokens),
                 Some(word @ ("if" | "with" | "range")) => nodes.push(self.branch(word, tokens)?),
                 Some("define") => {
-                    let name = tokens.name()?;
-                    tokens.end()?;
+                    let name = tokens.take_name()?;
+                    tokens.expect_end()?;
                     self.define(name)?;
                 }
                 Some("block") => {
-                    let name = tokens.name()?;
+                    let name = tokens.take_name()?;
                     let value = tokens.whole_pipeline()?;
                     self.define(name.clone())?;
                     nodes.push(Node::Template(name, Some(value)));
                 }
                 Some("template") => {
-                    let name = tokens.name()?;
-                    let is_alone = tokens.rest.peek().is_none();
-                    let value = if is_alone {
+                    let name = tokens.take_name()?;
+                    let value = if tokens.has_ended() {
                         None
                     } else {
                         Some(tokens.whole_pipeline()?)
@@ -170,6 +186,7 @@ impl Parser {
         Ok((nodes, ending))
     }
 
+    /// Parses an `if`, `with` or `range` block up to its `end`. `tokens` holds the condition.
     fn branch(&mut self, keyword: &str, tokens: Tokens) -> Result<Node, SyntaxError> {
         let kind = match keyword {
             "if" => BranchKind::If,
@@ -180,15 +197,15 @@ impl Parser {
         let (nodes, ending) = self.nodes()?;
         let otherwise = match ending {
             Ending::End => Vec::new(),
-            Ending::Else(mut tokens) => match tokens.keyword() {
-                None if tokens.rest.peek().is_none() => self.until_end()?,
+            Ending::Else(mut tokens) => match tokens.take_keyword() {
+                None if tokens.has_ended() => self.until_end()?,
                 // In `else if` and `else with`, a single `end` closes both the inner and outer
                 // block.
                 Some(word @ ("if" | "with")) => {
                     self.depth += 1;
-                    let within = self.branch(word, tokens)?;
+                    let inner = self.branch(word, tokens)?;
                     self.depth -= 1;
-                    vec![within]
+                    vec![inner]
                 }
                 _ => return Err(SyntaxError::TokenAfterElse),
             },
@@ -202,6 +219,7 @@ impl Parser {
         }))
     }
 
+    /// Parses the body of a named template, and stores it under `name`.
     fn define(&mut self, name: String) -> Result<(), SyntaxError> {
         let nodes = self.until_end()?;
         self.named.insert(name, nodes);
@@ -229,8 +247,29 @@ struct Tokens {
 }
 
 impl Tokens {
+    fn has_ended(&mut self) -> bool {
+        self.rest.peek().is_none()
+    }
+
+    /// Takes the next token if it is `sign`, and returns whether it was.
+    fn take_sign(&mut self, sign: &'static str) -> bool {
+        self.rest
+            .next_if(|token| token.kind == TokenKind::Sign(sign))
+            .is_some()
+    }
+
+    /// Takes the next token if it is a field such as `.Name` with no space before it.
+    fn take_attached_field(&mut self) -> Option<String> {
+        let is_attached_field =
+            |token: &Token| !token.follows_space && matches!(token.kind, TokenKind::Field(_));
+        match self.rest.next_if(is_attached_field)?.kind {
+            TokenKind::Field(name) => Some(name),
+            _ => None,
+        }
+    }
+
     /// Takes the first word if it is a keyword.
-    fn keyword(&mut self) -> Option<&'static str> {
+    fn take_keyword(&mut self) -> Option<&'static str> {
         let TokenKind::Word(word) = &self.rest.peek()?.kind else {
             return None;
         };
@@ -242,23 +281,25 @@ impl Tokens {
     }
 
     /// Takes the quoted name that follows `define`, `block` or `template`.
-    fn name(&mut self) -> Result<String, SyntaxError> {
+    fn take_name(&mut self) -> Result<String, SyntaxError> {
         match self.rest.next().map(|token| token.kind) {
             Some(TokenKind::Literal(Value::Text(name))) => Ok(name),
             _ => Err(SyntaxError::UnnamedPart),
         }
     }
 
-    fn end(&mut self) -> Result<(), SyntaxError> {
+    /// Fails if the action has another token.
+    fn expect_end(&mut self) -> Result<(), SyntaxError> {
         match self.rest.next() {
             None => Ok(()),
-            Some(token) => Err(SyntaxError::UnexpectedToken(written(token.kind))),
+            Some(token) => Err(SyntaxError::UnexpectedToken(source_text(token.kind))),
         }
     }
 
+    /// Parses the rest of the action as one pipeline.
     fn whole_pipeline(mut self) -> Result<Pipeline, SyntaxError> {
         let pipeline = self.pipeline()?;
-        self.end()?;
+        self.expect_end()?;
         Ok(pipeline)
     }
 
@@ -274,10 +315,7 @@ impl Tokens {
                 arguments.push(argument);
             }
             commands.push(Command { first, arguments });
-            let pipe = self
-                .rest
-                .next_if(|token| token.kind == TokenKind::Sign("|"));
-            if pipe.is_none() {
+            if !self.take_sign("|") {
                 return Ok(Pipeline {
                     variables,
                     declares,
@@ -289,6 +327,7 @@ impl Tokens {
 
     /// Takes the variables in front of `:=` or `=`, and returns whether the operator was `:=`.
     fn variables(&mut self) -> (Vec<String>, bool) {
+        // Look ahead on a copy, because without the operator a variable is an ordinary operand.
         let mut ahead = self.rest.clone();
         let mut variables = Vec::new();
         while let Some(Token {
@@ -299,7 +338,7 @@ impl Tokens {
             variables.push(name);
             match ahead.next().map(|token| token.kind) {
                 Some(TokenKind::Sign(",")) => {}
-                Some(TokenKind::Sign(sign @ (":=" | "="))) if variables.len() <= 2 => {
+                Some(TokenKind::Sign(sign @ (":=" | "="))) if variables.len() <= VARIABLES_MAX => {
                     self.rest = ahead;
                     return (variables, sign == ":=");
                 }
@@ -326,38 +365,35 @@ impl Tokens {
             }
             TokenKind::Word(name) if functions::is_known(&name) => Base::Function(name),
             TokenKind::Word(name) => return Err(functions::unknown(name)),
-            TokenKind::Sign("(") => {
-                self.depth += 1;
-                if self.depth > DEPTH_MAX {
-                    return Err(SyntaxError::ParenthesesTooDeep {
-                        depth_max: DEPTH_MAX,
-                    });
-                }
-                let pipeline = self.pipeline()?;
-                let closing = self
-                    .rest
-                    .next_if(|token| token.kind == TokenKind::Sign(")"));
-                closing.ok_or(SyntaxError::UnclosedParenthesis)?;
-                self.depth -= 1;
-                Base::Pipeline(Box::new(pipeline))
-            }
-            _ => Base::Dot,
+            TokenKind::Sign("(") => Base::Pipeline(Box::new(self.parenthesized()?)),
+            // The only sign that remains is `.`.
+            TokenKind::Sign(_) => Base::Dot,
         };
-        while let Some(Token {
-            kind: TokenKind::Field(name),
-            ..
-        }) = self
-            .rest
-            .next_if(|token| !token.follows_space && matches!(token.kind, TokenKind::Field(_)))
-        {
+        while let Some(name) = self.take_attached_field() {
             fields.push(name);
         }
         Ok(Some(Operand { base, fields }))
     }
+
+    /// Parses a pipeline and its closing parenthesis. The opening one has already been taken.
+    fn parenthesized(&mut self) -> Result<Pipeline, SyntaxError> {
+        self.depth += 1;
+        if self.depth > DEPTH_MAX {
+            return Err(SyntaxError::ParenthesesTooDeep {
+                depth_max: DEPTH_MAX,
+            });
+        }
+        let pipeline = self.pipeline()?;
+        if !self.take_sign(")") {
+            return Err(SyntaxError::UnclosedParenthesis);
+        }
+        self.depth -= 1;
+        Ok(pipeline)
+    }
 }
 
 /// Formats a token as it is written in a template, but without the quotes of a string.
-fn written(token: TokenKind) -> String {
+fn source_text(token: TokenKind) -> String {
     match token {
         TokenKind::Word(text) | TokenKind::Variable(text) => text,
         TokenKind::Field(name) => format!(".{name}"),

@@ -1,4 +1,6 @@
-//! Encodes KV entries as JSON.
+//! Encodes KV entries as JSON, in three ways. `pair` copies a row into the API's type `KvPair`.
+//! `RowJson` avoids that copy, and `rows_json` is the fastest way to encode a compact list.
+//!
 //! Invariant: every encoder here produces the same bytes for a row as serialising its `KvPair`.
 
 use std::borrow::Cow;
@@ -68,7 +70,8 @@ impl Serialize for RowJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let row = self.0;
         let key: Cow<'_, str> = String::from_utf8_lossy(row.key());
-        let mut fields = serializer.serialize_struct("KvPair", 7)?;
+        let field_count = 7;
+        let mut fields = serializer.serialize_struct("KvPair", field_count)?;
         fields.serialize_field("LockIndex", &row.lock().lock_index)?;
         fields.serialize_field("Key", &key)?;
         fields.serialize_field("Flags", &row.flags())?;
@@ -82,7 +85,7 @@ impl Serialize for RowJson<'_> {
     }
 }
 
-/// Bytes that `to_json` writes as base64 without scanning them for escapes.
+/// Bytes that Tribune's JSON encoder writes as base64, without scanning them for escapes.
 struct BytesJson<'a>(&'a [u8]);
 
 impl Serialize for BytesJson<'_> {

@@ -18,6 +18,7 @@ use tribune_api::catalog::TextMap;
 use tribune_api::coordinate::Coordinate;
 use tribune_api::version::CONSUL_VERSION;
 use tribune_api::{agent as wire, messages};
+use tribune_cluster::Status;
 use tribune_config::runtime::ListenAddress;
 use tribune_gossip::{Member, MemberStatus};
 use tribune_http_api::filter::{filter, matching};
@@ -64,18 +65,16 @@ fn grpc_port(api: &Api, addresses: &[ListenAddress]) -> i32 {
 /// also the one that our tests run.
 const ENVOY_VERSIONS: [&str; 4] = ["1.40.2", "1.39.0", "1.38.0", "1.37.0"];
 
+/// Handles `/v1/agent/self`: this agent's configuration, gossip member and statistics.
 pub async fn self_(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let node = &api.config.node;
     let network = &api.config.network;
     let members = api.membership.lan.members();
     let own_member = members.iter().find(|member| *member.name == *node.name);
-    let envoys = ENVOY_VERSIONS.map(str::to_owned).to_vec();
+    let envoy_versions = ENVOY_VERSIONS.map(str::to_owned).to_vec();
     let mut stats = stats(&api, &members);
     if let Some(cause) = api.why_no_leader().await {
-        stats
-            .entry("consul".to_owned())
-            .or_default()
-            .insert("no_leader".to_owned(), cause);
+        put(&mut stats, "consul", "no_leader", cause);
     }
     let answer = wire::Self_ {
         config: wire::SelfConfig {
@@ -90,12 +89,14 @@ pub async fn self_(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             bind_addr: network.bind.to_string(),
         },
         debug_config: debug_config(&api),
-        coord: Some(origin()),
-        member: own_member.map(member).unwrap_or_default(),
+        coord: Some(unmeasured_coordinate()),
+        member: own_member.map(wire_member).unwrap_or_default(),
         stats,
         meta: node_meta(&api.config),
         xds: Some(wire::SelfXds {
-            supported_proxies: [("envoy".to_owned(), envoys)].into_iter().collect_map(),
+            supported_proxies: [("envoy".to_owned(), envoy_versions)]
+                .into_iter()
+                .collect_map(),
             port: grpc_port(&api, &network.grpc),
             ports: wire::XdsPorts {
                 plaintext: grpc_port(&api, &network.grpc),
@@ -134,7 +135,7 @@ pub async fn why_url(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 /// The coordinate of a node that has measured no distances.
-fn origin() -> Coordinate {
+fn unmeasured_coordinate() -> Coordinate {
     Coordinate {
         vec: vec![0.0; 8],
         error: 1.5,
@@ -143,7 +144,8 @@ fn origin() -> Coordinate {
     }
 }
 
-fn member(known: &Member) -> wire::Member {
+/// Converts a member of a gossip pool to its form in the HTTP API.
+fn wire_member(member: &Member) -> wire::Member {
     let [
         protocol_min,
         protocol_max,
@@ -151,14 +153,14 @@ fn member(known: &Member) -> wire::Member {
         delegate_min,
         delegate_max,
         delegate_cur,
-    ] = known.versions;
+    ] = member.versions;
     // Hide Tribune's own gossip tags, so that clients see only the tags that Consul agents have.
     let tags = known
         .tags
         .iter()
         .filter(|(name, _)| !agents::is_own_tag(name));
     // Report the server role for every server, even one that hides that role from Consul agents.
-    let is_server_role = |name| name == agents::ROLE && agents::is_server(known);
+    let is_server_role = |name| name == agents::ROLE && agents::is_server(member);
     let tags = tags.map(|(name, value)| {
         let value = if is_server_role(name) {
             agents::ROLE_SERVER
@@ -168,12 +170,12 @@ fn member(known: &Member) -> wire::Member {
         (name.to_owned(), value.to_owned())
     });
     wire::Member {
-        name: known.name.to_string(),
-        addr: known.address.ip().to_string(),
-        port: known.address.port(),
+        name: member.name.to_string(),
+        addr: member.address.ip().to_string(),
+        port: member.address.port(),
         tags: tags.collect_map(),
         // The discriminants of `MemberStatus` are the status numbers that Serf uses.
-        status: known.status as i64,
+        status: member.status as i64,
         protocol_min,
         protocol_max,
         protocol_cur,
@@ -183,106 +185,127 @@ fn member(known: &Member) -> wire::Member {
     }
 }
 
-fn stats(api: &Api, members: &[Member]) -> BTreeMap<String, TextMap> {
-    let mut stats: BTreeMap<String, TextMap> =
-        serde_json::from_slice(STATS.as_bytes()).unwrap_or_default();
-    let mut put = |part: &str, name: &str, value: String| {
-        stats
-            .entry(part.to_owned())
-            .or_default()
-            .insert(name.to_owned(), value);
-    };
+/// The `Stats` of `/v1/agent/self`: named sections, each of which maps names to values.
+type Stats = BTreeMap<String, TextMap>;
 
+/// Builds the statistics from the fixed entries in `STATS` and this agent's current values.
+fn stats(api: &Api, lan_members: &[Member]) -> Stats {
+    let mut stats: Stats = serde_json::from_slice(STATS.as_bytes()).unwrap_or_default();
+    add_agent_stats(&mut stats, api);
+    add_build_stats(&mut stats);
+    let status = api.cluster.status();
+    add_consul_stats(&mut stats, api, &status);
+    add_raft_stats(&mut stats, &status);
+    add_runtime_stats(&mut stats);
+
+    let is_encrypted = api.membership.lan.has_key() || !api.config.encrypt.expose().is_empty();
+    let wan_members = api.membership.wan.members();
+    add_pool_stats(&mut stats, "serf_lan", lan_members, is_encrypted);
+    add_pool_stats(&mut stats, "serf_wan", &wan_members, is_encrypted);
+    stats
+}
+
+fn put(stats: &mut Stats, section: &str, name: &str, value: String) {
+    stats
+        .entry(section.to_owned())
+        .or_default()
+        .insert(name.to_owned(), value);
+}
+
+fn add_agent_stats(stats: &mut Stats, api: &Api) {
     let checks = api.local.as_ref().map(Local::checks).unwrap_or_default();
     let services = api.local.as_ref().map(Local::services).unwrap_or_default();
-    let of_kind = |kind: &str| checks.values().filter(|check| check.kind == kind).count();
-    put("agent", "check_monitors", of_kind("script").to_string());
-    put("agent", "check_ttls", of_kind("ttl").to_string());
-    put("agent", "checks", checks.len().to_string());
-    put("agent", "services", services.len().to_string());
+    let count = |kind: &str| checks.values().filter(|check| check.kind == kind).count();
+    put(
+        stats,
+        "agent",
+        "check_monitors",
+        count("script").to_string(),
+    );
+    put(stats, "agent", "check_ttls", count("ttl").to_string());
+    put(stats, "agent", "checks", checks.len().to_string());
+    put(stats, "agent", "services", services.len().to_string());
+}
 
+fn add_build_stats(stats: &mut Stats) {
     let (version, prerelease) = CONSUL_VERSION
         .split_once('-')
         .unwrap_or((CONSUL_VERSION, ""));
-    put("build", "prerelease", prerelease.to_owned());
-    put("build", "revision", revision());
-    put("build", "version", version.to_owned());
+    put(stats, "build", "prerelease", prerelease.to_owned());
+    put(stats, "build", "revision", revision());
+    put(stats, "build", "version", version.to_owned());
+}
 
-    let status = api.cluster.status();
+fn add_consul_stats(stats: &mut Stats, api: &Api, status: &Status) {
     let acl = if api.config.security.acl_enabled {
         "enabled"
     } else {
         "disabled"
     };
-    put("consul", "acl", acl.to_owned());
-    put("consul", "bootstrap", (status.peers.len() == 1).to_string());
-    put("consul", "leader", status.is_leader.to_string());
-    put(
-        "consul",
-        "leader_addr",
-        status.leader.clone().unwrap_or_default(),
-    );
-    put("consul", "server", api.config.role.server.to_string());
+    let has_single_server = status.peers.len() == 1;
+    let leader_address = status.leader.clone().unwrap_or_default();
+    for (name, value) in [
+        ("acl", acl.to_owned()),
+        ("bootstrap", has_single_server.to_string()),
+        ("leader", status.is_leader.to_string()),
+        ("leader_addr", leader_address),
+        ("server", api.config.role.server.to_string()),
+    ] {
+        put(stats, "consul", name, value);
+    }
+}
 
-    let contact_ms = if status.is_leader {
-        0
+fn add_raft_stats(stats: &mut Stats, status: &Status) {
+    let (state, contact_ms) = if status.is_leader {
+        ("Leader", 0)
     } else {
-        status.last_contact_ms
+        ("Follower", status.last_contact_ms)
     };
-    put("raft", "applied_index", status.applied.to_string());
-    put("raft", "commit_index", status.committed.to_string());
-    put("raft", "last_contact", format!("{contact_ms}ms"));
-    put("raft", "last_log_index", status.last.to_string());
-    put("raft", "last_log_term", status.term.to_string());
-    put(
-        "raft",
-        "last_snapshot_index",
-        status.newest_snapshot.0.to_string(),
-    );
-    put(
-        "raft",
-        "last_snapshot_term",
-        status.newest_snapshot.1.to_string(),
-    );
-    put("raft", "latest_configuration", status.peers.join(","));
-    put(
-        "raft",
-        "num_peers",
-        status.peers.len().saturating_sub(1).to_string(),
-    );
-    let raft_state = if status.is_leader {
-        "Leader"
-    } else {
-        "Follower"
-    };
-    put("raft", "state", raft_state.to_owned());
-    put("raft", "term", status.term.to_string());
+    let (snapshot_index, snapshot_term) = status.newest_snapshot;
+    let other_servers = status.peers.len().saturating_sub(1);
+    for (name, value) in [
+        ("applied_index", status.applied.to_string()),
+        ("commit_index", status.committed.to_string()),
+        ("last_contact", format!("{contact_ms}ms")),
+        ("last_log_index", status.last.to_string()),
+        ("last_log_term", status.term.to_string()),
+        ("last_snapshot_index", snapshot_index.to_string()),
+        ("last_snapshot_term", snapshot_term.to_string()),
+        ("latest_configuration", status.peers.join(",")),
+        ("num_peers", other_servers.to_string()),
+        ("state", state.to_owned()),
+        ("term", status.term.to_string()),
+    ] {
+        put(stats, "raft", name, value);
+    }
+}
 
+fn add_runtime_stats(stats: &mut Stats) {
     let cpus = std::thread::available_parallelism()
         .map_or(1, std::num::NonZero::get)
         .to_string();
-    put("runtime", "arch", std::env::consts::ARCH.to_owned());
-    put("runtime", "cpu_count", cpus.clone());
-    put("runtime", "max_procs", cpus);
-    put("runtime", "os", std::env::consts::OS.to_owned());
+    put(stats, "runtime", "arch", std::env::consts::ARCH.to_owned());
+    put(stats, "runtime", "cpu_count", cpus.clone());
+    put(stats, "runtime", "max_procs", cpus);
+    put(stats, "runtime", "os", std::env::consts::OS.to_owned());
+}
 
-    let encrypted = api.membership.lan.has_key() || !api.config.encrypt.expose().is_empty();
-    for (pool, members) in [
-        ("serf_lan", members),
-        ("serf_wan", &api.membership.wan.members()),
-    ] {
-        let count = |status| {
-            members
-                .iter()
-                .filter(|member| member.status == status)
-                .count()
-        };
-        put(pool, "encrypted", encrypted.to_string());
-        put(pool, "failed", count(MemberStatus::Failed).to_string());
-        put(pool, "left", count(MemberStatus::Left).to_string());
-        put(pool, "members", members.len().to_string());
-    }
-    stats
+fn add_pool_stats(stats: &mut Stats, pool: &str, members: &[Member], is_encrypted: bool) {
+    let count = |status: MemberStatus| {
+        members
+            .iter()
+            .filter(|member| member.status == status)
+            .count()
+    };
+    put(stats, pool, "encrypted", is_encrypted.to_string());
+    put(
+        stats,
+        pool,
+        "failed",
+        count(MemberStatus::Failed).to_string(),
+    );
+    put(stats, pool, "left", count(MemberStatus::Left).to_string());
+    put(stats, pool, "members", members.len().to_string());
 }
 
 /// Lists the members of the LAN or WAN gossip pool. Network segments are a feature of Consul
@@ -305,9 +328,10 @@ pub async fn members(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         api.membership.lan.members()
     };
     let permissions = access::permissions(&api, &call.caller).await?;
+    // Record in the token's usage counts that it was used to read all nodes.
     permissions.count(Resource::Node.read("").and_below());
     let visible = RowFilter::new(&permissions);
-    let mut members: Vec<_> = members.iter().map(member).collect();
+    let mut members: Vec<_> = members.iter().map(wire_member).collect();
     members.retain(|member| visible.shows(Resource::Node, &member.name));
     let members: Vec<_> = matching(filter, members, Clone::clone)?;
     Ok(mark_filtered(
@@ -335,9 +359,9 @@ pub async fn host(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .clone()
         .unwrap_or_else(|| PathBuf::from("/"));
     // Reading /proc may take long on a host with many processes.
-    let found = api
+    let host = api
         .long_work
         .run(async move { tribune_os::machine::collect(&path) })
         .await?;
-    Ok(Reply::json(&found, api.layout(&call.params)))
+    Ok(Reply::json(&host, api.layout(&call.params)))
 }

@@ -1,5 +1,9 @@
 //! `/v1/catalog/`: registered nodes and services, and the [`Read`] that the health endpoints also
-//! use.
+//! use. A handler starts a `Read` from the request's parameters, and ends it with `list` or `one`.
+//!
+//! Identical queries share one result, which caches its JSON. Endpoints encode the same result in
+//! different ways, so each passes a *view*: the number of the cache slot for its encoding.
+//!
 //! Invariant: every response carries the headers that describe its consistency and caching.
 
 pub mod register;
@@ -36,14 +40,13 @@ use tribune_state::{Body, NodeName, Query, ServiceName};
 
 pub use self::register::{deregister, register};
 
-/// A query result caches its JSON encodings in numbered slots. This is the slot for catalog
-/// endpoints. Health and list endpoints encode the same result differently, so they use another
-/// slot.
+/// The slot in which a query result caches its JSON for most catalog endpoints.
 const CATALOG_VIEW: usize = 0;
+/// The slot in which a query result caches its JSON for the health endpoints.
 pub const HEALTH_VIEW: usize = 1;
+/// The slot in which a node's services are cached as a JSON list, instead of as a map by id.
 const LIST_VIEW: usize = 1;
-/// A query result caches its JSON encodings in numbered slots. This number is out of range, so
-/// passing it disables the caching.
+/// A slot number that is out of range, so that a query result does not cache its JSON.
 const UNSHARED_VIEW: usize = FORMS;
 
 const NODES: ReadSpec = ReadSpec {
@@ -76,7 +79,8 @@ pub async fn datacenters(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> 
         Cached::No
     };
     let names = api.datacenter_names().await;
-    Ok(cached.put(Reply::json(&names, api.layout(&call.params)), 0))
+    let age_s = 0;
+    Ok(cached.put(Reply::json(&names, api.layout(&call.params)), age_s))
 }
 
 pub async fn nodes(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
@@ -96,7 +100,8 @@ pub async fn services(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 }
 
 pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    instances(&api, &call, false).await
+    let connect = false;
+    instances(&api, &call, connect).await
 }
 
 /// Lists the instances through which a service is reached in the mesh.
@@ -106,18 +111,21 @@ pub async fn connect(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .cluster
         .permissions(call.caller.clone(), Consistency::Stale)
         .await?;
-    if !call.rest.is_empty() && !permissions.allows(Resource::Service.read(&*call.rest_text())) {
+    let names_service = !call.rest.is_empty();
+    if names_service && !permissions.allows(Resource::Service.read(&*call.rest_text())) {
         let effective = Some(Options::parse(&call, &api.config)?.read.consistency);
-        let nothing = Reply::json(&[(); 0], api.layout(&call.params));
+        let empty_list = Reply::json(&[(); 0], api.layout(&call.params));
         let meta = Meta {
             effective,
             ..Meta::unread()
         };
-        return Ok(meta.put(nothing));
+        return Ok(meta.put(empty_list));
     }
-    instances(&api, &call, true).await
+    let connect = true;
+    instances(&api, &call, connect).await
 }
 
+/// Lists the instances of the service in the path, or its mesh endpoints if `connect` is true.
 async fn instances(api: &Arc<Api>, call: &Call, connect: bool) -> Result<Reply, HttpError> {
     let what = query::instances(service_read(call, connect)?);
     let read = Read::begin(api, call, what, INSTANCES)?.from_agent_view();
@@ -194,7 +202,9 @@ const ROWS_QUICK_MAX: usize = 192;
 pub struct ReadSpec {
     /// The fields that the `filter` parameter can select, or `None` if the endpoint ignores it.
     pub filter: Option<&'static Model>,
+    /// True if the endpoint selects nodes by the `node-meta` parameter.
     pub node_meta: bool,
+    /// True if the endpoint sorts by the distance from the node in the `near` parameter.
     pub near: bool,
 }
 
@@ -233,6 +243,8 @@ impl ReadSpec {
     }
 }
 
+/// Added to a "no leader" error if a client agent could not answer from a stored copy either. A
+/// keeper is a client agent that stores services for other agents to use during an outage.
 const NO_COPY: &str = "this agent has no copy of the service for this token, and got none from an \
     agent with keeper = true";
 
@@ -245,9 +257,11 @@ pub struct Read<'a, T> {
     call: &'a Call,
     pub options: Options,
     pub query: CatalogQuery,
+    /// Extracts the rows from the body of an answer, if they have the expected type.
     rows: fn(&Body) -> Option<&T>,
     /// True if a Consul agent would answer this read from its streaming cache.
     pub is_streamed: bool,
+    /// Whether the response reports a cache hit, a miss, or neither.
     cached: Cached,
     /// True if the response carries the header that reports the effective consistency mode.
     has_mode: bool,
@@ -287,12 +301,13 @@ impl<'a, T: Default> Read<'a, T> {
         if self.options.cached {
             // Consul keeps its cache for this endpoint up to date by streaming. A repeated read is
             // therefore a cache hit, even if the client's `Cache-Control` asks for revalidation.
-            let read = (
+            let cache_key = (
                 self.spec.filter.map(|model| model.name),
                 &self.query,
                 &self.call.caller,
             );
-            self.cached = self.api.caches.reads.note(&read, false);
+            let revalidates = false;
+            self.cached = self.api.caches.reads.note(&cache_key, revalidates);
         }
         self
     }
@@ -312,19 +327,20 @@ impl<'a, T: Default> Read<'a, T> {
     pub async fn list<R: Clone>(
         self,
         view: usize,
-        piece: fn(R) -> Piece,
+        to_piece: fn(R) -> Piece,
     ) -> Result<Reply, HttpError>
     where
         T: AsRef<[R]>,
     {
         let shared = ask(self.api, &self.query, &self.options).await?;
-        let view = self.view(view);
+        let view = self.cache_slot(view);
         let layout = self.api.layout(&self.call.params);
-        let pieces = if shared.is_encoded(plain_form(view, layout)) {
+        let has_cached_json = shared.is_encoded(plain_form(view, layout));
+        let pieces = if has_cached_json {
             Vec::new()
         } else {
             self.with_rows(&shared, |rows| {
-                rows.as_ref().iter().cloned().map(piece).collect()
+                rows.as_ref().iter().cloned().map(to_piece).collect()
             })
         };
         let list = List {
@@ -344,7 +360,7 @@ impl<'a, T: Default> Read<'a, T> {
         render: impl FnOnce(&T) -> J,
     ) -> Result<Reply, HttpError> {
         let shared = ask(self.api, &self.query, &self.options).await?;
-        let view = self.view(view);
+        let view = self.cache_slot(view);
         let layout = self.api.layout(&self.call.params);
         let reply = encode(&shared, view, layout, || self.with_rows(&shared, render));
         Ok(self.finish(&shared, reply))
@@ -353,14 +369,17 @@ impl<'a, T: Default> Read<'a, T> {
     /// Passes the answer's rows to `then`. A read from a cluster peer uses `Catalog::Nothing`,
     /// whose answer has no rows of type `T`, so `then` gets an empty value.
     fn with_rows<U>(&self, shared: &SharedAnswer, then: impl FnOnce(&T) -> U) -> U {
-        then((self.rows)(&shared.answer().body).unwrap_or(&T::default()))
+        match (self.rows)(&shared.answer().body) {
+            Some(rows) => then(rows),
+            None => then(&T::default()),
+        }
     }
 
     /// Returns the number under which the query result caches its JSON, which is normally `view`.
     ///
     /// Caching is disabled for `Catalog::Nothing`, a query whose result is always empty. All
     /// endpoints share that result, but they encode it differently.
-    fn view(&self, view: usize) -> usize {
+    fn cache_slot(&self, view: usize) -> usize {
         if self.query.what == Catalog::Nothing {
             UNSHARED_VIEW
         } else {
@@ -368,6 +387,7 @@ impl<'a, T: Default> Read<'a, T> {
         }
     }
 
+    /// Adds the headers that describe the answer's index, consistency and caching.
     fn finish(&self, shared: &SharedAnswer, reply: Reply) -> Reply {
         let effective = self.has_mode.then_some(self.options.read.consistency);
         let meta = self.api.meta(shared, &self.options);
@@ -385,6 +405,8 @@ impl<'a, T: Default> Read<'a, T> {
     }
 }
 
+/// Runs a catalog query. If it fails for lack of a leader although a client agent's stored copy of
+/// the service would have been accepted, the error also says that there is no such copy.
 async fn ask(
     api: &Api,
     query: &CatalogQuery,
@@ -397,8 +419,8 @@ async fn ask(
     let accepts_copy = options.read.is_cached || options.read.consistency == Consistency::Stale;
     let topic = FeedTopic::of(&Query::Catalog(query.clone()));
     let is_of_service = matches!(topic, Some(FeedTopic::Service(_)));
-    let has_copies = !api.config.role.server && !api.membership.is_remote;
-    if error.lacks_leader && accepts_copy && is_of_service && has_copies {
+    let can_store_copies = !api.config.role.server && !api.membership.is_remote;
+    if error.lacks_leader && accepts_copy && is_of_service && can_store_copies {
         // This function adds the reason why there is no leader, so the caller must not add it too.
         error.lacks_leader = false;
         let causes = match api.why_no_leader().await {
@@ -421,6 +443,7 @@ struct List {
 }
 
 impl List {
+    /// Encodes the list: a short one at once, and a long one on the threads for long work.
     async fn reply(self, api: &Arc<Api>, transfer: &Arc<Transfer>) -> Result<Reply, HttpError> {
         if self.is_quick() {
             return self.encode(api, transfer);
@@ -432,6 +455,7 @@ impl List {
             .await?
     }
 
+    /// True if the list has at most `ROWS_QUICK_MAX` rows.
     fn is_quick(&self) -> bool {
         self.pieces
             .iter()
@@ -451,17 +475,21 @@ impl List {
             // The size of the JSON is not known in advance, so memory is reserved as it grows.
             let mut reservation = None;
             let mut reserved_bytes = ANSWER_BYTES_FREE;
+            // Returns false if there is not enough memory for JSON of `bytes` in total.
             let mut try_reserve = |bytes: usize| {
                 if bytes <= reserved_bytes {
                     return true;
                 }
                 reserved_bytes = bytes.next_multiple_of(RESERVED_BYTES_MIN);
-                let new = || api.budgets.answer_reservation(transfer);
-                reservation.get_or_insert_with(new).grow_to(reserved_bytes)
+                let new_reservation = || api.budgets.answer_reservation(transfer);
+                reservation
+                    .get_or_insert_with(new_reservation)
+                    .grow_to(reserved_bytes)
             };
             // Caching the JSON of each row helps only if the same rows are used again. An answer
             // that came from a remote server consists of new rows every time.
-            let should_cache = shared.contact().is_none() && pieces.len() >= fragments::PIECES_MIN;
+            let is_from_own_state = shared.contact().is_none();
+            let should_cache = is_from_own_state && pieces.len() >= fragments::PIECES_MIN;
             let list = api
                 .caches
                 .fragments

@@ -26,6 +26,10 @@ const UNCHANGED_PAUSE: Duration = Duration::from_millis(50);
 /// The query runs again after this time even if no change was seen, because its stored token or the
 /// nearest datacenters may have changed.
 const QUIET_TIME_MAX: Duration = Duration::from_secs(30);
+/// An index has at most this many bits, so that JavaScript can represent it.
+const INDEX_BITS: u32 = 53;
+/// The smallest index of a result, because the indexes 0 and 1 have special meanings.
+const INDEX_MIN: u64 = 2;
 
 /// Returns the result of the prepared query and its index, as soon as that index differs from the
 /// one in `read`, or when the wait times out.
@@ -42,40 +46,43 @@ pub(super) async fn next(
         else {
             return Err(ClusterError::UnknownRequest.into());
         };
-        let (found, dependencies) = result.map_err(|refusal| refused(&refusal))?;
-        let index = hash(&found);
-        if read.wait.is_none_or(|wait| wait.index.0 != index) {
-            return Ok((found, index));
+        let (execution, dependencies) = result.map_err(|refusal| refused(&refusal))?;
+        let index = index_of(&execution);
+        let must_wait = read.wait.is_some_and(|wait| wait.index.0 == index);
+        if !must_wait {
+            return Ok((execution, index));
         }
-        let changed =
-            async { tokio::join!(change(api, &dependencies, read), sleep(UNCHANGED_PAUSE)) };
-        let changed = api
-            .lifecycle
-            .ending
-            .run_until_cancelled(timeout_at(until, changed));
-        if !matches!(changed.await, Some(Ok(_))) {
-            return Ok((found, index));
+
+        let change_and_pause =
+            async { tokio::join!(any_change(api, &dependencies, read), sleep(UNCHANGED_PAUSE)) };
+        let shutdown = &api.lifecycle.ending;
+        let waiting = shutdown.run_until_cancelled(timeout_at(until, change_and_pause));
+        // The wait yields `None` at shutdown, and `Some(Err(_))` when the time is up.
+        let may_have_changed = matches!(waiting.await, Some(Ok(_)));
+        if !may_have_changed {
+            return Ok((execution, index));
         }
     }
 }
 
 /// Completes when the query's result may have changed. This works even if the caller's token cannot
 /// read the rows involved, because their index advances regardless.
-async fn change(api: &Api, dependencies: &Dependencies, read: &Read) {
-    let home = api.config.node.datacenter.clone();
+async fn any_change(api: &Api, dependencies: &Dependencies, read: &Read) {
+    let own_datacenter = api.config.node.datacenter.clone();
     let definitions = Query::Prepared(PreparedRead::List);
+    let definitions_index = Some(dependencies.definitions);
     let mut waits =
-        vec![wait_for_change(api, read, home, definitions, Some(dependencies.definitions)).boxed()];
+        vec![wait_for_change(api, read, own_datacenter, definitions, definitions_index).boxed()];
     for (target, index) in &dependencies.targets {
         let service = target.service.as_str().into();
         let connect = dependencies.connect;
-        let wanted = query::statuses(ServiceRead {
+        let statuses = query::statuses(ServiceRead {
             service,
             connect,
             ..ServiceRead::default()
         });
         let datacenter = target.datacenter.clone();
-        waits.push(wait_for_change(api, read, datacenter, wanted.query.into(), *index).boxed());
+        waits.push(wait_for_change(api, read, datacenter, statuses.query.into(), *index).boxed());
     }
     select_all(waits).await;
 }
@@ -98,6 +105,7 @@ async fn wait_for_change(
         }
     };
     let wait = Wait {
+        // A query with the index 0 would not block.
         index: index.max(Index(1)),
         max: QUIET_TIME_MAX,
     };
@@ -106,7 +114,8 @@ async fn wait_for_change(
     }
 }
 
-/// Sends a query to a datacenter, and returns whether it was answered.
+/// Sends a query to a datacenter, and returns whether it was answered. With `wait`, it is a
+/// blocking query.
 async fn is_answered(
     api: &Api,
     read: &Read,
@@ -133,17 +142,22 @@ async fn is_answered(
     or_anonymous(&read.caller, ask).await.is_ok()
 }
 
-/// Hashes a result into an index. The index fits in 53 bits, so that JavaScript can represent it,
-/// and is at least 2, because the indexes 0 and 1 have special meanings.
-fn hash(found: &Execution) -> u64 {
+/// Hashes the result of a prepared query into the index that the client sees.
+fn index_of(execution: &Execution) -> u64 {
     let mut hasher = DefaultHasher::new();
-    (&found.service, &found.dns_ttl).hash(&mut hasher);
-    for instance in &found.instances {
-        (&found.datacenter, &instance.node.node, &instance.service.id).hash(&mut hasher);
+    (&execution.service, &execution.dns_ttl).hash(&mut hasher);
+    for instance in &execution.instances {
+        (
+            &execution.datacenter,
+            &instance.node.node,
+            &instance.service.id,
+        )
+            .hash(&mut hasher);
         (instance.node.modify_index, instance.service.modify_index).hash(&mut hasher);
         for check in &instance.checks {
             (&check.id, &check.status).hash(&mut hasher);
         }
     }
-    (hasher.finish() >> 11).max(2)
+    let excess_bits = u64::BITS - INDEX_BITS;
+    (hasher.finish() >> excess_bits).max(INDEX_MIN)
 }

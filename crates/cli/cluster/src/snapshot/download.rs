@@ -15,6 +15,7 @@ use super::size;
 /// The download fails if the agent sends nothing for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
+/// A snapshot that is being downloaded. Reading blocks until the agent sends more bytes.
 pub(super) struct LiveArchive<'a> {
     console: &'a mut Console,
     download: Download,
@@ -34,6 +35,7 @@ impl<'a> LiveArchive<'a> {
         let download = runtime.block_on(client.snapshot().save());
         let download =
             download.map_err(|error| Failure::text(format!("Error saving snapshot: {error}")))?;
+        // Listening for signals must start inside the runtime.
         let signals = runtime.block_on(async { Signals::listen() })?;
         Ok(LiveArchive {
             console,
@@ -44,20 +46,28 @@ impl<'a> LiveArchive<'a> {
             received_bytes: 0,
         })
     }
+
+    fn is_chunk_used_up(&self) -> bool {
+        self.chunk.position() == self.chunk.get_ref().len() as u64
+    }
 }
 
 impl Read for LiveArchive<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.chunk.position() == self.chunk.get_ref().len() as u64 {
-            let next = self.runtime.block_on(async {
+        while self.is_chunk_used_up() {
+            let received = self.runtime.block_on(async {
                 tokio::select! {
-                    next = timeout(SILENCE_MAX, self.download.next()) => {
-                        next?.map_err(io::Error::other)
+                    in_time = timeout(SILENCE_MAX, self.download.next()) => {
+                        let downloaded = in_time?;
+                        downloaded.map_err(io::Error::other)
                     }
                     _ = self.signals.next() => Err(io::Error::other("interrupted")),
                 }
             });
-            let Some(chunk) = next? else { break };
+            let Some(chunk) = received? else {
+                // The download is complete, so the read below returns 0.
+                break;
+            };
             self.received_bytes += chunk.len() as u64;
             self.chunk = Cursor::new(chunk.into());
             self.console
@@ -69,6 +79,7 @@ impl Read for LiveArchive<'_> {
 
 impl Drop for LiveArchive<'_> {
     fn drop(&mut self) {
+        // An empty text clears the progress line.
         self.console.progress("");
     }
 }

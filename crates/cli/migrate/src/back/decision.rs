@@ -1,7 +1,12 @@
-//! Decides the next step of `migrate back`. This module is pure.
+//! Decides the next step of `migrate back`, which moves a datacenter from Tribune back to Consul.
+//! This module does no I/O.
+//!
+//! The steps are: rehearse the copy, pause Tribune's writes (`Mode::Standby`), copy the data to
+//! Consul, hide Tribune's servers (`Mode::Withdrawn`), and join Consul's servers to the gossip
+//! pool.
 //!
 //! Tribune's data is authoritative until Consul's servers join the gossip pool, and Consul's data
-//! from then on. So the copy from Tribune to Consul may be repeated while those servers are apart
+//! from then on. So the copy from Tribune to Consul may be repeated while those servers are *apart*
 //! from the pool, and never afterwards.
 
 use serde::{Deserialize, Serialize};
@@ -11,6 +16,7 @@ use tribune_api::operator::mode::{Mode, ModeReport};
 /// do. It is observed afresh before each step.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Facts {
+    /// The mode of Tribune's cluster.
     pub mode: Mode,
     /// True while Consul's servers and Tribune's gossip pool have not seen each other.
     pub is_apart: bool,
@@ -25,6 +31,7 @@ pub(super) struct Facts {
 /// How far `migrate back` has come. The journal stores this, because neither cluster records it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Progress {
+    /// `migrate back` has not begun to pause Tribune's writes.
     #[default]
     Prepared,
     /// `migrate back` is about to make Tribune refuse writes, or has already done so. This is saved
@@ -42,6 +49,8 @@ pub(super) enum Progress {
 }
 
 impl Progress {
+    /// True if `migrate back` has come far enough to have joined Consul's servers to the gossip
+    /// pool.
     pub fn may_be_in_pool(self) -> bool {
         matches!(self, Progress::Copied | Progress::Joined)
     }
@@ -60,6 +69,7 @@ pub(super) enum Step {
     Withdraw,
     /// Joins Consul's servers to the gossip pool, and then records `Progress::Joined`.
     Join,
+    /// Stops with an error, because it is not safe to continue.
     Halt(Halt),
 }
 
@@ -77,10 +87,12 @@ pub(super) enum Halt {
     NotServing,
 }
 
+/// Returns the step to take, given the observed `facts` and the recorded `progress`.
 pub(super) fn next(facts: Facts, progress: Progress) -> Step {
     let is_serving = facts.mode == Mode::Serving;
-    let may_have_joined = !is_serving && progress.may_be_in_pool();
-    if !facts.is_apart && !may_have_joined {
+    let has_joined = !facts.is_apart;
+    let is_join_expected = !is_serving && progress.may_be_in_pool();
+    if has_joined && !is_join_expected {
         return Step::Halt(Halt::JoinedEarly);
     }
     if is_serving {
@@ -93,12 +105,12 @@ pub(super) fn next(facts: Facts, progress: Progress) -> Step {
     if progress == Progress::Prepared {
         return Step::Halt(Halt::NotServing);
     }
-    let has_data = match progress {
+    let consul_has_data = match progress {
         Progress::Joined => true,
         Progress::Copied => facts.is_copy_intact,
         Progress::Prepared | Progress::Pausing | Progress::Undoing => false,
     };
-    if facts.is_apart && !has_data {
+    if facts.is_apart && !consul_has_data {
         return Step::Copy;
     }
     if facts.mode == Mode::Withdrawn {
@@ -140,16 +152,21 @@ pub(super) enum Contact {
 /// Whether `migrate back -undo` can hand the datacenter back to Tribune without losing a write that
 /// Consul has accepted.
 pub(super) fn can_undo(mode: Mode, contact: Contact, progress: Progress) -> bool {
-    match (progress, contact) {
-        (Progress::Joined, _) => mode == Mode::Serving,
-        (Progress::Prepared | Progress::Pausing, _) | (_, Contact::Apart) => true,
-        _ if mode == Mode::Serving => true,
-        (_, Contact::Joined) => false,
-        // `migrate back` joins Consul's servers to the gossip pool only after switching Tribune
-        // from `Standby` to `Withdrawn`. So while the mode is still `Standby`, Consul cannot have
-        // accepted any writes.
-        (Progress::Copied, Contact::Silent) => mode == Mode::Standby,
-        (Progress::Undoing, Contact::Silent) => true,
+    let is_serving = mode == Mode::Serving;
+    match progress {
+        Progress::Prepared | Progress::Pausing => true,
+        Progress::Joined => is_serving,
+        Progress::Copied => match contact {
+            Contact::Apart => true,
+            Contact::Joined => is_serving,
+            // `migrate back` joins Consul's servers to the gossip pool only after switching Tribune
+            // to `Withdrawn`. Before that, Consul cannot have accepted any writes.
+            Contact::Silent => mode != Mode::Withdrawn,
+        },
+        Progress::Undoing => match contact {
+            Contact::Apart | Contact::Silent => true,
+            Contact::Joined => is_serving,
+        },
     }
 }
 

@@ -35,6 +35,7 @@ pub(crate) struct Apply {
     store: Store,
     view: View,
     pub lock_delays: LockDelays,
+    /// Compares the hash of this server's state with that of the other servers.
     pub chain_check: ChainCheck,
     /// The index of the last entry that was in the log when the server started. Clients may
     /// already have seen the state up to this index.
@@ -89,18 +90,18 @@ impl Apply {
         entries: &[LogEntry],
         mut answer: impl FnMut(&LogEntry, Option<Origin>, Outcome),
     ) -> Result<Vec<Event>, Fatal> {
-        let mut changes = Changes::default();
+        let mut batch = BatchEvents::default();
         for entry in entries {
-            if let Some(command) = decode(&mut self.store, entry)? {
-                let applied = self.store.apply(&command);
-                changes.add(applied.events);
-                answer(entry, command.stamp.origin, applied.outcome);
+            if let Some(decoded) = decode(&mut self.store, entry)? {
+                let applied = self.store.apply(&decoded);
+                batch.add(applied.events);
+                answer(entry, decoded.stamp.origin, applied.outcome);
             }
             self.chain_check.verify(self.hash())?;
         }
         self.view = self.store.view();
-        self.lock_delays.apply_events(now, &changes.events);
-        Ok(changes.events)
+        self.lock_delays.apply_events(now, &batch.events);
+        Ok(batch.events)
     }
 }
 
@@ -129,6 +130,7 @@ fn decode(store: &mut Store, entry: &LogEntry) -> Result<Option<Entry>, Fatal> {
     let (stamp, command) = decode_entry(&entry.data).map_err(|error| undecodable(at, &error))?;
     store.fold_data(crc32c::crc32c(&entry.data));
     if let Command::System(SystemCommand::Level(level)) = &command {
+        // The command raises the cluster's data format, which this version must be able to read.
         level::known(*level).map_err(|error| Fatal::Level {
             index: entry.index,
             why: error,
@@ -139,7 +141,7 @@ fn decode(store: &mut Store, entry: &LogEntry) -> Result<Option<Entry>, Fatal> {
 
 /// The events of several entries, in order and limited to [`EVENTS_MAX`].
 #[derive(Debug, Default)]
-struct Changes {
+struct BatchEvents {
     events: Vec<Event>,
     /// True once this batch of log entries has produced more than `EVENTS_MAX` events. They are
     /// then replaced by one `Event::Reset`, which makes every blocking query run again. Only the
@@ -147,7 +149,7 @@ struct Changes {
     is_reset: bool,
 }
 
-impl Changes {
+impl BatchEvents {
     fn add(&mut self, events: Vec<Event>) {
         let is_for_leader =
             |event: &Event| matches!(event, Event::Session { .. } | Event::Restored);
@@ -194,7 +196,7 @@ mod tests {
             released: Vec::new(),
             lock_delay_ms: 1,
         };
-        let mut changes = Changes::default();
+        let mut changes = BatchEvents::default();
         changes.add((0..EVENTS_MAX - 1).map(key).collect());
         changes.add(vec![session.clone()]);
         assert_eq!(changes.events.len(), EVENTS_MAX);

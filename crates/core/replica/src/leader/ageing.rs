@@ -1,5 +1,8 @@
-//! Keeps the cluster's age clock going while nobody writes. That clock advances only with entries,
-//! and the time between the last entry and the end of a term is lost.
+//! Makes an idle leader write a no-op entry now and then, to keep the cluster's *age clock* going.
+//!
+//! That clock counts the cluster's total running time, by which the age of data is measured. It
+//! advances only with log entries, so the time between the last entry and the end of a term is
+//! lost.
 
 use std::time::Duration;
 
@@ -17,8 +20,10 @@ const URGENT_ENTRY_DELAY: Duration = Duration::from_secs(5);
 /// Tracks how long the log has gone without a new entry.
 #[derive(Debug, Default)]
 pub(crate) struct IdleLog {
+    /// The end of the log at the previous tick.
     last_index: u64,
-    since: Duration,
+    /// When the log last changed, or last had entries that were not applied yet.
+    idle_since: Duration,
 }
 
 impl IdleLog {
@@ -32,10 +37,12 @@ impl IdleLog {
         last_index: u64,
         view: &View,
     ) -> Option<Command> {
-        if last_index != self.last_index || view.at().0 < last_index {
+        let has_log_changed = last_index != self.last_index;
+        let has_unapplied_entries = view.at().0 < last_index;
+        if has_log_changed || has_unapplied_entries {
             *self = IdleLog {
                 last_index,
-                since: now,
+                idle_since: now,
             };
         }
         let age_clock = view.system().age_clock.as_ref()?;
@@ -52,7 +59,7 @@ impl IdleLog {
         } else {
             IDLE_MAX
         };
-        if now < self.since + idle_max {
+        if now < self.idle_since + idle_max {
             return None;
         }
         Some(Command::System(SystemCommand::Barrier))

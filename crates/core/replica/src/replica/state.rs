@@ -1,4 +1,5 @@
-//! The parts of a replica, and the facts that follow from several of them.
+//! The parts of a replica, and the facts that follow from several of them. A *replica* is the core
+//! of a server: Raft consensus, the replicated state and the leader's tasks.
 
 use crate::clock::{Clock, ClockSkew};
 use crate::config::ReplicaConfig;
@@ -14,12 +15,17 @@ use crate::replica::outbox::Outbox;
 pub(crate) struct ReplicaState {
     pub(super) config: ReplicaConfig,
     pub(super) clock: Clock,
+    /// Detects whether this server's wall clock differs from the leader's.
     pub(super) clock_skew: ClockSkew,
     pub(crate) log: ReplicatedLog,
+    /// What this server knows about the other servers.
     pub(super) membership: Membership,
+    /// The requests of this server's clients that wait for the leader.
     pub(super) requests: OpenRequests,
+    /// The data that this server needs only while it leads.
     pub(super) leadership: Leadership,
     pub(super) role: Role,
+    /// The messages that wait to be sent until readers can see the new state.
     pub(super) outbox: Outbox,
 }
 
@@ -43,6 +49,7 @@ impl ReplicaState {
         self.leadership.tasks.writes.disk_space()
     }
 
+    /// Returns the leader's tasks, together with the other parts of the replica that they need.
     pub(super) fn leader_context(&mut self) -> (&mut Leader, LeaderContext<'_>) {
         let ReplicatedLog {
             consensus, apply, ..

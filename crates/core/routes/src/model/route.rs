@@ -1,4 +1,7 @@
 //! A route: which requests it is for, what happens to them, and where it comes from.
+//!
+//! Routes come from the balancer's settings, or from service tags in the syntax of the load
+//! balancers Fabio and Traefik.
 
 use std::cmp::Reverse;
 use std::fmt;
@@ -21,26 +24,21 @@ pub struct Route {
     pub action: Action,
 }
 
+/// Where a route is declared.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
     /// An entry of the setting `routes`, counted from 0.
-    Settings {
-        position: usize,
-    },
+    Settings { position: usize },
     /// A Fabio tag. `prefix` is the tag without its options, such as `urlprefix-example.org/api`.
-    Fabio {
-        service: String,
-        prefix: String,
-    },
-    Traefik {
-        service: String,
-        router: String,
-    },
+    Fabio { service: String, prefix: String },
+    /// A router that a service's Traefik tags declare.
+    Traefik { service: String, router: String },
     /// The catch-all route that the balancer's setting `service` defines.
     Fallback,
 }
 
 /// Orders routes. Among the routes that match a request, the one with the smallest value wins.
+/// So an earlier variant beats a later one, and inside `Reverse` the larger number wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Priority {
     Settings {
@@ -105,12 +103,11 @@ impl Route {
         let Action::Redirect(redirect) = &self.action else {
             return false;
         };
-        matches!(redirect.target, RedirectTarget::Template(_))
-            && !self
-                .steps
-                .iter()
-                .any(|step| matches!(step, Step::Rewrite(_)))
-            && redirect.apply(request).is_none()
+        let is_template = matches!(redirect.target, RedirectTarget::Template(_));
+        let is_rewrite = |step: &Step| matches!(step, Step::Rewrite(_));
+        // A template yields no redirect if its result is the request's own URL. That test is valid
+        // only if no step rewrites the path first.
+        is_template && !self.steps.iter().any(is_rewrite) && redirect.apply(request).is_none()
     }
 
     /// Returns the route's redirects to HTTPS. If one of the route's IP allow or deny lists refuses
@@ -137,10 +134,12 @@ impl Route {
         matches!(self.origin, Origin::Fabio { .. })
     }
 
+    /// True if the route applies to the listener with this name.
     pub fn is_on(&self, listener: &str) -> bool {
         self.listeners.is_empty() || self.listeners.iter().any(|name| name == listener)
     }
 
+    /// True if the route cannot be served safely, and so answers every request with 503.
     pub fn is_closed(&self) -> bool {
         matches!(self.action, Action::Closed(_))
     }
@@ -162,7 +161,9 @@ impl Priority {
     pub fn fabio(host: &str, path: &str) -> Priority {
         let host_bytes = Reverse(host.len());
         let path_bytes = Reverse(path.len());
-        if host.is_empty() || host.starts_with(':') || host.contains(['*', '?', '{']) {
+        let lacks_name = host.is_empty() || host.starts_with(':');
+        let has_wildcard = host.contains(['*', '?', '{']);
+        if lacks_name || has_wildcard {
             Priority::FabioPattern {
                 host_bytes,
                 path_bytes,

@@ -1,12 +1,20 @@
 //! The policies that every cluster has: two built-in policies, and the templated policies.
 //!
+//! Rules are written here as permissions. `Service.write(name)` covers one name, and `and_below()`
+//! extends it to all names with that prefix, so `write("").and_below()` covers every name. `Acl`
+//! and `Mesh` have no names, and take an empty string.
+//!
 //! Source: Consul 2.1 documentation, "ACL policies", "Templated policies"; recording cli/acl.
 
 use super::Resource::{Acl, Agent, Key, Mesh, Node, Query, Service};
 use super::{Access, AclRow, Details, NamedRules, Need, PolicyDetails, Resource, Rule, to_hcl};
 
+/// The id of the built-in policy `global-management`.
 pub const MANAGEMENT_ID: &str = "00000000-0000-0000-0000-000000000001";
+/// The id of the built-in policy `builtin/global-read-only`.
 pub const READ_ONLY_ID: &str = "00000000-0000-0000-0000-000000000002";
+
+// The names of the templates that other modules refer to.
 pub const SERVICE: &str = "builtin/service";
 pub const NODE: &str = "builtin/node";
 pub const REPLICATION: &str = "tribune/replication";
@@ -16,7 +24,8 @@ pub const REPLICATION: &str = "tribune/replication";
 pub struct Template {
     pub name: &'static str,
     /// The numeric value of the template's UUID.
-    number: u8,
+    id_number: u8,
+    /// True if a token or role that uses the template must supply a name.
     pub needs_name: bool,
     pub description: &'static str,
     /// Generates the rules for a name. The name in each rule must either be constant or start with
@@ -27,11 +36,11 @@ pub struct Template {
 pub const TEMPLATES: &[Template] = &[
     Template {
         name: "builtin/api-gateway",
-        number: 8,
+        id_number: 8,
         needs_name: true,
         description: "Lets an API gateway register and find services.",
         rules: |name| {
-            rules(&[
+            to_rules(&[
                 Mesh.read(""),
                 read_all(Node),
                 read_all(Service),
@@ -41,25 +50,25 @@ pub const TEMPLATES: &[Template] = &[
     },
     Template {
         name: "builtin/dns",
-        number: 5,
+        id_number: 5,
         needs_name: false,
         description: "Lets DNS find all nodes, services and prepared queries.",
-        rules: |_| rules(&[read_all(Node), read_all(Service), read_all(Query)]),
+        rules: |_| to_rules(&[read_all(Node), read_all(Service), read_all(Query)]),
     },
     Template {
         name: NODE,
-        number: 4,
+        id_number: 4,
         needs_name: true,
         description: "Lets an agent register its node and find services.",
-        rules: |name| rules(&[Node.write(name), read_all(Service)]),
+        rules: |name| to_rules(&[Node.write(name), read_all(Service)]),
     },
     Template {
         name: "builtin/nomad-client",
-        number: 9,
+        id_number: 9,
         needs_name: false,
         description: "The rights of a Nomad client.",
         rules: |_| {
-            rules(&[
+            to_rules(&[
                 read_all(Agent),
                 read_all(Node),
                 Service.write("").and_below(),
@@ -69,11 +78,11 @@ pub const TEMPLATES: &[Template] = &[
     },
     Template {
         name: "builtin/nomad-server",
-        number: 6,
+        id_number: 6,
         needs_name: false,
         description: "The rights of a Nomad server.",
         rules: |_| {
-            rules(&[
+            to_rules(&[
                 Acl.write(""),
                 read_all(Agent),
                 read_all(Node),
@@ -83,12 +92,12 @@ pub const TEMPLATES: &[Template] = &[
     },
     Template {
         name: SERVICE,
-        number: 3,
+        id_number: 3,
         needs_name: true,
         description: "Lets a service and its sidecar register and find other services.",
         rules: |name| {
             let sidecar = format!("{name}-sidecar-proxy");
-            rules(&[
+            to_rules(&[
                 Service.write(name),
                 Service.write(&sidecar),
                 read_all(Service),
@@ -102,10 +111,10 @@ pub const TEMPLATES: &[Template] = &[
 /// Consul has no such template.
 const REPLICATION_TEMPLATE: Template = Template {
     name: REPLICATION,
-    number: 128,
+    id_number: 128,
     needs_name: false,
     description: "Lets a secondary datacenter copy tokens, policies, entries and keys.",
-    rules: |_| rules(&[Acl.write(""), read_all(Key)]),
+    rules: |_| to_rules(&[Acl.write(""), read_all(Key)]),
 };
 
 impl Template {
@@ -117,7 +126,7 @@ impl Template {
     }
 
     pub fn id(&self) -> String {
-        uuid::Uuid::from_u128(self.number.into()).to_string()
+        uuid::Uuid::from_u128(self.id_number.into()).to_string()
     }
 }
 
@@ -168,18 +177,19 @@ pub(super) fn management() -> NamedRules {
 pub fn recovery(node: &str) -> NamedRules {
     NamedRules {
         name: "the recovery token".into(),
-        rules: rules(&[Agent.write(node), read_all(Node)]).into(),
+        rules: to_rules(&[Agent.write(node), read_all(Node)]).into(),
     }
 }
 
+/// Returns the rules that grant `access` to every resource, whatever its name.
 fn everything(access: Access) -> Vec<Rule> {
-    rules(&Resource::ALL.map(|resource| resource.need(access, "").and_below()))
+    to_rules(&Resource::ALL.map(|resource| resource.need(access, "").and_below()))
 }
 
 fn read_all(resource: Resource) -> Need<'static> {
     resource.read("").and_below()
 }
 
-fn rules(needs: &[Need<'_>]) -> Vec<Rule> {
+fn to_rules(needs: &[Need<'_>]) -> Vec<Rule> {
     needs.iter().map(|need| need.rule()).collect()
 }

@@ -1,4 +1,5 @@
-//! The tables of a restore that is under way.
+//! The tables of a restore that is under way. A backup arrives in parts, whose rows are loaded into
+//! separate (*staged*) tables. These replace the live tables when the last part has arrived.
 //!
 //! Invariant: the staged tables are as consistent as the live ones, whatever rows arrive.
 
@@ -9,13 +10,17 @@ use tribune_positional::DeserializePositional;
 
 use super::error::RestoreError;
 use super::rows::{RESTORE_BYTES_MAX, Row, RowDecoder};
-use crate::catalog::{CatalogTables, ServiceRow};
+use crate::catalog::{CatalogTables, CheckRow, NodeRow, ServiceRow};
 use crate::ids::{Index, ServiceName};
 use crate::kv::KvRow;
 use crate::prepared_query::PreparedRow;
 use crate::store::Tables;
 use crate::table::Table;
 use crate::{config_entry, copies};
+
+/// The index that catalog queries report for restored rows. Any value will do, because a reported
+/// index is always raised to at least the index at which the restore finished.
+const PLACEHOLDER_INDEX: Index = Index(1);
 
 /// The progress of a restore whose parts are still arriving.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, DeserializePositional)]
@@ -25,6 +30,7 @@ pub struct RestoreProgress {
     pub bytes: u64,
     /// The highest index in any row that has been loaded so far.
     highest: Index,
+    /// Keeps the start of a row that continues in the next part.
     decoder: RowDecoder,
 }
 
@@ -79,7 +85,7 @@ impl StagedRestore {
         }
     }
 
-    /// Loads a part, unless it has arrived before.
+    /// Loads the part of the backup that starts at byte `offset`, unless it has arrived before.
     pub fn add(&mut self, offset: u64, part: &[u8]) -> Result<(), RestoreError> {
         if offset < self.progress.bytes {
             return Ok(());
@@ -92,10 +98,12 @@ impl StagedRestore {
             });
         }
 
+        // The decoder is moved out while it runs, because `load` borrows all of `self`.
         let mut decoder = std::mem::take(&mut self.progress.decoder);
-        let loaded = decoder.decode(part, |row| self.load(row));
+        let decoded = decoder.decode(part, |row| self.load(row));
         self.progress.decoder = decoder;
-        loaded?
+        // The outer error is from decoding a row, and the inner one from loading it.
+        decoded?
     }
 
     /// Returns the loaded tables and the highest index in them, if exactly `bytes` have arrived.
@@ -122,48 +130,10 @@ impl StagedRestore {
         let Tables {
             catalog, sessions, ..
         } = &mut self.tables;
-        // Any value will do for the indexes that catalog queries report. After a restore, a
-        // reported index is always raised to at least the index at which the restore finished.
-        let index = Index(1);
         match row {
-            Row::Node(row) => {
-                if catalog
-                    .node(&row.node)
-                    .or(catalog.node_by_id(&row.id))
-                    .is_some()
-                {
-                    return Err(RestoreError::DuplicateNode(row.node.clone()));
-                }
-                catalog.indexes.set_node(&row.node, index);
-                catalog.load_node(row);
-            }
-            Row::Service(row) => {
-                if catalog.node(&row.node).is_none()
-                    || catalog.service(&row.node, &row.id).is_some()
-                {
-                    return Err(RestoreError::MisplacedService(row.id.clone()));
-                }
-                let example = self.examples.get(&row.service).map(Arc::as_ref);
-                let row = catalog.load_service_like(Arc::unwrap_or_clone(row), example);
-                if example.is_none() {
-                    catalog.indexes.set_service(&row.service, index);
-                    self.examples.insert(row.service.clone(), row.clone());
-                }
-                if let Some(service) = row.connect_destination() {
-                    catalog.indexes.set_connect(&service, index);
-                }
-            }
-            Row::Check(row) => {
-                let has_owner = if row.service_id.is_empty() {
-                    catalog.node(&row.node).is_some()
-                } else {
-                    catalog.service(&row.node, &row.service_id).is_some()
-                };
-                if !has_owner || catalog.check(&row.node, &row.id).is_some() {
-                    return Err(RestoreError::MisplacedCheck(row.id.clone()));
-                }
-                catalog.load_check(Arc::unwrap_or_clone(row));
-            }
+            Row::Node(row) => self.load_node(row)?,
+            Row::Service(row) => self.load_service(row)?,
+            Row::Check(row) => self.load_check(row)?,
             Row::Coordinate(row) if catalog.node(&row.node).is_none() => {}
             Row::Coordinate(row) => self.tables.coordinates.load(row),
             Row::Session(row) if catalog.node(&row.node).is_none() => {}
@@ -194,6 +164,52 @@ impl StagedRestore {
         Ok(())
     }
 
+    fn load_node(&mut self, row: Arc<NodeRow>) -> Result<(), RestoreError> {
+        let catalog = &mut self.tables.catalog;
+        let is_name_taken = catalog.node(&row.node).is_some();
+        let is_id_taken = catalog.node_by_id(&row.id).is_some();
+        if is_name_taken || is_id_taken {
+            return Err(RestoreError::DuplicateNode(row.node.clone()));
+        }
+        catalog.indexes.set_node(&row.node, PLACEHOLDER_INDEX);
+        catalog.load_node(row);
+        Ok(())
+    }
+
+    fn load_service(&mut self, row: Arc<ServiceRow>) -> Result<(), RestoreError> {
+        let catalog = &mut self.tables.catalog;
+        let has_node = catalog.node(&row.node).is_some();
+        if !has_node || catalog.service(&row.node, &row.id).is_some() {
+            return Err(RestoreError::MisplacedService(row.id.clone()));
+        }
+        let example = self.examples.get(&row.service).map(Arc::as_ref);
+        let is_first_instance = example.is_none();
+        let row = catalog.load_service_like(Arc::unwrap_or_clone(row), example);
+        if is_first_instance {
+            catalog.indexes.set_service(&row.service, PLACEHOLDER_INDEX);
+            self.examples.insert(row.service.clone(), row.clone());
+        }
+        if let Some(service) = row.connect_destination() {
+            catalog.indexes.set_connect(&service, PLACEHOLDER_INDEX);
+        }
+        Ok(())
+    }
+
+    fn load_check(&mut self, row: Arc<CheckRow>) -> Result<(), RestoreError> {
+        let catalog = &mut self.tables.catalog;
+        let has_owner = if row.service_id.is_empty() {
+            catalog.node(&row.node).is_some()
+        } else {
+            catalog.service(&row.node, &row.service_id).is_some()
+        };
+        if !has_owner || catalog.check(&row.node, &row.id).is_some() {
+            return Err(RestoreError::MisplacedCheck(row.id.clone()));
+        }
+        catalog.load_check(Arc::unwrap_or_clone(row));
+        Ok(())
+    }
+
+    /// Adds a key, and releases its lock if the backup does not contain the lock's session.
     fn load_key(&mut self, mut row: Arc<KvRow>) {
         if row
             .session()
@@ -224,7 +240,6 @@ impl StagedRestore {
 mod tests {
     use super::*;
     use crate::backup::rows;
-    use crate::catalog::NodeRow;
 
     #[test]
     fn a_view_shares_the_rows_of_a_restore_but_no_secondary_index() {

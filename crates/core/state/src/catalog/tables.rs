@@ -1,4 +1,10 @@
 //! The catalog's tables, which change together with their secondary indexes.
+//!
+//! Node and service names ignore case: `name.folded()` is a lower-case copy, and `Folded(name)`
+//! compares as one. A `RowSet` is sorted by a tuple of names. To find the rows with given first
+//! names, a lookup fills the rest of the tuple with "", which sorts first, and reads on from there.
+//!
+//! A *mesh endpoint* of a service is a sidecar proxy for it, or a Connect-native instance of it.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -23,11 +29,14 @@ pub struct CatalogTables {
     pub(crate) nodes: HotTable<NodeName, Arc<NodeRow>>,
     /// Maps each lowercase node id to the node's name.
     node_ids: Table<String, NodeName>,
+    /// The instances, sorted by node and id.
     pub(crate) services: RowSet<ByNode>,
+    /// The instances, sorted by service, node and id.
     pub(crate) by_service: RowSet<ByService>,
+    /// The checks, sorted by node and id.
     pub(crate) checks: RowSet<ChecksByNode>,
     /// The checks, sorted by their instance. Node checks have an empty service id.
-    checks_of: RowSet<ByInstance>,
+    checks_by_instance: RowSet<ByInstance>,
     /// The checks that do not pass.
     pub(crate) failing: HotSet<(NodeName, CheckId)>,
     /// The instances whose service name contains a capital letter. Listings normally check ACLs
@@ -36,6 +45,7 @@ pub struct CatalogTables {
     pub(crate) capitalised: HotSet<(ServiceName, InstanceKey)>,
     /// The mesh endpoints, keyed by the service that they serve.
     pub(crate) by_connect: HotSet<(ServiceName, InstanceKey)>,
+    /// For each service, the services whose sidecars have it as an upstream.
     pub(super) callers: Callers,
     /// The virtual addresses of the services that have mesh endpoints.
     pub(crate) virtuals: VirtualAddresses,
@@ -100,9 +110,9 @@ impl CatalogTables {
         self.share_service(&mut row, sibling);
         let row = Arc::new(row);
         let key = (row.node.folded(), row.id.clone());
-        let service = row.service.folded();
-        if service != row.service {
-            self.capitalised.insert((service, key.clone()));
+        let lower_case_name = row.service.folded();
+        if lower_case_name != row.service {
+            self.capitalised.insert((lower_case_name, key.clone()));
         }
         self.by_service.insert(&row);
         if let Some(destination) = row.connect_destination() {
@@ -119,7 +129,7 @@ impl CatalogTables {
     pub(crate) fn load_check(&mut self, mut row: CheckRow) -> Arc<CheckRow> {
         self.share_check(&mut row);
         let row = Arc::new(row);
-        self.checks_of.insert(&row);
+        self.checks_by_instance.insert(&row);
         let key = (row.node.folded(), row.id.clone());
         if row.status == CheckStatus::Passing {
             self.failing.remove(&key);
@@ -139,6 +149,7 @@ impl CatalogTables {
             row.node.share(&node.node);
         }
         if row.service.as_str() == row.id.as_str() {
+            // The name and the id are equal, so one string can serve as both.
             row.service = row.id.as_service_name();
         }
         let Some(sibling) = sibling else { return };
@@ -195,7 +206,7 @@ impl CatalogTables {
         self.checks.remove(&row);
         self.failing.remove(&(node.folded(), id.clone()));
         self.backup_bytes.remove(Some(&row));
-        self.checks_of.remove(&row);
+        self.checks_by_instance.remove(&row);
         Some(row)
     }
 
@@ -252,13 +263,18 @@ impl CatalogTables {
         id: &ServiceId,
     ) -> impl Iterator<Item = &Arc<CheckRow>> + use<'_> {
         let rows = self
-            .checks_of
+            .checks_by_instance
             .starting_at((Folded(node.as_str()), id.as_str(), ""));
         let node = node.clone();
         let id = id.clone();
         rows.take_while(move |row| {
             row.service_id == id && Folded(row.node.as_str()) == Folded(node.as_str())
         })
+    }
+
+    /// The checks of a node itself, which belong to no instance.
+    fn node_checks(&self, node: &NodeName) -> impl Iterator<Item = &Arc<CheckRow>> + use<'_> {
+        self.checks_of(node, &ServiceId::default())
     }
 
     /// The instances of a service, sorted by node and id.
@@ -323,6 +339,7 @@ impl CatalogTables {
         &'a self,
         rows: impl Iterator<Item = &'a Arc<ServiceRow>>,
     ) -> impl Iterator<Item = Instance> {
+        // The name and the row of the previous instance's node, whose checks are in `node_checks`.
         let mut last_node: Option<(&NodeName, &Arc<NodeRow>)> = None;
         let mut node_checks: Vec<&Arc<CheckRow>> = Vec::new();
         rows.filter_map(move |service| {
@@ -331,7 +348,7 @@ impl CatalogTables {
                 _ => {
                     let node = self.node(&service.node)?;
                     node_checks.clear();
-                    node_checks.extend(self.checks_of(&service.node, &ServiceId::default()));
+                    node_checks.extend(self.node_checks(&service.node));
                     last_node = Some((&service.node, node));
                     node
                 }
@@ -353,19 +370,20 @@ impl CatalogTables {
         &'a self,
         rows: impl Iterator<Item = &'a Arc<ServiceRow>>,
     ) -> impl Iterator<Item = InstanceStatus> {
+        // The name, the row and the status of the previous instance's node.
         let mut last_node: Option<(&NodeName, &Arc<NodeRow>, CheckStatus)> = None;
         rows.filter_map(move |service| {
             let (node, node_status) = match &last_node {
                 Some((name, node, status)) if **name == service.node => (*node, status),
                 _ => {
                     let node = self.node(&service.node)?;
-                    let status =
-                        CheckStatus::of_all(self.checks_of(&service.node, &ServiceId::default()));
-                    let (_, _, status) = last_node.insert((&service.node, node, status));
-                    (node, &*status)
+                    let status = CheckStatus::of_all(self.node_checks(&service.node));
+                    let (_, _, stored_status) = last_node.insert((&service.node, node, status));
+                    (node, &*stored_status)
                 }
             };
             let service_status = CheckStatus::of_all(self.checks_of(&service.node, &service.id));
+            // The greater status is the worse one.
             let status = node_status.clone().max(service_status);
             Some(InstanceStatus {
                 node: node.clone(),

@@ -1,9 +1,10 @@
-//! What a datacenter records so that no root is retired while a certificate depends on it.
+//! The *ledger*: what a datacenter records so that no root of the mesh's certificate authority (CA)
+//! is retired while a certificate depends on it.
 //!
 //! A *hold* is the time for which the datacenter still needs a root.
 //!
-//! The ledger is not part of a backup, because a restore does not undo a signature. A change of the
-//! ledger wakes no blocking query.
+//! The ledger is not part of a backup, because certificates stay in use after a restore. A change
+//! of the ledger wakes no blocking query.
 
 use std::collections::BTreeMap;
 
@@ -90,6 +91,8 @@ pub enum LedgerChange {
         from_ms: u64,
         to_ms: u64,
     },
+    /// Records another datacenter, and the id of the CA root that it has confirmed as the active
+    /// one.
     PutDatacenter {
         name: String,
         confirmed_root: Option<String>,
@@ -99,14 +102,16 @@ pub enum LedgerChange {
 }
 
 impl CaLedger {
+    /// Applies one change. `is_own_root` tells whether a root id belongs to this datacenter's CA.
     pub(super) fn apply(&mut self, change: &LedgerChange, is_own_root: impl Fn(&str) -> bool) {
         match change {
             LedgerChange::Extend { root_use, hold_ms } => {
-                let held_ms = self.holds_ms.entry(root_use.clone()).or_default();
-                *held_ms = (*held_ms).max(*hold_ms);
+                let stored_ms = self.holds_ms.entry(root_use.clone()).or_default();
+                *stored_ms = (*stored_ms).max(*hold_ms);
                 if self.holds_ms.len() > PRUNE_HOLDS_ABOVE {
-                    self.holds_ms
-                        .retain(|root_use, left_ms| *left_ms > 0 || is_own_root(&root_use.root_id));
+                    self.holds_ms.retain(|root_use, remaining_ms| {
+                        *remaining_ms > 0 || is_own_root(&root_use.root_id)
+                    });
                 }
             }
             LedgerChange::CountDown {
@@ -122,7 +127,8 @@ impl CaLedger {
                 name,
                 confirmed_root,
             } => {
-                if self.datacenters.len() < DATACENTERS_MAX || self.datacenters.contains_key(name) {
+                let has_room = self.datacenters.len() < DATACENTERS_MAX;
+                if has_room || self.datacenters.contains_key(name) {
                     self.datacenters
                         .insert(name.clone(), confirmed_root.clone());
                 }

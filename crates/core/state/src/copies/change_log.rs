@@ -1,5 +1,6 @@
 //! Records the rows that this datacenter has recently changed or deleted, so that other datacenters
-//! need to fetch only those. For keys, the feed's journal serves this purpose instead.
+//! need to fetch only those. KV keys are not recorded here, because the server's journal of recent
+//! changes already lists them.
 
 use crate::Index;
 use crate::copies::RowId;
@@ -22,8 +23,8 @@ pub(super) struct ChangeLog {
 impl ChangeLog {
     pub fn add(&mut self, id: RowId, index: Index) {
         self.last = self.last.max(index);
-        if let Some(evicted) = self.rows.add(id, index) {
-            self.floor = self.floor.max(evicted);
+        if let Some(evicted_index) = self.rows.add(id, index) {
+            self.floor = self.floor.max(evicted_index);
         }
     }
 }
@@ -44,9 +45,9 @@ impl RecentRows {
         if self.by_id.len() <= ROWS_MAX {
             return None;
         }
-        let (oldest, oldest_id) = self.by_index.first()?.clone();
+        let (oldest_index, oldest_id) = self.by_index.first()?.clone();
         self.remove(&oldest_id);
-        Some(oldest)
+        Some(oldest_index)
     }
 
     pub fn has(&self, id: &RowId) -> bool {
@@ -63,6 +64,6 @@ impl RecentRows {
     pub fn after(&self, index: Index) -> impl Iterator<Item = &(Index, RowId)> {
         self.by_index
             .descending()
-            .take_while(move |(changed, _)| *changed > index)
+            .take_while(move |(added_at, _)| *added_at > index)
     }
 }

@@ -1,11 +1,13 @@
-//! The epochs in which one datacenter has written.
+//! Divides one datacenter's Raft log into *epochs*, so that other datacenters can identify its
+//! writes by epoch and index.
 //!
-//! Servers that start from older images of their disks reuse indexes without knowing it. However,
-//! they elect a leader first. So every leader begins an epoch with a random id, and a lost write
-//! never has the same epoch and index as a later one.
+//! An index alone is not enough: servers that start from older images of their disks reuse indexes
+//! without knowing it. However, they elect a leader first. So every leader begins an epoch with a
+//! random id, and a lost write never has the same epoch and index as a later one.
 //!
-//! The epochs between two restores or recoveries form an era. The oldest epochs of an era are
-//! folded into one, so that the lineage does not grow with every election.
+//! The epochs between two restores or recoveries form an *era*, which is part of each epoch's id.
+//! The oldest epochs of an era are merged ("folded") into one, so that the list of epochs does not
+//! grow with every election.
 
 use serde::{Deserialize, Serialize};
 
@@ -84,21 +86,23 @@ impl Epochs {
     /// Elections after `last` add no entries to the vector. Otherwise, two datacenters that have
     /// replicated the same writes from this one could end up with different vectors.
     pub(super) fn knowledge(&self, last: Index) -> VersionVector {
-        let ends = self
+        // Each epoch ends just before the next one starts, and the newest ends at `last`.
+        let end_indexes = self
             .0
             .iter()
             .skip(1)
-            .map(|next| Index(next.index.0.saturating_sub(1)));
-        let mut knowledge = VersionVector::default();
+            .map(|next| Index(next.index.0.saturating_sub(1)))
+            .chain([last]);
+        let mut vector = VersionVector::default();
         let mut previous_era = None;
-        for (start, end) in self.0.iter().zip(ends.chain([last])) {
+        for (start, end) in self.0.iter().zip(end_indexes) {
             let begins_era = previous_era != Some(start.era());
             if begins_era || start.index <= last {
-                knowledge.0.insert(start.epoch, end.min(last));
+                vector.0.insert(start.epoch, end.min(last));
             }
             previous_era = Some(start.era());
         }
-        knowledge
+        vector
     }
 
     /// Records that a new leader's stretch of the log (its epoch) begins at `first_index`. If more
@@ -116,29 +120,32 @@ impl Epochs {
         if leader_epochs.len() > LEADER_EPOCHS_MAX
             && let Some(oldest) = leader_epochs.first()
         {
-            self.fold(*oldest);
+            self.merge_with_older(*oldest);
         }
     }
 
     /// Returns the stretches of the log (epochs) that began with an election, oldest first. Old
-    /// ones that `fold` has already merged are left out.
+    /// ones that are already merged are left out.
     fn leader_epochs(&self) -> Vec<EpochIndex> {
-        let mut found = Vec::new();
+        let mut leader_epochs = Vec::new();
         for (previous, start) in self.0.iter().zip(self.0.iter().skip(1)) {
-            if previous.era() == start.era() && start.epoch != start.era().folded_epoch() {
-                found.push(*start);
+            let begins_era = previous.era() != start.era();
+            let is_merged = start.epoch == start.era().folded_epoch();
+            if !begins_era && !is_merged {
+                leader_epochs.push(*start);
             }
         }
-        found
+        leader_epochs
     }
 
     /// Merges an old leader's stretch of the log, which starts at `oldest`, with the stretches that
     /// were merged before it. All merged stretches between two restores or recoveries share one id,
     /// which keeps the list short.
-    fn fold(&mut self, oldest: EpochIndex) {
+    fn merge_with_older(&mut self, oldest: EpochIndex) {
         if let Some(start) = self.0.iter_mut().find(|start| **start == oldest) {
             start.epoch = oldest.era().folded_epoch();
         }
+        // Of two neighbours with the same id, only the earlier start remains.
         self.0.dedup_by_key(|start| start.epoch);
     }
 }

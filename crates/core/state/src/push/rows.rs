@@ -1,4 +1,12 @@
-//! The tables of pushes: parts that have arrived, rollouts, and the prefixes that nodes follow.
+//! The tables for *pushes*, which write many KV keys at one index.
+//!
+//! - A push that is too large for one log entry arrives in parts, which wait in `Staged`.
+//! - A `Rollout` is a push that reaches the nodes in steps. Each step gives the new values to more
+//!   nodes, and the last one writes them to the KV store.
+//! - A node *follows* the key prefixes that it syncs to local files or programs.
+//!
+//! The fields marked `#[serde(skip)]` are not lost in a snapshot: each of their items is stored as
+//! a `PushRecord` of its own.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +21,7 @@ use crate::catalog::{CatalogTables, CheckStatus, SERF_HEALTH};
 use crate::history::{Authorship, KeyOrPrefix};
 use crate::ids::{CheckId, Index, Key, NodeName, ServiceName};
 use crate::kv::{KvRow, KvTables};
-use crate::table::{Table, section};
+use crate::table::{Section, Table, section};
 
 /// The write or deletion of one key, as part of a bulk write that changes many keys at one index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
@@ -26,6 +34,7 @@ pub struct Edit {
 }
 
 impl Edit {
+    /// Returns the key's row after this edit, or `None` if the edit deletes the key.
     pub(super) fn after(&self) -> Option<&Arc<KvRow>> {
         if self.is_delete {
             None
@@ -36,8 +45,9 @@ impl Edit {
 
     /// True if `row`, the key's present row, has the expected index, or if no index is expected.
     pub(super) fn fits(&self, row: Option<&Arc<KvRow>>) -> bool {
+        let present_index = row.map_or(Index(0), |row| row.modify_index);
         self.expected
-            .is_none_or(|index| index == row.map_or(Index(0), |row| row.modify_index))
+            .is_none_or(|expected| expected == present_index)
     }
 }
 
@@ -62,11 +72,15 @@ pub struct Rollout {
     pub id: Index,
     pub prefix: Key,
     pub plan: Arc<RolloutPlan>,
+    /// The wall-clock time at which the rollout began.
     pub wall_ms: u64,
+    /// Who started the rollout, and why.
     pub by: Authorship,
+    /// The number of keys that the rollout writes or deletes.
     pub keys: u64,
     /// The index at which each step of `plan` began, for the steps that have begun so far.
     pub begun: Vec<Index>,
+    /// `None` while the rollout is running.
     pub end: Option<End>,
     /// The health checks that were already critical before any node received the new values. Their
     /// failure is not blamed on this change.
@@ -95,6 +109,7 @@ pub struct End {
     pub index: Index,
     /// Why the rollout has ended early. The string is empty if all steps have passed.
     pub error: String,
+    /// True if the rollout was stopped, and the keys have their old values.
     pub is_undone: bool,
 }
 
@@ -120,6 +135,7 @@ impl Rollout {
             .map(|(_, index)| *index)
     }
 
+    /// Returns the edits whose keys begin with `prefix`, sorted by key.
     pub(super) fn edits_under<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Edit> {
         let first = self.edits.partition_point(|edit| edit.row.key() < prefix);
         self.edits
@@ -154,7 +170,8 @@ impl Rollout {
     /// been down since before the first step.
     pub fn followers(&self, catalog: &CatalogTables, pushes: &PushTables) -> Vec<Follower> {
         let mut followers = Vec::new();
-        if self.written().is_none() {
+        let is_written = self.written().is_some();
+        if !is_written {
             for node in self.selected() {
                 followers.push(self.follower(catalog, pushes, node, Some(&self.prefix)));
             }
@@ -162,10 +179,13 @@ impl Rollout {
         }
 
         for node in pushes.follows.keys() {
-            if catalog.node(node).is_none() || self.witnesses.contains_key(node) {
+            let is_registered = catalog.node(node).is_some();
+            // The nodes in `witnesses` are added by the next loop.
+            if !is_registered || self.witnesses.contains_key(node) {
                 continue;
             }
-            let follower = self.follower(catalog, pushes, node, None);
+            let no_fallback = None;
+            let follower = self.follower(catalog, pushes, node, no_fallback);
             if !follower.prefixes.is_empty() && !self.was_already_down(&follower) {
                 followers.push(follower);
             }
@@ -252,6 +272,7 @@ pub(crate) struct Staged {
     /// When the most recent log entry of this bulk write arrived, on the clock of
     /// [`crate::system::System::running_ms`].
     pub wall_ms: u64,
+    /// The encoded size of the edits that have arrived.
     pub bytes: u64,
     #[serde(skip)]
     pub edits: Arc<Vec<Edit>>,
@@ -275,7 +296,8 @@ pub struct PushTables {
 }
 
 /// One piece of `PushTables` in a snapshot. New variants go at the end, because the order is part
-/// of the encoding.
+/// of the encoding. A leading `u64` is the id of a `Staged` write. A leading `Index` is the id of a
+/// `Rollout`, except in `Floor`.
 #[derive(Clone, Debug, PartialEq, Serialize, DeserializePositional)]
 pub(crate) enum PushRecord {
     Floor(Index),
@@ -290,6 +312,7 @@ pub(crate) enum PushRecord {
 }
 
 impl PushTables {
+    /// Returns the rollouts that have not ended.
     pub fn running(&self) -> impl Iterator<Item = &Arc<Rollout>> {
         self.rollouts
             .values()
@@ -316,49 +339,26 @@ impl PushTables {
     /// Returns the records for a snapshot. Tables that were never used yield none, because earlier
     /// versions of Tribune cannot decode these records.
     pub(crate) fn records(&self) -> impl Iterator<Item = PushRecord> {
-        use PushRecord as Record;
-        let floor = (self.floor.0 > 0).then_some(Record::Floor(self.floor));
+        let has_evicted = self.floor.0 > 0;
+        let floor = has_evicted.then_some(PushRecord::Floor(self.floor));
         let follows = self
             .follows
             .iter()
-            .map(|(node, prefixes)| Record::Follows(node.clone(), prefixes.clone()));
-        let staged = self.staged.iter().flat_map(|(id, staged)| {
-            let edits = staged
-                .edits
-                .iter()
-                .map(|edit| Record::StagedEdit(*id, edit.clone()));
-            [Record::Staged(*id, staged.clone())]
-                .into_iter()
-                .chain(edits)
-        });
-        let rollouts = self.rollouts.iter().flat_map(|(id, rollout)| {
-            let edits = rollout
-                .edits
-                .iter()
-                .map(|edit| Record::RolloutEdit(*id, edit.clone()));
-            let critical = rollout.critical.iter().cloned();
-            let critical = critical.map(|(node, check)| Record::Critical(*id, node, check));
-            let witnesses = rollout
-                .witnesses
-                .iter()
-                .map(|(node, instances)| Record::Witness(*id, node.clone(), instances.clone()));
-            let scope = rollout
-                .scope
-                .clone()
-                .map(|prefix| Record::Scope(*id, prefix));
-            let head = [Record::Rollout(rollout.clone())];
-            [
-                section(head),
-                section(edits),
-                section(critical),
-                section(witnesses),
-                section(scope),
-            ]
-        });
-        let first = [section(floor), section(follows), section(staged)];
-        first.into_iter().chain(rollouts).flatten()
+            .map(|(node, prefixes)| PushRecord::Follows(node.clone(), prefixes.clone()));
+        let staged = self
+            .staged
+            .iter()
+            .flat_map(|(id, staged)| staged_records(*id, staged));
+        let rollouts = self
+            .rollouts
+            .iter()
+            .flat_map(|(id, rollout)| rollout_records(*id, rollout));
+        let before_rollouts = [section(floor), section(follows), section(staged)];
+        before_rollouts.into_iter().chain(rollouts).flatten()
     }
 
+    /// Adds one record of a snapshot. Records must come in the order in which `records` yields
+    /// them.
     pub(crate) fn load(&mut self, record: PushRecord) {
         match record {
             PushRecord::Floor(floor) => self.floor = floor,
@@ -394,6 +394,46 @@ impl PushTables {
         self.rollouts
             .update(&id, |rollout| change(Arc::make_mut(rollout)));
     }
+}
+
+/// Returns the snapshot records of an incomplete bulk write: the write itself, and then its edits.
+fn staged_records(id: u64, staged: &Staged) -> impl Iterator<Item = PushRecord> {
+    let head = [PushRecord::Staged(id, staged.clone())];
+    let edits = staged
+        .edits
+        .iter()
+        .map(move |edit| PushRecord::StagedEdit(id, edit.clone()));
+    head.into_iter().chain(edits)
+}
+
+/// Returns the snapshot records of a rollout: the rollout itself, and then one group of records for
+/// each field that serde skips.
+fn rollout_records(id: Index, rollout: &Arc<Rollout>) -> [Section<'_, PushRecord>; 5] {
+    let edits = rollout
+        .edits
+        .iter()
+        .map(move |edit| PushRecord::RolloutEdit(id, edit.clone()));
+    let critical = rollout
+        .critical
+        .iter()
+        .cloned()
+        .map(move |(node, check)| PushRecord::Critical(id, node, check));
+    let witnesses = rollout
+        .witnesses
+        .iter()
+        .map(move |(node, instances)| PushRecord::Witness(id, node.clone(), instances.clone()));
+    let scope = rollout
+        .scope
+        .clone()
+        .map(|prefix| PushRecord::Scope(id, prefix));
+    let head = [PushRecord::Rollout(rollout.clone())];
+    [
+        section(head),
+        section(edits),
+        section(critical),
+        section(witnesses),
+        section(scope),
+    ]
 }
 
 /// The start of the error that reports a key that another write has changed.

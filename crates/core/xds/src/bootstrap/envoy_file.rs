@@ -1,4 +1,9 @@
-//! The parts of Envoy's bootstrap file that Tribune writes, under Envoy's names.
+//! The parts of Envoy's bootstrap file that Tribune writes, as serde types with Envoy's field
+//! names. `EnvoyBootstrap` is the whole file.
+//!
+//! Tribune's own proxy also reads such a file, to learn how to reach its agent (`LinkParts`). The
+//! types that it reads derive `Deserialize`, and skip the fields that it does not need. A field of
+//! type `[T; 1]` is a list in which Tribune always writes one item.
 //!
 //! Source: Envoy 1.39 documentation, "Bootstrap".
 
@@ -31,6 +36,7 @@ pub(super) struct StaticClusters {
     pub clusters: Vec<GeneratedOrCustom<Cluster>>,
 }
 
+/// The part of `dynamic_resources` that says how to reach the agent's aggregated xDS service (ADS).
 #[derive(Deserialize)]
 pub(super) struct AdsOnly {
     pub ads_config: AdsConfig,
@@ -52,6 +58,7 @@ pub(super) struct Extension<T> {
     pub typed_config: Typed<T>,
 }
 
+/// Settings together with the URL of their protobuf type.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Typed<T> {
     #[serde(rename = "@type")]
@@ -60,6 +67,7 @@ pub(super) struct Typed<T> {
     pub settings: T,
 }
 
+/// An empty JSON object.
 #[derive(Serialize)]
 pub(super) struct NoSettings {}
 
@@ -102,16 +110,15 @@ pub(super) struct Locality {
 #[derive(Serialize)]
 #[serde(untagged)]
 pub(super) enum NodeMetadata {
+    /// For a proxy in the service mesh.
     Proxy {
         namespace: &'static str,
         partition: &'static str,
     },
-    Edge {
-        services: Vec<String>,
-    },
-    Grpc {
-        token: String,
-    },
+    /// For an Envoy outside the mesh, which gets the clusters of `services`, or all if it is empty.
+    Edge { services: Vec<String> },
+    /// For a gRPC client without a proxy, with its ACL token.
+    Grpc { token: String },
 }
 
 #[derive(Serialize)]
@@ -129,8 +136,10 @@ pub(super) struct RuntimeLayer {
 pub(super) struct RuntimeFlags {
     #[serde(rename = "re2.max_program_size.error_level")]
     pub regex_size_max: u32,
+    /// True if routes match each value of a repeated header alone, instead of the joined values.
     #[serde(rename = "envoy.reloadable_features.match_headers_individually")]
     pub routes_split_headers: bool,
+    /// True if access rules match each value of a repeated header alone.
     #[serde(rename = "envoy.reloadable_features.rbac_match_headers_individually")]
     pub rules_split_headers: bool,
 }
@@ -172,6 +181,7 @@ pub(super) struct LbEndpoint {
     pub endpoint: Addressed,
 }
 
+/// Any object of Envoy's whose only field is `address`.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Addressed {
     pub address: Address,
@@ -304,6 +314,8 @@ pub(super) struct RouteAction {
     pub prefix_rewrite: &'static str,
 }
 
+/// Tells Envoy to fetch its clusters (`cds_config`) and listeners (`lds_config`) over one xDS
+/// stream to the agent (`ads_config`).
 #[derive(Serialize)]
 pub(super) struct DynamicResources {
     pub cds_config: ConfigSource,

@@ -21,6 +21,7 @@ const REUSE_DIVISOR: u32 = 2 * STREAM_DIVISOR;
 /// The shortest certificate lifetime that is assumed, because Envoy refuses limits near zero.
 const CERTIFICATE_LIFE_MIN: Duration = Duration::from_secs(1);
 
+/// Derives the time limits for a proxy's connections from how long its certificates last.
 #[derive(Clone, Copy)]
 pub(super) struct Lifetimes {
     certificate_life: Duration,

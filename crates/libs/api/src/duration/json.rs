@@ -37,6 +37,7 @@ impl Visitor<'_> for JsonDurationVisitor {
         out.write_str("a duration string or nanoseconds")
     }
 
+    /// Reads `null` as a duration of zero.
     fn visit_unit<E: de::Error>(self) -> Result<JsonDuration, E> {
         Ok(JsonDuration::Text(GoDuration::ZERO))
     }
@@ -53,13 +54,17 @@ impl Visitor<'_> for JsonDurationVisitor {
     }
 
     fn visit_u64<E: de::Error>(self, nanos: u64) -> Result<JsonDuration, E> {
-        let fitting = i64::try_from(nanos).map(|nanos| JsonDuration::Number(GoDuration(nanos)));
-        fitting.map_err(|_| E::invalid_value(Unexpected::Unsigned(nanos), &self))
+        match i64::try_from(nanos) {
+            Ok(signed) => Ok(JsonDuration::Number(GoDuration(signed))),
+            Err(_) => Err(E::invalid_value(Unexpected::Unsigned(nanos), &self)),
+        }
     }
 
     fn visit_f64<E: de::Error>(self, nanos: f64) -> Result<JsonDuration, E> {
-        let fitting = whole_nanos(nanos).map(JsonDuration::Number);
-        fitting.ok_or_else(|| E::invalid_value(Unexpected::Float(nanos), &self))
+        match whole_nanos(nanos) {
+            Some(span) => Ok(JsonDuration::Number(span)),
+            None => Err(E::invalid_value(Unexpected::Float(nanos), &self)),
+        }
     }
 }
 
@@ -69,6 +74,7 @@ impl Visitor<'_> for JsonDurationVisitor {
     reason = "truncation is intended, and the range is checked first"
 )]
 fn whole_nanos(nanos: f64) -> Option<GoDuration> {
+    /// Just below `i64::MAX`.
     const LIMIT: f64 = 9.2e18;
     if !(-LIMIT..=LIMIT).contains(&nanos) {
         return None;

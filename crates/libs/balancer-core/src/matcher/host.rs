@@ -6,24 +6,25 @@ use std::net::Ipv6Addr;
 ///
 /// Source: RFC 9110, section 7.2; RFC 3986, section 3.2.2.
 pub fn is_valid(host: &[u8]) -> bool {
-    let port_bytes = host
-        .iter()
-        .rev()
-        .take_while(|byte| byte.is_ascii_digit())
-        .count();
-    let name = host
-        .split_at(host.len() - port_bytes)
-        .0
-        .strip_suffix(b":")
-        .unwrap_or(host);
-    match name {
+    match without_port(host) {
         [b'[', address @ .., b']'] => is_ipv6_literal(address),
         name => name.iter().all(is_name_byte),
     }
 }
 
+/// Removes a final `:` and the digits after it, if the host ends that way.
+fn without_port(host: &[u8]) -> &[u8] {
+    let trailing_digits = host
+        .iter()
+        .rev()
+        .take_while(|byte| byte.is_ascii_digit())
+        .count();
+    let (before_digits, _digits) = host.split_at(host.len() - trailing_digits);
+    before_digits.strip_suffix(b":").unwrap_or(host)
+}
+
 fn is_name_byte(byte: &u8) -> bool {
-    matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'$'..=b'.' | b'A'..=b'Z') || b"_~!;=".contains(byte)
+    byte.is_ascii_alphanumeric() || b"-._~!$%&'()*+,;=".contains(byte)
 }
 
 /// Returns true for an IPv6 address, optionally followed by `%` and a zone.
@@ -51,10 +52,10 @@ fn matches_whole(pattern: &str, host: &str) -> bool {
     if host.len() < prefix.len() + wildcard_bytes_min + suffix.len() {
         return false;
     }
-    let equals =
-        |part: Option<&str>, text| part.is_some_and(|part| part.eq_ignore_ascii_case(text));
-    equals(host.get(..prefix.len()), prefix)
-        && equals(host.get(host.len() - suffix.len()..), suffix)
+    let start = host.get(..prefix.len());
+    let end = host.get(host.len() - suffix.len()..);
+    start.is_some_and(|start| start.eq_ignore_ascii_case(prefix))
+        && end.is_some_and(|end| end.eq_ignore_ascii_case(suffix))
 }
 
 /// Returns the host without its port and without trailing dots.
@@ -76,6 +77,7 @@ pub fn named_service(host: &str) -> Option<String> {
     let is_service = labels
         .next()
         .is_none_or(|label| label.eq_ignore_ascii_case("service"));
+    // A host with a datacenter has at least two more labels, of which the last is `consul`.
     let names_datacenter = labels.next().is_some()
         && labels
             .next_back()

@@ -2,6 +2,9 @@
 //!
 //! Each thread has its own connections to the instances, while all threads share the selection of
 //! instances. Memory use is bounded by the number of connections and the buffers of each one.
+//!
+//! The proxy shuts down in two stages. `Shared::stop` closes the port, but lets open connections
+//! continue. `Shared::start_drain_timeout` then limits how long they may take to finish.
 
 mod body;
 mod connection;
@@ -78,11 +81,12 @@ pub struct Observer {
 /// What the threads of a balancer share.
 struct Shared {
     rules: watch::Sender<Arc<Rules>>,
+    /// Limits the number of client connections on all threads together.
     limiter: Arc<ConnectionLimiter>,
     /// Cancelling this token closes the listening port.
     stop: CancellationToken,
     /// Cancelling this token starts the `drain_timeout` for the remaining connections.
-    end: CancellationToken,
+    start_drain_timeout: CancellationToken,
 }
 
 impl Proxy {
@@ -100,7 +104,7 @@ impl Proxy {
             rules: watch::Sender::new(Arc::new(rules)),
             limiter,
             stop,
-            end: CancellationToken::new(),
+            start_drain_timeout: CancellationToken::new(),
         });
         let threads = (0..threads.max(1))
             .map(|number| spawn_thread(number, listener, &shared))
@@ -188,7 +192,7 @@ impl Observer {
 impl Drop for Proxy {
     fn drop(&mut self) {
         self.shared.stop.cancel();
-        self.shared.end.cancel();
+        self.shared.start_drain_timeout.cancel();
         for thread in self.threads.drain(..) {
             let _ = thread.join();
         }
@@ -226,23 +230,19 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
     spawn_boxed(worker.clone().close_unused());
     spawn_boxed(worker.clone().evict_idle());
 
+    // The connection that was accepted, but was still waiting for a permit when the port closed.
     let mut unserved = None;
-    while let Some((stream, client)) = shared.stop.run_until_cancelled(accept(&listener)).await {
-        match shared
-            .stop
-            .run_until_cancelled(shared.limiter.acquire())
-            .await
-        {
-            Some(permit) => spawn_connection(&worker, stream, client, permit),
-            None => {
-                unserved = Some((stream, client));
-                break;
-            }
-        }
+    let stop = &shared.stop;
+    while let Some((stream, client)) = stop.run_until_cancelled(accept(&listener)).await {
+        let Some(permit) = stop.run_until_cancelled(shared.limiter.acquire()).await else {
+            unserved = Some((stream, client));
+            break;
+        };
+        spawn_connection(&worker, stream, client, permit);
     }
 
     let drain_timeout = async {
-        shared.end.cancelled().await;
+        shared.start_drain_timeout.cancelled().await;
         tokio::time::sleep(shared.rules().settings.drain_timeout.to_std()).await;
     };
     let drained = async {
@@ -269,8 +269,8 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>) {
 /// Starts a task that serves one client connection.
 fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, permit: Permit) {
     let worker = worker.clone();
-    let listener = worker.current();
-    let limits = &listener.rules.settings.limits;
+    let current = worker.current();
+    let limits = &current.rules.settings.limits;
     let local = stream.local_addr().unwrap_or(client);
     let client = canonical_address(client);
     let local = canonical_address(local);
@@ -282,12 +282,14 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
     let addresses = Addresses { client, local };
     let handshake_time_max = limits.handshake_timeout;
     worker.connections.clone().spawn_local(async move {
-        // Both branches give up `listener`, which refers to the proxy's current configuration.
+        // Set up the connection, through the listener's `Admission` or else by its settings.
+        //
+        // Both branches give up `current`, which refers to the proxy's current configuration.
         // Holding it for the life of the connection would keep outdated routes and backends in
         // memory after a reload.
-        let (stream, addresses, handler) = if let Some(admission) = listener.rules.admission.clone()
+        let (stream, addresses, handler) = if let Some(admission) = current.rules.admission.clone()
         {
-            drop(listener);
+            drop(current);
             let arrival = Arrival {
                 socket: stream,
                 addresses,
@@ -298,7 +300,7 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
             };
             (admitted.stream, admitted.addresses, Some(admitted.handler))
         } else {
-            let stream = match &listener.rules.tls {
+            let stream = match &current.rules.tls {
                 None => Either::Left(stream),
                 Some(tls) => match tls::accept(tls, stream, handshake_time_max).await {
                     Ok(stream) => stream,
@@ -308,26 +310,26 @@ fn spawn_connection(worker: &Rc<Worker>, stream: TcpStream, client: SocketAddr, 
                     }
                 },
             };
-            (stream, addresses, handler_by_settings(listener))
+            (stream, addresses, handler_by_settings(current))
         };
-        let handler = match handler {
+        let http_handler = match handler {
             Some(ConnectionHandler::Tcp(handler)) => {
                 return tcp::serve(handler, stream, addresses).await;
             }
             Some(ConnectionHandler::Http(handler)) => Some(handler),
             None => None,
         };
-        connection::serve(worker, stream, addresses, permit, handler).await;
+        connection::serve(worker, stream, addresses, permit, http_handler).await;
     });
 }
 
 /// Returns the handler for a new connection, if the listener has no `Admission` that creates its
 /// handlers. Returns `None` for HTTP, so that each request is routed by the listener's latest
 /// settings, even after a reload.
-fn handler_by_settings(listener: Rc<RulesAndPools>) -> Option<ConnectionHandler> {
-    match listener.rules.settings.protocol {
+fn handler_by_settings(current: Rc<RulesAndPools>) -> Option<ConnectionHandler> {
+    match current.rules.settings.protocol {
         Protocol::Http => None,
-        Protocol::Tcp => Some(ConnectionHandler::Tcp(listener)),
+        Protocol::Tcp => Some(ConnectionHandler::Tcp(current)),
     }
 }
 
@@ -358,6 +360,7 @@ fn take_backlog(listener: tokio::net::TcpListener) -> Vec<(TcpStream, SocketAddr
     }
 }
 
+/// Waits for the next client, and retries after every error.
 async fn accept(listener: &tokio::net::TcpListener) -> (TcpStream, SocketAddr) {
     loop {
         match listener.accept().await {

@@ -22,6 +22,7 @@ use super::tls::{self, InstanceTls, TlsConfigs};
 use crate::limits::Limits;
 use crate::matcher::path;
 use crate::route::{BY_HOST, Destination, RouteError, destination};
+use crate::selection::SelectionSettings;
 use crate::settings::LoadBalancer;
 use crate::target::Instance;
 
@@ -31,6 +32,7 @@ pub struct Rules {
     pub(super) services: Services,
     /// Performs TLS handshakes with clients. `None` if clients connect without TLS.
     pub(super) tls: Option<TlsAcceptor>,
+    /// The TLS settings for connections to instances. `None` if those use no TLS.
     pub(super) instance_tls: Option<InstanceTls>,
     /// If set, this object decides which connections to accept and where to route them. `services`,
     /// `tls` and `instance_tls` are then not used.
@@ -57,8 +59,9 @@ impl Rules {
             route.path = path::canonical_prefix(&route.path);
         }
         let by_host = settings.service == BY_HOST;
-        let routes = settings.routes.len();
-        let (services, followed) = Services::new(settings.selection(own_place), by_host, routes);
+        let route_count = settings.routes.len();
+        let selection = settings.selection(own_place);
+        let (services, needed_services) = Services::new(selection, by_host, route_count);
 
         // Ask for the instances of the configured services now, so that they are known before the
         // first request.
@@ -70,9 +73,10 @@ impl Rules {
         }
 
         let protocol = settings.protocol;
-        let name = &*settings.instance_server_name;
+        let server_name = &*settings.instance_server_name;
         let client_config = tls.of_instances.as_ref();
-        let instance_tls = client_config.map(|config| InstanceTls::new(config, protocol, name));
+        let instance_tls =
+            client_config.map(|config| InstanceTls::new(config, protocol, server_name));
         let rules = Rules {
             tls: tls
                 .of_clients
@@ -83,7 +87,7 @@ impl Rules {
             services,
             admission: None,
         };
-        Ok((rules, followed))
+        Ok((rules, needed_services))
     }
 
     /// Limits how long each TLS connection to an instance is used.
@@ -112,7 +116,10 @@ impl Rules {
     /// performs any handshake and creates the connection's handler. Only the `settings` that
     /// concern the listener apply, because each backend has settings of its own.
     pub fn of_admission(admission: Arc<dyn Admission>, settings: LoadBalancer) -> Rules {
-        let (services, _) = Services::new(Default::default(), false, 0);
+        // The set of services stays empty, because `admission` does the routing.
+        let by_host = false;
+        let route_count = 0;
+        let (services, _) = Services::new(SelectionSettings::default(), by_host, route_count);
         Rules {
             settings,
             services,
@@ -157,9 +164,9 @@ impl Rules {
         let found = destination(&self.settings, host, parts.uri.path());
         let Destination {
             service: name,
-            path,
+            path: normalized_path,
         } = found.map_err(|error| route_refusal(error, host))?;
-        if let Some(path) = path {
+        if let Some(path) = normalized_path {
             set_path(parts, path)?;
         }
         self.services.get(&name).ok_or_else(|| {

@@ -15,7 +15,7 @@ thread_local! {
     /// Counts how often this thread's tasks have entered or left the yield in `before_write`. A
     /// task compares the count before and after yielding to learn whether other tasks are writing
     /// too.
-    static MOVES: Cell<u64> = const { Cell::new(0) };
+    static YIELD_EVENTS: Cell<u64> = const { Cell::new(0) };
     /// How many more calls of `before_write` on this thread return at once, without yielding to
     /// other tasks.
     static SKIPS_LEFT: Cell<u32> = const { Cell::new(0) };
@@ -24,23 +24,25 @@ thread_local! {
 /// Lets the other ready tasks of this thread run first, so that their writes happen together. Call
 /// this just before writing a message.
 pub async fn before_write() {
-    if let Some(left) = SKIPS_LEFT.get().checked_sub(1) {
-        SKIPS_LEFT.set(left);
+    let skips_left = SKIPS_LEFT.get();
+    if skips_left > 0 {
+        SKIPS_LEFT.set(skips_left - 1);
         return;
     }
-    let moves_at_join = count_move();
+    let events_at_entry = count_yield_event();
     tokio::task::yield_now().await;
-    let moves_at_leave = count_move();
-    let was_alone = moves_at_leave == moves_at_join + 1;
+    let events_at_exit = count_yield_event();
+    // If no other task has entered or left the yield, the only new event is this task's entry.
+    let was_alone = events_at_exit == events_at_entry + 1;
     if was_alone {
         SKIPS_LEFT.set(SKIPPED_WRITES);
     }
 }
 
-/// Increments `MOVES` when a task enters or leaves the yield in `before_write`. Returns the
+/// Increments `YIELD_EVENTS` when a task enters or leaves the yield in `before_write`. Returns the
 /// counter's previous value.
-fn count_move() -> u64 {
-    MOVES.replace(MOVES.get() + 1)
+fn count_yield_event() -> u64 {
+    YIELD_EVENTS.replace(YIELD_EVENTS.get() + 1)
 }
 
 #[cfg(test)]

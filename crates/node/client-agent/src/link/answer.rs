@@ -72,7 +72,8 @@ pub struct ReceivedRows {
     /// Whether the answering server knew a leader, and how long ago it had last heard from the
     /// leader.
     pub contact: Contact,
-    answer: OnceLock<Option<Arc<SharedAnswer>>>,
+    /// The result of decoding `bytes`, which is `None` if they cannot be decoded.
+    decoded: OnceLock<Option<Arc<SharedAnswer>>>,
 }
 
 impl ReceivedRows {
@@ -80,27 +81,28 @@ impl ReceivedRows {
         ReceivedRows {
             bytes,
             contact,
-            answer: OnceLock::new(),
+            decoded: OnceLock::new(),
         }
     }
 
     /// Decodes the rows. Fails if the server runs a version whose answer this agent cannot read.
     pub async fn decode(self: &Arc<Self>) -> ReadResult {
         if self.bytes.len() <= LONG_ANSWER_BYTES {
-            return self.answer();
+            return self.decode_once();
         }
         let rows = self.clone();
-        spawn_blocking(move || rows.answer())
+        spawn_blocking(move || rows.decode_once())
             .await
             .unwrap_or(Err(ClusterError::Stopping))
     }
 
-    fn answer(&self) -> ReadResult {
+    /// Decodes `bytes` at the first call. Later calls return the same result.
+    fn decode_once(&self) -> ReadResult {
         let decode = || {
             let answer = decode_answer(&self.bytes).ok()?;
             Some(Arc::new(SharedAnswer::of_server(answer, self.contact)))
         };
-        self.answer
+        self.decoded
             .get_or_init(decode)
             .clone()
             .ok_or(ClusterError::UnknownRequest)

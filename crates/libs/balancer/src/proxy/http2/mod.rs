@@ -15,7 +15,8 @@ pub(super) use self::inflow::Inflow;
 pub(super) use self::outflow::send_body;
 pub(super) use self::pool::{Http2, Http2Body, Pool};
 
-/// Sets the same limits in h2's builder for a client or for a server.
+/// Sets the same limits in h2's builder for a client or for a server. This is a macro because the
+/// two builders have the same methods, but no common trait.
 macro_rules! with_limits {
     ($builder:expr, $limits:expr) => {{
         use $crate::proxy::http2::*;
@@ -39,7 +40,8 @@ pub(super) use with_limits;
 /// Returns true if a head or trailers exceed the limits. The byte limit is a quarter higher than
 /// for HTTP/1.1, because HTTP/2 counts more overhead for each field.
 pub(super) fn is_too_large(fields: &HeaderMap, header_bytes_max: u32) -> bool {
-    fields.len() > FIELDS_MAX || list_bytes(fields) > header_bytes_max as usize / 4 * 5
+    let list_bytes_max = header_bytes_max as usize / 4 * 5;
+    fields.len() > FIELDS_MAX || list_bytes(fields) > list_bytes_max
 }
 
 /// Returns the size of a list of header fields, as HTTP/2 counts it.
@@ -48,10 +50,12 @@ pub(super) fn is_too_large(fields: &HeaderMap, header_bytes_max: u32) -> bool {
 pub(super) fn list_bytes(fields: &HeaderMap) -> usize {
     fields
         .iter()
-        .map(|(name, value)| name.as_str().len() + value.len() + 32)
+        .map(|(name, value)| name.as_str().len() + value.len() + FIELD_OVERHEAD_BYTES)
         .sum()
 }
 
+/// What HTTP/2 adds to the length of a field's name and value when it counts the field's size.
+const FIELD_OVERHEAD_BYTES: usize = 32;
 /// Limits the fields in a head or in trailers, because `HeaderMap` panics at about 24,000 entries.
 const FIELDS_MAX: usize = 10_000;
 /// Limits the data that one stream may buffer while it waits for the socket.
@@ -60,4 +64,5 @@ pub(super) const SEND_BYTES_MAX: usize = 64 << 10;
 /// headers far exceed that limit. It is therefore set well above `max_header_bytes`, so that the
 /// proxy can check the size itself and reject only the one stream.
 pub(super) const HEADER_BLOCK_BYTES_MIN: u32 = 1 << 20;
+/// The most cancelled (reset) streams that h2 keeps track of on one connection.
 pub(super) const RESETS_MAX: usize = 4096;

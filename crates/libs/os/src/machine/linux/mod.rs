@@ -35,10 +35,12 @@ pub(super) fn processors() -> Vec<HostCpu> {
     cpu::processors(&read("/proc/cpuinfo"))
 }
 
+/// Returns the time that each processor has spent in each state, by the name of the processor.
 pub(super) fn ticks() -> BTreeMap<String, Ticks> {
     cpu::ticks(&read("/proc/stat"))
 }
 
+/// Returns the type of the file system that contains `path`, such as `ext4`.
 pub(super) fn file_system(path: &Path) -> Option<String> {
     let resolved = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     Some(system::file_system(&read("/proc/mounts"), &resolved))

@@ -14,18 +14,19 @@ use std::{mem, ptr, slice};
 use super::{MemoryUse, ProcessorTicks, Task, sysconf};
 
 pub(super) fn memory_use() -> Option<MemoryUse> {
-    let mut count = libc::HOST_VM_INFO64_COUNT;
-    // SAFETY: all zeros are a valid `vm_statistics64`, and `count` gives the size of that struct.
+    let mut size_in_words = libc::HOST_VM_INFO64_COUNT;
+    // SAFETY: all zeros are a valid `vm_statistics64`, and `size_in_words` is the size of that
+    // struct.
     let (result, pages) = unsafe {
         let mut pages: libc::vm_statistics64 = mem::zeroed();
-        let place = (&raw mut pages).cast();
+        let buffer = (&raw mut pages).cast();
         (
-            libc::host_statistics64(*HOST, libc::HOST_VM_INFO64, place, &raw mut count),
+            libc::host_statistics64(*HOST, libc::HOST_VM_INFO64, buffer, &raw mut size_in_words),
             pages,
         )
     };
     let page_bytes = sysconf(libc::_SC_PAGESIZE)?;
-    let bytes = |pages: u32| u64::from(pages) * page_bytes;
+    let bytes = |page_count: u32| u64::from(page_count) * page_bytes;
     (result == libc::KERN_SUCCESS).then(|| MemoryUse {
         free: bytes(pages.free_count),
         active: bytes(pages.active_count),
@@ -44,14 +45,15 @@ pub fn process_count() -> u64 {
     count.try_into().unwrap_or(0)
 }
 
+/// Returns what the kernel knows about this process, which Mach calls a task.
 pub(super) fn task() -> Option<Task> {
     let bytes = c_int::try_from(size_of::<libc::proc_taskallinfo>()).ok()?;
     // SAFETY: all zeros are a valid `proc_taskallinfo`, and `bytes` is the size of that struct.
     let (written, info) = unsafe {
         let mut info: libc::proc_taskallinfo = mem::zeroed();
-        let place = (&raw mut info).cast();
+        let buffer = (&raw mut info).cast();
         (
-            libc::proc_pidinfo(libc::getpid(), libc::PROC_PIDTASKALLINFO, 0, place, bytes),
+            libc::proc_pidinfo(libc::getpid(), libc::PROC_PIDTASKALLINFO, 0, buffer, bytes),
             info,
         )
     };
@@ -63,20 +65,28 @@ pub(super) fn task() -> Option<Task> {
     })
 }
 
+/// Returns how many clock ticks each processor has spent in each state.
 pub(super) fn processor_ticks() -> Vec<ProcessorTicks> {
-    let mut count = 0;
+    // The kernel allocates `list`, and reports its size both in processors and in 32-bit words.
+    let mut processor_count = 0;
     let mut list = ptr::null_mut();
-    let mut words = 0;
+    let mut word_count = 0;
     let flavor = libc::PROCESSOR_CPU_LOAD_INFO;
     // SAFETY: the call writes one value through each of the three pointers, which are valid.
     let result = unsafe {
-        libc::host_processor_info(*HOST, flavor, &raw mut count, &raw mut list, &raw mut words)
+        libc::host_processor_info(
+            *HOST,
+            flavor,
+            &raw mut processor_count,
+            &raw mut list,
+            &raw mut word_count,
+        )
     };
     if result != libc::KERN_SUCCESS || list.is_null() {
         return Vec::new();
     }
     // SAFETY: the kernel has mapped four counters for each processor.
-    let loads = unsafe { slice::from_raw_parts(list.cast::<[u32; 4]>(), count as usize) };
+    let loads = unsafe { slice::from_raw_parts(list.cast::<[u32; 4]>(), processor_count as usize) };
     let ticks = loads
         .iter()
         .map(|&[user, system, idle, nice]| ProcessorTicks {
@@ -91,7 +101,7 @@ pub(super) fn processor_ticks() -> Vec<ProcessorTicks> {
         libc::vm_deallocate(
             mach_task_self_,
             list.addr(),
-            words as usize * size_of::<u32>(),
+            word_count as usize * size_of::<u32>(),
         )
     };
     ticks
@@ -108,18 +118,19 @@ pub fn product_version() -> Option<String> {
 
 pub fn hardware_id() -> Option<String> {
     let mut id = [0; 16];
-    let wait = libc::timespec {
+    let timeout = libc::timespec {
         tv_sec: 1,
         tv_nsec: 0,
     };
     // SAFETY: the call writes 16 bytes, which is the size of `id`.
-    let result = unsafe { libc::gethostuuid(id.as_mut_ptr(), &raw const wait) };
+    let result = unsafe { libc::gethostuuid(id.as_mut_ptr(), &raw const timeout) };
     if result != 0 {
         return None;
     }
     Some(uuid::Uuid::from_bytes(id).to_string())
 }
 
+/// Returns the type of the file system that contains `path`, such as `apfs`.
 pub fn file_system(path: &Path) -> Option<String> {
     let status = rustix::fs::statfs(path).ok()?;
     string_until_nul(&status.f_fstypename.map(i8::cast_unsigned))
@@ -127,12 +138,12 @@ pub fn file_system(path: &Path) -> Option<String> {
 
 fn sysctl_text(name: &CStr) -> Option<String> {
     let mut value = [0_u8; 256];
-    let place = value.as_mut_ptr().cast();
+    let buffer = value.as_mut_ptr().cast();
     let mut bytes = value.len();
     // SAFETY: the call writes at most `bytes` bytes to `value`. It changes no setting, because the
     // pointer to a new value is null.
     let result =
-        unsafe { libc::sysctlbyname(name.as_ptr(), place, &raw mut bytes, ptr::null_mut(), 0) };
+        unsafe { libc::sysctlbyname(name.as_ptr(), buffer, &raw mut bytes, ptr::null_mut(), 0) };
     if result != 0 {
         return None;
     }

@@ -1,5 +1,8 @@
 //! The portable implementation, which makes one system call for each UDP packet.
 //!
+//! A socket on a wildcard address must answer from the address that the client has asked. The
+//! kernel reports that address in a control message (`*_PKTINFO`), and `Path` keeps it as `source`.
+//!
 //! macOS reports the destination of a packet only in `ipi_addr`. For an IPv4 client of a dual-stack
 //! socket, it reports `IPV6_PKTINFO`, but the answer needs `IP_PKTINFO`. Linux accepts both.
 //! Source: XNU's `ip_input.c`, `ip6_input.c`, `udp_usrreq.c` and `udp6_usrreq.c`.
@@ -26,7 +29,8 @@ pub fn allow_large_packets(socket: &impl AsFd) -> io::Result<()> {
 }
 
 /// Receives at most one packet into each buffer. Returns the length of each packet, and the
-/// addresses for answering it. A buffer stays unused only if no more packets are waiting.
+/// addresses for answering it. A buffer stays unused only if no more packets are waiting. An item
+/// is `None` if its buffer got no usable packet.
 pub fn receive<const BYTES: usize>(
     socket: RawFd,
     is_wildcard: bool,
@@ -35,6 +39,8 @@ pub fn receive<const BYTES: usize>(
     fill(buffers, |buffer| receive_one(socket, is_wildcard, buffer))
 }
 
+/// Calls `receive_into` for each buffer, until no packet is waiting. Fails only if the first call
+/// does.
 fn fill<const BYTES: usize>(
     buffers: &mut [[u8; BYTES]],
     mut receive_into: impl FnMut(&mut [u8]) -> io::Result<Option<(usize, Path)>>,
@@ -53,6 +59,7 @@ fn fill<const BYTES: usize>(
     Ok(packets)
 }
 
+/// Receives one packet without blocking. Returns `None` if the sender has no IP address.
 fn receive_one(
     socket: RawFd,
     is_wildcard: bool,
@@ -66,18 +73,25 @@ fn receive_one(
         .cmsgs()
         .into_iter()
         .flatten()
-        .find_map(|control| match control {
-            ControlMessageOwned::Ipv4PacketInfo(info) => {
-                ipv4_source(info.ipi_addr.s_addr.to_ne_bytes().into())
-            }
-            ControlMessageOwned::Ipv6PacketInfo(info) => {
-                let mapped = Ipv6Addr::from(info.ipi6_addr.s6_addr).to_ipv4_mapped();
-                mapped.map_or_else(|| Source::V6(info).for_answers(), ipv4_source)
-            }
-            _ => None,
-        });
+        .find_map(|message| answer_source(&message));
     let client = packet.address.as_ref().and_then(to_socket_addr);
     Ok(client.map(|client| (packet.bytes, Path { client, source })))
+}
+
+/// Returns the address to answer from, if the control message reports a packet's destination.
+fn answer_source(message: &ControlMessageOwned) -> Option<Source> {
+    match message {
+        ControlMessageOwned::Ipv4PacketInfo(info) => {
+            ipv4_source(Ipv4Addr::from(info.ipi_addr.s_addr.to_ne_bytes()))
+        }
+        ControlMessageOwned::Ipv6PacketInfo(info) => {
+            match Ipv6Addr::from(info.ipi6_addr.s6_addr).to_ipv4_mapped() {
+                Some(destination) => ipv4_source(destination),
+                None => Source::V6(*info).for_answers(),
+            }
+        }
+        _ => None,
+    }
 }
 
 /// Returns the source for the answer to a packet that was sent to `destination`. Returns `None` for

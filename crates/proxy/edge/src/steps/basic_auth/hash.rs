@@ -13,10 +13,11 @@ use ring::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
 use crate::lock;
 
 pub(super) struct PasswordHash {
+    /// The hash as it is written in the password file.
     text: String,
     scheme: Scheme,
     /// A SHA-256 hash of the last accepted password, so that the slow hash need not run again.
-    accepted: Mutex<Vec<u8>>,
+    last_accepted: Mutex<Vec<u8>>,
 }
 
 #[derive(Clone, Copy)]
@@ -24,10 +25,12 @@ enum Scheme {
     Bcrypt {
         cost: u32,
         salt: [u8; 16],
-        sum: [u8; 23],
+        checksum: [u8; 23],
     },
     /// MD5-crypt with its prefix, `$1$` or `$apr1$`, which is part of the hashed input.
-    Md5(&'static str),
+    Md5 {
+        prefix: &'static str,
+    },
     Sha1,
 }
 
@@ -41,25 +44,23 @@ pub enum HashError {
 
 impl PasswordHash {
     pub fn parse(text: &str) -> Result<PasswordHash, HashError> {
-        let is_sha1 = |digest| STANDARD.decode(digest).is_ok_and(|bytes| bytes.len() == 20);
-        let scheme = match *text.split('$').collect::<Vec<_>>() {
-            ["", "2a" | "2b" | "2y", cost, rest] => match cost.parse() {
-                Ok(cost @ 4..=BCRYPT_COST_MAX) => {
-                    bcrypt_of(cost, rest).ok_or(HashError::Unknown)?
-                }
-                Ok(0..4) | Err(_) => return Err(HashError::Unknown),
-                Ok(_) => return Err(HashError::TooSlow),
-            },
-            ["", kind @ ("apr1" | "1"), salt, rest] if salt.len() <= 8 && rest.len() == 22 => {
-                Scheme::Md5(if kind == "1" { "$1$" } else { "$apr1$" })
+        let fields: Vec<&str> = text.split('$').collect();
+        let scheme = match *fields {
+            ["", "2a" | "2b" | "2y", cost, digits] => {
+                let cost = parse_bcrypt_cost(cost)?;
+                bcrypt_of(cost, digits).ok_or(HashError::Unknown)?
             }
-            [whole] if whole.strip_prefix("{SHA}").is_some_and(is_sha1) => Scheme::Sha1,
+            ["", "1", salt, checksum] if fits_md5(salt, checksum) => Scheme::Md5 { prefix: "$1$" },
+            ["", "apr1", salt, checksum] if fits_md5(salt, checksum) => {
+                Scheme::Md5 { prefix: "$apr1$" }
+            }
+            [whole] if is_sha1(whole) => Scheme::Sha1,
             _ => return Err(HashError::Unknown),
         };
         Ok(PasswordHash {
             text: text.to_owned(),
             scheme,
-            accepted: Mutex::default(),
+            last_accepted: Mutex::default(),
         })
     }
 
@@ -70,7 +71,7 @@ impl PasswordHash {
         PasswordHash {
             text: self.text.clone(),
             scheme: self.scheme,
-            accepted: Mutex::default(),
+            last_accepted: Mutex::default(),
         }
     }
 
@@ -81,7 +82,7 @@ impl PasswordHash {
             return Some(self.verify(password));
         }
         let quick = self.quick_hash(password);
-        if constant_time_eq(&lock(&self.accepted), &quick) {
+        if constant_time_eq(&lock(&self.last_accepted), &quick) {
             Some(true)
         } else {
             None
@@ -93,17 +94,23 @@ impl PasswordHash {
         let matches_stored =
             |computed: String| constant_time_eq(computed.as_bytes(), self.text.as_bytes());
         let is_valid = match self.scheme {
-            Scheme::Bcrypt { cost, salt, sum } => {
+            Scheme::Bcrypt {
+                cost,
+                salt,
+                checksum,
+            } => {
+                // bcrypt's key is the password with a terminating NUL byte.
                 let key: Vec<_> = password
                     .iter()
                     .copied()
                     .chain([0])
                     .take(BCRYPT_KEY_BYTES_MAX)
                     .collect();
+                // A stored bcrypt hash omits the last byte of the result.
                 let [computed @ .., _] = bcrypt::bcrypt(cost, salt, &key);
-                constant_time_eq(&computed, &sum)
+                constant_time_eq(&computed, &checksum)
             }
-            Scheme::Md5(prefix) => {
+            Scheme::Md5 { prefix } => {
                 let salt = self.text.split('$').nth(2).unwrap_or_default();
                 matches_stored(md5_crypt(password, prefix, salt))
             }
@@ -113,11 +120,12 @@ impl PasswordHash {
             }
         };
         if is_valid {
-            *lock(&self.accepted) = self.quick_hash(password);
+            *lock(&self.last_accepted) = self.quick_hash(password);
         }
         is_valid
     }
 
+    /// Returns the SHA-256 hash by which an accepted password is recognised again.
     fn quick_hash(&self, password: &[u8]) -> Vec<u8> {
         let mut context = Context::new(&SHA256);
         context.update(self.text.as_bytes());
@@ -126,16 +134,42 @@ impl PasswordHash {
     }
 }
 
+/// Returns true for `{SHA}` followed by a SHA-1 digest in Base64.
+fn is_sha1(text: &str) -> bool {
+    let Some(encoded) = text.strip_prefix("{SHA}") else {
+        return false;
+    };
+    STANDARD
+        .decode(encoded)
+        .is_ok_and(|bytes| bytes.len() == SHA1_BYTES)
+}
+
+/// Returns true if `salt` and `checksum` have the lengths that MD5-crypt allows.
+fn fits_md5(salt: &str, checksum: &str) -> bool {
+    salt.len() <= MD5_SALT_BYTES_MAX && checksum.len() == MD5_CHECKSUM_DIGITS
+}
+
+fn parse_bcrypt_cost(text: &str) -> Result<u32, HashError> {
+    let cost: u32 = text.parse().map_err(|_| HashError::Unknown)?;
+    if cost < BCRYPT_COST_MIN {
+        return Err(HashError::Unknown);
+    }
+    if cost > BCRYPT_COST_MAX {
+        return Err(HashError::TooSlow);
+    }
+    Ok(cost)
+}
+
 /// Decodes the last field of a bcrypt hash. `digits` contains the salt and then the checksum, in
 /// bcrypt's variant of Base64.
 fn bcrypt_of(cost: u32, digits: &str) -> Option<Scheme> {
     let base64 = GeneralPurpose::new(&BCRYPT, NO_PAD.with_decode_allow_trailing_bits(true));
-    let (salt, sum) = digits.split_at_checked(22)?;
+    let (salt, checksum) = digits.split_at_checked(BCRYPT_SALT_DIGITS)?;
     let salt = base64.decode(salt).ok()?.try_into().ok()?;
     Some(Scheme::Bcrypt {
         cost,
         salt,
-        sum: base64.decode(sum).ok()?.try_into().ok()?,
+        checksum: base64.decode(checksum).ok()?.try_into().ok()?,
     })
 }
 
@@ -144,13 +178,20 @@ fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
     let difference = one
         .iter()
         .zip(other)
-        .fold(0, |all, (one, other)| all | (one ^ other));
+        .fold(0, |bits, (left, right)| bits | (left ^ right));
     one.len() == other.len() && std::hint::black_box(difference) == 0
 }
 
 /// Computes an MD5-crypt hash in the form that `htpasswd` writes, including its prefix and salt.
-fn md5_crypt(password: &[u8], prefix: &str, salt_text: &str) -> String {
-    let salt = salt_text.as_bytes();
+fn md5_crypt(password: &[u8], prefix: &str, salt: &str) -> String {
+    let checksum = md5_checksum(password, prefix, salt.as_bytes());
+    let mut text = format!("{prefix}{salt}$");
+    append_md5_checksum(&mut text, &checksum);
+    text
+}
+
+/// Computes the checksum of MD5-crypt. The algorithm prescribes each of these steps.
+fn md5_checksum(password: &[u8], prefix: &str, salt: &[u8]) -> [u8; 16] {
     let mixed = md5::compute([password, salt, password].concat()).0;
     let mut start = [password, prefix.as_bytes(), salt].concat();
     start.extend(mixed.iter().cycle().take(password.len()));
@@ -177,7 +218,11 @@ fn md5_crypt(password: &[u8], prefix: &str, salt_text: &str) -> String {
         };
         sum = md5::compute([first, salt_part, password_part, last].concat()).0;
     }
+    sum
+}
 
+/// Appends an MD5-crypt checksum to `text`, in that algorithm's variant of Base64.
+fn append_md5_checksum(text: &mut String, checksum: &[u8; 16]) {
     // The checksum's bytes are encoded in the following order. Each group of three bytes yields
     // four Base64 digits, with the least significant digit first.
     let groups: [&[usize]; 6] = [
@@ -188,17 +233,29 @@ fn md5_crypt(password: &[u8], prefix: &str, salt_text: &str) -> String {
         &[4, 10, 5],
         &[11],
     ];
-    let mut text = format!("{prefix}{salt_text}$");
     for group in groups {
-        let bytes = group.iter().filter_map(|position| sum.get(*position));
-        let number = bytes.fold(0, |number, byte| number << 8 | usize::from(*byte));
-        let digits = (0..=group.len()).filter_map(|place| DIGITS.get(number >> (6 * place) & 63));
-        text.extend(digits.map(|digit| char::from(*digit)));
+        let mut bits = 0_usize;
+        for byte in group.iter().filter_map(|position| checksum.get(*position)) {
+            bits = (bits << 8) | usize::from(*byte);
+        }
+        let digit_count = group.len() + 1;
+        for _ in 0..digit_count {
+            if let Some(digit) = MD5_DIGITS.get(bits % 64) {
+                text.push(char::from(*digit));
+            }
+            bits /= 64;
+        }
     }
-    text
 }
 
-const DIGITS: &[u8] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+/// The 64 digits in which MD5-crypt writes its checksum.
+const MD5_DIGITS: &[u8] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+const MD5_SALT_BYTES_MAX: usize = 8;
+const MD5_CHECKSUM_DIGITS: usize = 22;
+const SHA1_BYTES: usize = 20;
+const BCRYPT_SALT_DIGITS: usize = 22;
+/// The lowest cost that bcrypt defines.
+const BCRYPT_COST_MIN: u32 = 4;
 /// The bcrypt algorithm ignores everything after this many bytes of a password.
 const BCRYPT_KEY_BYTES_MAX: usize = 72;
 /// The highest bcrypt cost that is accepted, which takes about a second. Each further step would
