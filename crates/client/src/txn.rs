@@ -43,7 +43,8 @@ pub(crate) fn outcome(reply: Reply) -> Result<TxnOutcome, Error> {
 /// # Ok(()) }
 /// ```
 pub fn set(key: impl Into<String>, value: impl Into<Value>) -> TxnOp {
-    with_value("set", key, value, 0)
+    let unused_index = 0;
+    with_value("set", key, value, unused_index)
 }
 
 /// Sets a key only if it still has the given `modify_index`. An index of 0 sets the key only if it
@@ -66,7 +67,7 @@ pub fn cas(key: impl Into<String>, value: impl Into<Value>, modify_index: u64) -
 /// # Ok(()) }
 /// ```
 pub fn get(key: impl Into<String>) -> TxnOp {
-    op("get", key, KvOp::default())
+    kv_op("get", key, KvOp::default())
 }
 
 /// Deletes a key.
@@ -77,7 +78,7 @@ pub fn get(key: impl Into<String>) -> TxnOp {
 /// # Ok(()) }
 /// ```
 pub fn delete(key: impl Into<String>) -> TxnOp {
-    op("delete", key, KvOp::default())
+    kv_op("delete", key, KvOp::default())
 }
 
 /// Makes the transaction fail unless the key has the given `modify_index`.
@@ -88,7 +89,7 @@ pub fn delete(key: impl Into<String>) -> TxnOp {
 /// # Ok(()) }
 /// ```
 pub fn check_index(key: impl Into<String>, modify_index: u64) -> TxnOp {
-    op(
+    kv_op(
         "check-index",
         key,
         KvOp {
@@ -107,7 +108,7 @@ pub fn check_index(key: impl Into<String>, modify_index: u64) -> TxnOp {
 /// # Ok(()) }
 /// ```
 pub fn check_session(key: impl Into<String>, session: impl Into<String>) -> TxnOp {
-    op(
+    kv_op(
         "check-session",
         key,
         KvOp {
@@ -119,7 +120,7 @@ pub fn check_session(key: impl Into<String>, session: impl Into<String>) -> TxnO
 
 fn with_value(verb: &str, key: impl Into<String>, value: impl Into<Value>, index: u64) -> TxnOp {
     let Value { bytes, flags } = value.into();
-    op(
+    kv_op(
         verb,
         key,
         KvOp {
@@ -131,11 +132,11 @@ fn with_value(verb: &str, key: impl Into<String>, value: impl Into<Value>, index
     )
 }
 
-fn op(verb: &str, key: impl Into<String>, rest: KvOp) -> TxnOp {
+fn kv_op(verb: &str, key: impl Into<String>, other_fields: KvOp) -> TxnOp {
     let kv = KvOp {
         verb: verb.to_owned(),
         key: key.into(),
-        ..rest
+        ..other_fields
     };
     TxnOp {
         kv: Some(kv),

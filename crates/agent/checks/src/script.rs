@@ -16,23 +16,25 @@ use super::output::Tail;
 
 /// Runs the program. Dropping the future kills it. The error is the check's output.
 pub(super) async fn probe(args: &[String], bytes_max: usize) -> Result<ProbeOutcome, String> {
-    let (name, rest) = args.split_first().ok_or("no program to run")?;
-    let mut command = Command::new(name);
-    command.args(rest);
+    let (program, arguments) = args.split_first().ok_or("no program to run")?;
+    let mut command = Command::new(program);
+    command.args(arguments);
+    let no_input = b"";
+    let no_time_limit = Duration::MAX;
     let mut tail = Tail::new(bytes_max);
-    let ended =
-        tribune_subprocess::run(command, b"", Duration::MAX, |bytes| tail.push(bytes)).await;
-    let status = ended
-        .map_err(|error| spawn_failure(name, &error))?
-        .ok_or("it did not exit")?;
+    let exit_status =
+        tribune_subprocess::run(command, no_input, no_time_limit, |bytes| tail.push(bytes))
+            .await
+            .map_err(|error| spawn_failure(program, &error))?
+            .ok_or("it did not exit")?;
     let mut output = tail.text();
     if output.is_empty()
-        && let Some(signal) = status.signal()
+        && let Some(signal) = exit_status.signal()
     {
         output = format!("signal: {signal}");
     }
     Ok(ProbeOutcome {
-        status: of_exit_code(status.code()),
+        status: of_exit_code(exit_status.code()),
         output,
     })
 }

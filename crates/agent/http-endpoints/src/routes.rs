@@ -25,7 +25,7 @@ use crate::{
 macro_rules! handler {
     ($feature:literal) => {{
         fn start(_: Arc<Api>, _: Call) -> ReplyFuture {
-            missing($feature)
+            reply_unsupported($feature)
         }
         start
     }};
@@ -37,10 +37,23 @@ macro_rules! handler {
     }};
 }
 
-fn missing(feature: &'static str) -> ReplyFuture {
+fn reply_unsupported(feature: &'static str) -> ReplyFuture {
     Box::pin(async move { Err(HttpError::not_yet(feature)) })
 }
 
+/// Defines `ROUTES` from rows of the form `"path" Cost [METHODS: permission => handler, ...]`.
+///
+/// - A path that ends with a slash also matches all paths below it.
+/// - The cost is `Quick`, or `Long` for handlers that run on a separate runtime.
+/// - The handler is a function, or a string that names an unsupported feature. In `list(Token)`,
+///   `Token` is the `AclKind` that the function gets as its last argument.
+///
+/// The permission is one of these:
+/// - `Open`: none. `Token`: any valid token.
+/// - `Needs`: this permission, which is checked before the handler runs.
+/// - `OfPath`: like `Needs`, but for the name in the request's path.
+/// - `Named`: access to one of these resources, which the owner of the data checks.
+/// - `Rows`: none, but the response omits the rows that the token may not read.
 macro_rules! routes {
     ($(
         $pattern:literal $cost:ident [$(

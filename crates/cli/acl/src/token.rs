@@ -1,4 +1,7 @@
 //! `acl token`: manages tokens, the credentials that requests carry.
+//!
+//! A token's *grants* are its policies, roles and identities. `with_grants!` adds the flags that
+//! tokens and roles share to a command's own.
 
 use serde_json::json;
 use tribune_cli_base::output::FORMAT_FLAG;
@@ -151,7 +154,8 @@ const FIELDS: &[(&str, &str)] = &[
 fn create(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let mut requests = Requests::new(console, flags)?;
     let mut token = json!({ "Local": flags.bool("local") });
-    if !grants::fill(&mut requests, &mut token, ExistingGrants::Replace)? {
+    let has_grants = grants::fill(&mut requests, &mut token, ExistingGrants::Replace)?;
+    if !has_grants {
         return Err(Failure::text(
             "Cannot create a token without specifying -policy-name, -policy-id, -role-name, \
              -role-id, -service-identity, -node-identity, -templated-policy, or \

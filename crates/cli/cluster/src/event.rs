@@ -39,15 +39,17 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     if name.is_empty() {
         return Err(Failure::with_usage("Event name must be specified"));
     }
-    let filters = ["node", "service", "tag"].map(|name| (name, flags.text_or(name, "")));
-    for (name, expression) in filters {
+    let filters = ["node", "service", "tag"].map(|flag| (flag, flags.text_or(flag, "")));
+    for (flag, expression) in filters {
         if let Some(why) = unclosed_group_error(expression) {
             return Err(Failure::text(format!(
-                "Failed to compile {name} filter regexp: {why}"
+                "Failed to compile {flag} filter regexp: {why}"
             )));
         }
     }
-    if !flags.text_or("tag", "").is_empty() && flags.text_or("service", "").is_empty() {
+    let has_tag_filter = !flags.text_or("tag", "").is_empty();
+    let has_service_filter = !flags.text_or("service", "").is_empty();
+    if has_tag_filter && !has_service_filter {
         return Err(Failure::text(
             "Cannot provide tag filter without service filter.",
         ));
@@ -58,13 +60,13 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         _ => return Err(Failure::with_usage("Too many command line arguments.")),
     };
     let client = console.client(flags)?;
-    let mut fire = client.event().fire(name, payload.to_string());
-    for (name, expression) in filters {
+    let mut request = client.event().fire(name, payload.to_string());
+    for (flag, expression) in filters {
         if !expression.is_empty() {
-            fire = fire.option(name, expression);
+            request = request.option(flag, expression);
         }
     }
-    let event = console.wait(fire, "Error firing event")?;
+    let event = console.wait(request, "Error firing event")?;
     console.line(&format!("Event ID: {}", event.id));
     Ok(())
 }
@@ -72,21 +74,22 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
 /// Returns Consul's error message if a regular expression has a `(` that is never closed. No other
 /// syntax error is detected here.
 pub(super) fn unclosed_group_error(expression: &str) -> Option<String> {
-    let mut depth = 0_u32;
+    let mut open_groups = 0_u32;
     let mut symbols = expression.chars();
-    let mut in_class = false;
+    let mut in_brackets = false;
     while let Some(symbol) = symbols.next() {
         match symbol {
             '\\' => {
+                // Skip the escaped character.
                 symbols.next();
             }
-            '[' => in_class = true,
-            ']' => in_class = false,
-            '(' if !in_class => depth += 1,
-            ')' if !in_class => depth = depth.saturating_sub(1),
+            '[' => in_brackets = true,
+            ']' => in_brackets = false,
+            '(' if !in_brackets => open_groups += 1,
+            ')' if !in_brackets => open_groups = open_groups.saturating_sub(1),
             _ => {}
         }
     }
     let text = format!("error parsing regexp: missing closing ): `{expression}`");
-    (depth > 0).then_some(text)
+    (open_groups > 0).then_some(text)
 }

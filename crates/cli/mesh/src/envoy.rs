@@ -1,4 +1,6 @@
 //! `connect envoy`: writes the bootstrap of a sidecar or a gateway, or runs Envoy with it.
+//! The *bootstrap* is Envoy's initial configuration file. It tells Envoy how to reach the agent,
+//! from which Envoy gets the rest of its configuration.
 //!
 //! Source: Consul 2.1 documentation, "Consul Connect Envoy".
 
@@ -17,7 +19,7 @@ use super::agent::RequestError;
 use super::registration::{self, ProxySelector, find_proxy, gateway_kind};
 use super::{Agent, link};
 
-const IGNORED: &str = "Accepted for compatibility; it has no effect.";
+const IGNORED_FLAG_HELP: &str = "Accepted for compatibility; it has no effect.";
 
 pub const COMMAND: Command = Command {
     name: "connect envoy",
@@ -52,7 +54,7 @@ Runs Envoy, which gets its configuration from the agent's gRPC port. With
             "deregister-after-critical",
             "With -register: deregister the gateway after it has been critical this long.",
         ),
-        Flag::bool("enable-config-gen-logging", IGNORED),
+        Flag::bool("enable-config-gen-logging", IGNORED_FLAG_HELP),
         Flag::text("envoy-binary", "The Envoy executable; envoy by default."),
         Flag::text(
             "envoy-ready-bind-address",
@@ -62,14 +64,14 @@ Runs Envoy, which gets its configuration from the agent's gRPC port. With
             "envoy-ready-bind-port",
             "The port at which to serve /ready.",
         ),
-        Flag::text("envoy-version", IGNORED),
+        Flag::text("envoy-version", IGNORED_FLAG_HELP),
         Flag::text("gateway", "ingress or terminating: run a gateway."),
         link::ADDRESS,
         link::CA_FILE,
         link::CA_PATH,
         link::CLIENT_CERT,
         link::CLIENT_KEY,
-        Flag::bool("ignore-envoy-compatibility", IGNORED),
+        Flag::bool("ignore-envoy-compatibility", IGNORED_FLAG_HELP),
         Flag::bool(
             "no-central-config",
             "Leave the proxy's envoy_* settings out of the bootstrap.",
@@ -121,28 +123,23 @@ struct DatacenterField {
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     // Positional arguments are passed on to Envoy, so they must start with one of its options.
-    if flags
-        .words
-        .first()
-        .is_some_and(|word| !word.starts_with('-'))
+    if let Some(first_word) = flags.words.first()
+        && !first_word.starts_with('-')
     {
+        // This always fails, with the usual error for unexpected arguments.
         flags.no_words()?;
     }
     let agent = Agent::new(console, flags)?;
-    let link = link::find(console, &agent, flags)?;
-    let id = identify(console, &agent, flags)?;
+    let agent_link = link::find(console, &agent, flags)?;
+    let id = find_or_register_proxy(console, &agent, flags)?;
     let LocalService {
         service,
         datacenter,
     } = read_service(&agent, &id).map_err(failed("Error reading the proxy's registration"))?;
-    let mut proxy = Registration::try_from(service.clone()).map_err(|_| match &*service.kind {
-        "" => Failure::text(format!(
-            "{id:?} is not a proxy: use -sidecar-for for its sidecar"
-        )),
-        kind => registration::unknown_gateway(kind.trim_end_matches("-gateway")),
-    })?;
+    let mut registered = Registration::try_from(service.clone())
+        .map_err(|_| unsupported_kind(&id, &service.kind))?;
     if flags.bool("no-central-config") {
-        proxy.proxy.config = None;
+        registered.proxy.config = None;
     }
     let ready_address = match flags.uint("envoy-ready-bind-port") {
         None | Some(0) => String::new(),
@@ -159,8 +156,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
         variable: &|name| console.variable(name),
     };
     let mut findings = Findings::default();
-    let file =
-        bootstrap::for_proxy(&link, &proxy, &options, &mut findings).map_err(failed("Error"))?;
+    let file = bootstrap::for_proxy(&agent_link, &registered, &options, &mut findings)
+        .map_err(failed("Error"))?;
     for why in findings.invalid {
         console.error(&format!("Warning: a setting is ignored: {why}"));
     }
@@ -177,8 +174,19 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     )))
 }
 
-/// Decodes the response twice, because `#[serde(flatten)]` would compile a second decoder for
-/// every type in a service.
+/// The error for a service that is neither a sidecar nor a supported kind of gateway.
+fn unsupported_kind(id: &str, kind: &str) -> Failure {
+    if kind.is_empty() {
+        Failure::text(format!(
+            "{id:?} is not a proxy: use -sidecar-for for its sidecar"
+        ))
+    } else {
+        registration::unknown_gateway(kind.trim_end_matches("-gateway"))
+    }
+}
+
+/// Reads a service from the agent. Decodes the response twice, because `#[serde(flatten)]` would
+/// compile a second decoder for every type in a service.
 fn read_service(agent: &Agent, id: &str) -> Result<LocalService, RequestError> {
     let response = agent.read(
         "/v1/agent/service/",
@@ -194,7 +202,11 @@ fn read_service(agent: &Agent, id: &str) -> Result<LocalService, RequestError> {
 }
 
 /// Returns the id of the proxy's registration. With `-register`, it registers the gateway first.
-fn identify(console: &Console, agent: &Agent, flags: &Parsed) -> Result<String, Failure> {
+fn find_or_register_proxy(
+    console: &Console,
+    agent: &Agent,
+    flags: &Parsed,
+) -> Result<String, Failure> {
     let mut proxy_id = flags.given("proxy-id").map(str::to_owned);
     let mut sidecar_for = flags.given("sidecar-for").map(str::to_owned);
     if proxy_id.is_none() && sidecar_for.is_none() {
@@ -230,18 +242,19 @@ fn become_envoy(
     bootstrap: &str,
     arguments: &[String],
 ) -> io::Result<std::convert::Infallible> {
-    let mut file =
-        tempfile::tempfile().or_else(|error| tempfile::tempfile_in("/dev/shm").or(Err(error)))?;
+    let mut file = tempfile::tempfile()
+        .or_else(|first_error| tempfile::tempfile_in("/dev/shm").map_err(|_| first_error))?;
     file.write_all(bootstrap.as_bytes())?;
     file.rewind()?;
     let mut envoy = std::process::Command::new(program);
-    envoy.arg("--config-path").arg(pass_on(&file)?);
+    let inherited_path = pass_on(&file)?;
+    envoy.arg("--config-path").arg(inherited_path);
     // Hot restart would keep a second Envoy on the machine from starting, so it is turned off
     // unless the user configures it.
-    if !arguments
+    let configures_hot_restart = arguments
         .iter()
-        .any(|argument| is_hot_restart_option(argument))
-    {
+        .any(|argument| is_hot_restart_option(argument));
+    if !configures_hot_restart {
         envoy.arg("--disable-hot-restart");
     }
     Err(envoy.args(arguments).exec())

@@ -1,4 +1,6 @@
 //! `intention suggest`: the intentions that keep today's traffic working under default deny.
+//! A pair of services is *observed* if calls between them were allowed, and *declared* if one is
+//! configured to call the other, for example as an upstream.
 //!
 //! Invariant: it suggests only calls that are already allowed. Consul has no such command.
 
@@ -47,37 +49,38 @@ struct Observed {
 
 /// Reads the traffic of every datacenter, because intentions apply in all of them, but each one
 /// sees only the calls that arrive there.
-fn observed(agent: &Agent, flags: &Parsed) -> Result<Observed, Failure> {
+fn read_traffic(agent: &Agent, flags: &Parsed) -> Result<Observed, Failure> {
     let datacenters: Vec<String> = match flags.text_or("datacenter", "") {
         "" => agent
             .get("/v1/catalog/datacenters", "", &[])
             .map_err(failed("Error listing the datacenters"))?,
         name => vec![name.to_owned()],
     };
-    let mut all = SortedMap::new();
+    let mut pairs_by_names = SortedMap::new();
     let mut incomplete = BTreeSet::new();
     for name in &datacenters {
-        let what = format!("Error reading the traffic of {name} (-datacenter asks only one)");
+        let error_context =
+            format!("Error reading the traffic of {name} (-datacenter asks only one)");
         let traffic: Traffic = agent
             .get("/v1/connect/traffic", "", &[("datacenter", name)])
-            .map_err(failed(&what))?;
+            .map_err(failed(&error_context))?;
         incomplete.extend(traffic.incomplete);
         for pair in traffic.pairs {
             let key = (pair.destination.clone(), pair.source.clone());
-            let known = all.entry(key).or_insert_with(|| pair.clone());
-            known.is_observed |= pair.is_observed;
-            known.is_declared |= pair.is_declared;
+            let merged = pairs_by_names.entry(key).or_insert_with(|| pair.clone());
+            merged.is_observed |= pair.is_observed;
+            merged.is_declared |= pair.is_declared;
         }
     }
     Ok(Observed {
-        pairs: all.into_values().collect(),
+        pairs: pairs_by_names.into_values().collect(),
         incomplete,
     })
 }
 
 fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     let agent = Agent::new(console, flags)?;
-    let Observed { pairs, incomplete } = observed(&agent, flags)?;
+    let Observed { pairs, incomplete } = read_traffic(&agent, flags)?;
     let mut has_said_something = false;
     for pair in &pairs {
         let TrafficPair {
@@ -85,7 +88,8 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
             destination,
             ..
         } = pair;
-        if pair.action == Verdict::ByRequest && pair.is_observed && has_plain_names(pair) {
+        let depends_on_request = pair.action == Verdict::ByRequest;
+        if depends_on_request && pair.is_observed && has_plain_names(pair) {
             console.line(&format!(
                 "# {source} => {destination}: check that its permissions allow all that it needs"
             ));
@@ -110,12 +114,12 @@ fn run(console: &mut Console, flags: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns true if the pair's calls are allowed only by the default policy or by the intention `*
-/// => *`.
+/// Returns true if the pair's calls are allowed only by the default policy or by the intention
+/// `* => *`.
 fn needs_intention(pair: &TrafficPair) -> bool {
-    pair.action == Verdict::Allow
-        && ["", "* => *"].contains(&&*pair.intention)
-        && (pair.is_observed || pair.is_declared)
+    let has_only_catch_all = pair.intention.is_empty() || pair.intention == "* => *";
+    let is_in_use = pair.is_observed || pair.is_declared;
+    pair.action == Verdict::Allow && has_only_catch_all && is_in_use
 }
 
 /// Returns false if `intention create` would misread one of the two names, for example as a
@@ -126,6 +130,7 @@ fn has_plain_names(pair: &TrafficPair) -> bool {
     })
 }
 
+/// Prints the command that allows the pair's calls or, with `-write`, creates the intention.
 fn suggest(
     console: &mut Console,
     agent: &Agent,

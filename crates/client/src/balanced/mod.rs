@@ -1,6 +1,9 @@
 //! Client-side load balancing: picks a service instance for each request, and learns from the
 //! outcome. The program sends the requests itself, and `tribune_balancer_core` makes the choice.
 //!
+//! The first request starts a background task, which watches the service through the agent. It
+//! publishes a `Selection`: the current instances, with what is needed to choose among them.
+//!
 //! Invariant: the last known instances stay in use while the agent is unreachable. They are dropped
 //! if the agent rejects the token, because the client would no longer learn of deregistrations.
 
@@ -34,6 +37,21 @@ use crate::error::Error;
 use crate::health::Health;
 use crate::watch::{Watch, random};
 
+/// An instance with this many requests in flight gets no further requests.
+const OPEN_MAX: u32 = 1024;
+/// The maximum number of instances that one request is tried on.
+const INSTANCES_MAX: usize = 3;
+/// The default timeout of one attempt. It is longer than most requests take, but keeps an instance
+/// that never responds from blocking a request forever.
+const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(60);
+/// How long a request waits for the first list of instances. Reading that list takes longer only if
+/// no server is reachable.
+const FIRST_READ_TIME_MAX: Duration = Duration::from_secs(5);
+/// The pause before the instances are queried again after the agent has rejected the token.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
+/// The pause after each update of the instances, so that a burst of changes is read in one query.
+const UPDATE_PAUSE: Duration = Duration::from_millis(100);
+
 /// Spreads a program's requests over the healthy instances of a service. Create one with
 /// [`crate::Client::balanced`].
 ///
@@ -62,6 +80,7 @@ pub struct BalancedService {
 #[derive(Clone)]
 struct Settings {
     name: String,
+    /// The query for the service's instances.
     read: Read<Vec<CheckServiceNode>>,
     policy: Policy,
     prefer: Prefer,
@@ -72,6 +91,7 @@ struct Settings {
 /// The state that all clones of a `BalancedService` share.
 struct Shared {
     settings: Settings,
+    /// The start of the balancer's clock. All times in the `Selection` are durations since then.
     began: Instant,
     known: watch::Sender<KnownInstances>,
     retries: RetryBudget,
@@ -103,6 +123,7 @@ impl BalancedService {
         }
     }
 
+    /// Returns a balancer with changed settings, which shares no state with this one.
     fn with(self, change: impl FnOnce(Settings) -> Settings) -> Self {
         let settings = change(self.shared.settings.clone());
         BalancedService {
@@ -209,9 +230,10 @@ impl BalancedService {
     /// # Ok(()) }
     /// ```
     pub fn key(&self, key: impl AsRef<[u8]>) -> Self {
+        let seed = 0;
         BalancedService {
             shared: self.shared.clone(),
-            key: Some(hash_of(key.as_ref(), 0)),
+            key: Some(hash_of(key.as_ref(), seed)),
         }
     }
 
@@ -237,6 +259,7 @@ impl BalancedService {
         let Shared {
             settings, retries, ..
         } = &*self.shared;
+        // Each request adds a fraction of a retry to the budget.
         retries.earn();
         let mut tried = Vec::new();
         let mut last_error = None;
@@ -303,10 +326,9 @@ impl BalancedService {
             settings, began, ..
         } = &*self.shared;
         let selection = self.shared.selection().await?;
-        let policy = if self.key.is_some() {
-            Policy::Hash
-        } else {
-            settings.policy
+        let policy = match self.key {
+            Some(_) => Policy::Hash,
+            None => settings.policy,
         };
         let key = self.key.unwrap_or_default();
         let request = Request {
@@ -350,8 +372,10 @@ impl fmt::Debug for BalancedService {
 #[derive(Debug)]
 #[must_use = "the request is over when this is dropped"]
 pub struct PickedInstance {
+    /// The start of the balancer's clock, not of this request.
     began: Instant,
     target: Target,
+    /// Counts the request as in flight until it is dropped.
     _open: OpenRequest,
 }
 
@@ -443,15 +467,18 @@ impl Shared {
     /// the tokio runtime that it ran on has shut down.
     fn follow(&self) {
         let mut follower = self.follower.lock().unwrap_or_else(PoisonError::into_inner);
+        // Remove a task that has ended.
         while follower.try_join_next().is_some() {}
         if follower.is_empty() {
-            follower.spawn(follow(self.settings.clone(), self.began, self.known.clone()).boxed());
+            follower.spawn(
+                watch_instances(self.settings.clone(), self.began, self.known.clone()).boxed(),
+            );
         }
     }
 }
 
 /// Watches the service forever, and publishes each change of its instances in `known`.
-async fn follow(settings: Settings, began: Instant, known: watch::Sender<KnownInstances>) {
+async fn watch_instances(settings: Settings, began: Instant, known: watch::Sender<KnownInstances>) {
     let Settings {
         read,
         policy,
@@ -462,19 +489,19 @@ async fn follow(settings: Settings, began: Instant, known: watch::Sender<KnownIn
         Prefer::Any => Instance::default(),
         _ => locate_agent(&read.transport, &known).await,
     };
-    let settings = SelectionSettings {
+    let selection_settings = SelectionSettings {
         policy,
         prefer,
         own: agent_location,
         open_max: OPEN_MAX,
         slow_start: Duration::ZERO,
     };
-    let empty = Arc::new(Selection::new(settings));
+    let empty_selection = Arc::new(Selection::new(selection_settings));
     // Store the balancing settings, with a list of instances that is still empty. Return `false` so
     // as not to wake the requests that are waiting for instances.
     known.send_if_modified(|known| {
         if !known.selection.is_known {
-            known.selection = empty.clone();
+            known.selection = empty_selection.clone();
         }
         false
     });
@@ -482,11 +509,11 @@ async fn follow(settings: Settings, began: Instant, known: watch::Sender<KnownIn
     let transport = read.transport.clone();
     let mut changes = read.clone().watch();
     loop {
-        let rows = match changes.next().await {
+        let instances = match changes.next().await {
             Ok(change) => change.value,
             Err(error) if error.status() == Some(403) => {
                 known.send_replace(KnownInstances {
-                    selection: empty.clone(),
+                    selection: empty_selection.clone(),
                     error: Some(error),
                 });
                 sleep(REFUSAL_PAUSE).await;
@@ -500,10 +527,14 @@ async fn follow(settings: Settings, began: Instant, known: watch::Sender<KnownIn
                 continue;
             }
         };
-        let missing = known.borrow().selection.missing_nodes(&rows);
-        let left = left_nodes(&transport, missing).await;
+        let missing = known.borrow().selection.missing_nodes(&instances);
+        let departed = departed_nodes(&transport, missing).await;
         known.send_modify(|known| {
-            let selection = Arc::new(known.selection.follow(&rows, &left, began.elapsed()));
+            let selection = Arc::new(known.selection.follow(
+                &instances,
+                &departed,
+                began.elapsed(),
+            ));
             *known = KnownInstances {
                 selection,
                 error: None,
@@ -515,15 +546,15 @@ async fn follow(settings: Settings, began: Instant, known: watch::Sender<KnownIn
 
 /// Returns those of `nodes` that have left the cluster. A node counts as having left if the catalog
 /// does not contain it, or if the lookup fails.
-async fn left_nodes(transport: &Transport, nodes: BTreeSet<String>) -> BTreeSet<String> {
-    let mut left = BTreeSet::new();
+async fn departed_nodes(transport: &Transport, nodes: BTreeSet<String>) -> BTreeSet<String> {
+    let mut departed = BTreeSet::new();
     for name in nodes {
         let found = Catalog(transport).node(&name).await;
         if !found.is_ok_and(|found| found.node.is_some()) {
-            left.insert(name);
+            departed.insert(name);
         }
     }
-    left
+    departed
 }
 
 /// Looks up the agent's node, zone and region, from which the distance to instances is measured.
@@ -554,18 +585,3 @@ async fn next_value<T>(changes: &mut Watch<T>, known: &watch::Sender<KnownInstan
         }
     }
 }
-
-/// An instance with this many requests in flight gets no further requests.
-const OPEN_MAX: u32 = 1024;
-/// The maximum number of instances that one request is tried on.
-const INSTANCES_MAX: usize = 3;
-/// The default timeout of one attempt. It is longer than most requests take, but keeps an instance
-/// that never responds from blocking a request forever.
-const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(60);
-/// How long a request waits for the first list of instances. Reading that list takes longer only if
-/// no server is reachable.
-const FIRST_READ_TIME_MAX: Duration = Duration::from_secs(5);
-/// The pause before the instances are queried again after the agent has rejected the token.
-const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
-/// The pause after each update of the instances, so that a burst of changes is read in one query.
-const UPDATE_PAUSE: Duration = Duration::from_millis(100);

@@ -1,5 +1,6 @@
-//! The API for sessions, and the tasks that renew a session. `lease.rs` decides how long a session
-//! counts as alive.
+//! The API for sessions, and the tasks that renew a session. A *lease* (see `lease.rs`) is the
+//! time for which a session counts as alive after a renewal. The *lock-delay* is the time for which
+//! the servers let nobody else take the locks of a session that has ended.
 //!
 //! Invariant: whatever the agent does, a [`KeepAlive`] reports its session as lost no later than
 //! the lock-delay, and no later than the TTL, after the last successful renewal.
@@ -127,6 +128,7 @@ pub struct KeepAlive {
     transport: Transport,
     id: String,
     lease: SharedLease,
+    /// Becomes true as soon as a task that was started with `lose_after` ends.
     lost: watch::Sender<bool>,
     /// The background tasks. Dropping the set cancels them.
     tasks: JoinSet<()>,
@@ -166,7 +168,7 @@ impl KeepAlive {
 
     /// Records that a request, which was sent at `sent`, has proved the session to be alive.
     pub(crate) fn confirm(&self, sent: Duration) {
-        self.lease.get().confirmed(clock::now(), sent);
+        self.lease.lock().confirmed(clock::now(), sent);
     }
 
     /// Runs `next` in the background once the session is lost, unless this `KeepAlive` is dropped
@@ -203,13 +205,13 @@ impl KeepAlive {
     /// # Ok(()) }
     /// ```
     pub fn is_lost(&self) -> bool {
-        *self.lost.borrow() || self.lease.get().is_over(clock::now())
+        *self.lost.borrow() || self.lease.lock().is_over(clock::now())
     }
 
     /// The time since the machine's boot at which the session counts as lost, unless it is renewed.
     #[doc(hidden)]
     pub fn lease_end(&self) -> Duration {
-        self.lease.get().end()
+        self.lease.lock().end()
     }
 
     /// Waits until the session counts as lost. That happens when it ends, or when no renewal has
@@ -272,18 +274,19 @@ impl Drop for LossGuard {
     }
 }
 
+/// A session's lease, shared between its `KeepAlive` and the background tasks.
 #[derive(Clone)]
 struct SharedLease(Arc<Mutex<Lease>>);
 
 impl SharedLease {
-    fn get(&self) -> MutexGuard<'_, Lease> {
+    fn lock(&self) -> MutexGuard<'_, Lease> {
         // A poisoned lock is safe to use, because no method of `Lease` can fail halfway.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn wait_for_end(self) {
-        while !self.get().is_over(clock::now()) {
-            let end = self.get().end();
+        while !self.lock().is_over(clock::now()) {
+            let end = self.lock().end();
             clock::sleep_until(end).await;
         }
     }
@@ -294,20 +297,22 @@ impl SharedLease {
 async fn renew(transport: Transport, id: String, lease: SharedLease) {
     let mut in_flight = FuturesUnordered::new();
     loop {
-        let next = lease.get().next_renewal();
+        let due_at = lease.lock().next_renewal();
+        let may_send_another = in_flight.len() < RENEWALS as usize;
+        // Send a renewal when it is due, or handle the response to an earlier one.
         tokio::select! {
-            () = clock::sleep_until(next), if in_flight.len() < RENEWALS as usize => {
-                let sent = clock::now();
-                lease.get().sent(sent);
+            () = clock::sleep_until(due_at), if may_send_another => {
+                let sent_at = clock::now();
+                lease.lock().sent(sent_at);
                 let renewal = Sessions(&transport).renew(&id).timeout(RENEWAL_TIME_MAX);
-                in_flight.push(async move { (sent, renewal.await) });
+                in_flight.push(async move { (sent_at, renewal.await) });
             }
-            Some((sent, renewed)) = in_flight.next() => match renewed {
+            Some((sent_at, response)) = in_flight.next() => match response {
                 Ok(Some(session)) => {
-                    lease.get().renewed(clock::now(), sent, session.lock_delay.to_std());
+                    lease.lock().renewed(clock::now(), sent_at, session.lock_delay.to_std());
                 }
-                Err(error) if may_still_be_alive(&error) => lease.get().failed(clock::now()),
-                _ => return,
+                Err(error) if may_still_be_alive(&error) => lease.lock().failed(clock::now()),
+                Ok(None) | Err(_) => return,
             }
         }
     }

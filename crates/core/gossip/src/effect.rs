@@ -1,4 +1,5 @@
-//! What a pool asks of its caller, and what it reports.
+//! What a `Pool`, this node's state machine for gossip, asks of its caller, and what it reports.
+//! The pool does no I/O itself.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -26,7 +27,9 @@ pub enum Effect {
     /// Answers on the connection of the current `Input::Request`, and closes it. `None` closes the
     /// connection without an answer.
     Answer(Option<Vec<u8>>),
+    /// Something has happened to a member, such as a join or a failure.
     Member(MemberEvent, Member),
+    /// An attempt to join has finished, whether or not it succeeded.
     Joined(JoinId, JoinResult),
     /// This node has received the full state of another node for the first time. Until now, it knew
     /// only the members that a few packets happened to mention.

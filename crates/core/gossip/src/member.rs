@@ -1,4 +1,5 @@
-//! What the rest of the agent sees of a member.
+//! The members of a gossip pool as the rest of the agent sees them: their names, addresses, tags
+//! and statuses.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -56,7 +57,7 @@ pub struct NodeDescription {
     pub versions: Versions,
 }
 
-/// A member of the pool. A member that has failed or left stays listed until it is reaped.
+/// A member of the pool. A member that has failed or left stays listed for some time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     /// The description is shared by all records about the node, to save memory in a large pool.
@@ -76,6 +77,7 @@ impl Deref for Member {
 /// The members of a pool by name, including those that have failed or left.
 pub type Members = BTreeMap<NodeName, Member>;
 
+/// Whether a member is running.
 /// The numbers match the status codes in serf and in Consul's HTTP API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberStatus {

@@ -9,7 +9,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 /// The name of the lock file in the data directory.
-const NAME: &str = "lock";
+const LOCK_FILE_NAME: &str = "lock";
 
 /// The most bytes to read for the error message: the digits of a process id.
 const PID_BYTES_MAX: u64 = 20;
@@ -36,11 +36,11 @@ impl DirLock {
     /// # Errors
     /// [`LockError::Held`] while any process, this one included, holds the lock.
     pub fn acquire(path: &Path) -> Result<DirLock, LockError> {
-        let failed = |source: io::Error| LockError::Io {
+        let io_error = |source: io::Error| LockError::Io {
             path: path.to_owned(),
             source,
         };
-        super::make_directory(path).map_err(failed)?;
+        super::make_directory(path).map_err(io_error)?;
         let mut options = OpenOptions::new();
         options
             .read(true)
@@ -48,7 +48,7 @@ impl DirLock {
             .create(true)
             .truncate(false)
             .mode(0o600);
-        let mut file = options.open(path.join(NAME)).map_err(failed)?;
+        let mut file = options.open(path.join(LOCK_FILE_NAME)).map_err(io_error)?;
         match file.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
@@ -57,9 +57,9 @@ impl DirLock {
                     pid: read_pid(&mut file),
                 });
             }
-            Err(TryLockError::Error(error)) => return Err(failed(error)),
+            Err(TryLockError::Error(error)) => return Err(io_error(error)),
         }
-        write_pid(&mut file).map_err(failed)?;
+        write_pid(&mut file).map_err(io_error)?;
         Ok(DirLock { _file: file })
     }
 }

@@ -19,10 +19,12 @@ pub(crate) struct ServerMetrics {
 pub(crate) struct RequestMetrics {
     pub request: Counter,
     pub request_error: Counter,
+    /// Counts the reads.
     pub query: Counter,
     /// Counts the requests that exceed `limits.request_limits`.
     pub exceeded: CounterFamily,
     pub txn_read: Sample,
+    /// The durations of writes, in one sample for each kind of write.
     kvs: Sample,
     session: Sample,
     txn: Sample,
@@ -34,24 +36,37 @@ pub(crate) struct RequestMetrics {
 /// The metrics of consensus.
 #[derive(Clone, Debug)]
 pub(crate) struct RaftMetrics {
+    /// Counts the entries that are sent to the log.
     pub apply: Counter,
+    /// The time from sending a batch of entries to the log until readers can see its effect.
     pub commit_time: Sample,
+    /// The number of entries in the batch that was applied last.
     pub commit_logs: Gauge,
+    /// The time from sending a batch of entries to the log until it is durable.
     pub dispatch_time: Sample,
+    /// The number of entries in the batch that was last sent to the log.
     pub dispatch_logs: Gauge,
+    /// The time to apply one entry to the state, which Consul calls the FSM.
     pub fsm_apply: Sample,
+    /// The share of time, from 0 to 1, in which consensus or the state machine was busy.
     pub saturation: Sample,
+    /// The share of time, from 0 to 1, that was spent on applying entries.
     pub fsm_saturation: Sample,
+    /// `candidate` and `leader` both count the elections that this server has won.
     pub candidate: Counter,
     pub leader: Counter,
+    /// Counts how often this server has started to follow a new leader.
     pub follower: Counter,
+    /// Counts the reads for which the leadership had to be confirmed.
     pub verify_leader: Counter,
+    /// `snapshot_persist` and `fsm_persist` both record the time to write a snapshot.
     pub snapshot_persist: Sample,
     pub fsm_persist: Sample,
+    /// The milliseconds that this server took to load its state when it started.
     pub restore_duration: Gauge,
 }
 
-/// The metrics of writes to disk.
+/// The metrics of the write-ahead log (WAL) on disk.
 #[derive(Clone, Debug)]
 pub(crate) struct WalMetrics {
     pub appends: Counter,

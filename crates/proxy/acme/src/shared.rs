@@ -1,4 +1,5 @@
-//! The state that the ACME tasks of one balancer share.
+//! The state that the ACME tasks of one load balancer share. ACME is the protocol by which they
+//! order certificates from a CA. The balancers of a cluster coordinate through the KV store.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ pub(crate) struct Shared {
     /// The session that holds this key also holds the locks on certificate orders and on the ACME
     /// account.
     pub presence: HeldKey,
+    /// The KV key in which this load balancer reports its certificates to `tribune status`.
     pub report: HeldKey,
     /// The host names that need a certificate, or `None` until they have been set.
     pub names: watch::Sender<Option<Arc<BTreeSet<String>>>>,
@@ -43,6 +45,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub fn start(config: Config, store: Arc<Store>, cluster: Cluster) -> Shared {
+        // `purpose` completes the log message "a load balancer cannot …".
         let purpose = "order certificates, and keeps those it has";
         Shared {
             presence: HeldKey::start(
@@ -70,6 +73,7 @@ impl Shared {
         Some(uncovered.cloned().collect_set())
     }
 
+    /// Makes sure that the KV store keeps no old values of `key`, which holds a secret.
     pub async fn require_no_history(&self, key: &str) -> Result<(), AcmeError> {
         cluster::require_no_history(&self.cluster, &self.config.keys.prefix, key).await
     }

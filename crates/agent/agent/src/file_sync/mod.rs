@@ -1,4 +1,5 @@
-//! Runs the `sync` blocks of the configuration. Each reads this agent's own API with its token.
+//! Runs the `sync` blocks of the configuration, each of which keeps files up to date from keys and
+//! services. Every block has its own task, which reads this agent's API with the block's token.
 
 pub mod send;
 
@@ -11,6 +12,7 @@ use tribune_api::push::SyncStatus;
 use tribune_base::task::boxed;
 use tribune_file_sync::{Block, SyncSettings};
 use tribune_http_api::ApiHandle;
+use tribune_http_api::api::reports::Reports;
 use tribune_metrics::{ComputedGauge, count_as_f64};
 
 use crate::watches;
@@ -24,12 +26,14 @@ pub struct FileSyncs {
 }
 
 impl FileSyncs {
+    /// Registers the gauge `sync.failed`. No block runs until `replace` is called.
     pub fn new(handle: Arc<ApiHandle>) -> FileSyncs {
         let api = handle.api();
         let ending = api.lifecycle.ending.clone();
         let reports = api.reports.clone();
         api.monitoring.telemetry.registry().compute(move |gauges| {
-            let syncs = reports.report("").syncs;
+            let no_node_name = "";
+            let syncs = reports.report(no_node_name).syncs;
             if syncs.is_empty() {
                 return;
             }
@@ -63,38 +67,45 @@ impl FileSyncs {
         }
 
         for settings in blocks {
-            let handle = self.handle.clone();
-            let token = settings.token.expose().clone();
-            let fetch = move |target| {
-                let handle = handle.clone();
-                let caller = token.as_str().into();
-                async move { watches::fetch(&handle, caller, target).await }.boxed()
-            };
-            let mut block = Block::new(settings.clone(), Arc::new(fetch));
-            // For each `sync` block of the configuration, the agent tells the leader which version
-            // of the KV keys it has applied. A block without a key prefix has no such version.
-            let reports = if settings.prefix.is_some() {
-                Some(reports.clone())
-            } else {
-                None
-            };
-            if let Some(reports) = &reports {
-                reports.add_block(block.status());
-            }
-            let run = self.ending.clone().run_until_cancelled_owned(async move {
-                loop {
-                    if block.update().await {
-                        log(&block);
-                    }
-                    if let Some(reports) = &reports {
-                        reports.set_block(block.status());
-                    }
-                }
-            });
-            let task = tokio::spawn(boxed(run.map(drop::<Option<()>>)));
-            self.running
-                .push((settings.clone(), AbortOnDropHandle::new(task)));
+            let task = self.start(settings, &reports);
+            self.running.push((settings.clone(), task));
         }
+    }
+
+    /// Starts the task that runs one `sync` block until the agent stops.
+    fn start(&self, settings: &SyncSettings, reports: &Arc<Reports>) -> AbortOnDropHandle<()> {
+        let handle = self.handle.clone();
+        let token = settings.token.expose().clone();
+        let fetch = move |target| {
+            let handle = handle.clone();
+            let caller = token.as_str().into();
+            async move { watches::fetch(&handle, caller, target).await }.boxed()
+        };
+        let mut block = Block::new(settings.clone(), Arc::new(fetch));
+
+        // For each `sync` block of the configuration, the agent tells the leader which version
+        // of the KV keys it has applied. A block without a key prefix has no such version.
+        let reports = if settings.prefix.is_some() {
+            Some(reports.clone())
+        } else {
+            None
+        };
+        if let Some(reports) = &reports {
+            reports.add_block(block.status());
+        }
+
+        let run = self.ending.clone().run_until_cancelled_owned(async move {
+            loop {
+                if block.update().await {
+                    log(&block);
+                }
+                if let Some(reports) = &reports {
+                    reports.set_block(block.status());
+                }
+            }
+        });
+        let task = tokio::spawn(boxed(run.map(drop::<Option<()>>)));
+        AbortOnDropHandle::new(task)
     }
 }
 

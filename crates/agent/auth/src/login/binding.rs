@@ -1,6 +1,10 @@
 //! Binding rules. A rule's selector chooses which logins get its grant, and the name of the grant
 //! is a template into which claims are substituted.
 //!
+//! A *claim* is a fact about the user from the identity provider, and a *grant* is a role, policy
+//! or identity that the login's token gets. An auth method *maps* the provider's claims to the
+//! names that rules use, such as `value.email` and `list.groups`.
+//!
 //! Invariant: a claim is only data. It is substituted once, and the result must be a plain name.
 
 use std::collections::BTreeMap;
@@ -16,6 +20,7 @@ use super::error::{BindError, InvalidSelector, LoginError, RuleError, TemplateEr
 use super::method::MethodConfig;
 use super::{Method, jwt};
 
+/// Describes the fields of `Claims` to the parser of selectors.
 static CLAIMS: Model = Model::new::<Claims>("claims", |name| vec![name]);
 /// The fields of `Claims` that are maps, whose keys a selector can refer to.
 const MAPS: &[&str] = &["value", "list"];
@@ -24,8 +29,11 @@ const MAPS: &[&str] = &["value", "list"];
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Claims {
+    /// The claims that have a single value, by their mapped names.
     pub value: BTreeMap<String, String>,
+    /// The claims that have a list of values, by their mapped names.
     pub list: BTreeMap<String, Vec<String>>,
+    /// Set only for a login from Kubernetes.
     pub serviceaccount: ServiceAccount,
     /// The claims that the user may have, but that the provider has not sent. Each is given by its
     /// path in a selector, such as `["list", "groups"]`.
@@ -47,7 +55,11 @@ impl Claims {
     /// A null claim counts as absent. An absent claim is recorded as unknown if the JWT may be
     /// incomplete, or if the JWT says that the claim must be fetched separately. Entra ID does that
     /// for a user with many groups.
-    pub fn mapped(method: &Method, all: &Value, is_complete: bool) -> Result<Claims, LoginError> {
+    pub fn mapped(
+        method: &Method,
+        jwt_claims: &Value,
+        is_complete: bool,
+    ) -> Result<Claims, LoginError> {
         let mut claims = Claims::default();
         let MethodConfig {
             claim_mappings,
@@ -56,47 +68,47 @@ impl Claims {
         } = &method.config;
 
         for (kind, mappings) in [("value", claim_mappings), ("list", list_claim_mappings)] {
-            for (from, to) in mappings {
-                if find_claim(all, from).is_some() {
+            for (claim_name, mapped_name) in mappings {
+                if find_claim(jwt_claims, claim_name).is_some() {
                     continue;
                 }
-                if !is_complete || is_distributed_claim(all, from) {
-                    claims.unknown.push([kind.to_owned(), to.clone()]);
+                if !is_complete || is_distributed_claim(jwt_claims, claim_name) {
+                    claims.unknown.push([kind.to_owned(), mapped_name.clone()]);
                 }
             }
         }
 
-        for (from, to) in claim_mappings {
-            let Some(value) = find_claim(all, from) else {
+        for (claim_name, mapped_name) in claim_mappings {
+            let Some(value) = find_claim(jwt_claims, claim_name) else {
                 continue;
             };
             claims
                 .value
-                .insert(to.clone(), claim_to_string(from, value)?);
+                .insert(mapped_name.clone(), claim_to_string(claim_name, value)?);
         }
-        for (from, to) in list_claim_mappings {
-            let Some(values) = find_claim(all, from) else {
+        for (claim_name, mapped_name) in list_claim_mappings {
+            let Some(values) = find_claim(jwt_claims, claim_name) else {
                 continue;
             };
             let strings = jwt::list(Some(values))
                 .iter()
-                .map(|value| claim_to_string(from, value))
+                .map(|value| claim_to_string(claim_name, value))
                 .collect::<Result<_, _>>()?;
-            claims.list.insert(to.clone(), strings);
+            claims.list.insert(mapped_name.clone(), strings);
         }
         Ok(claims)
     }
 
     /// Returns a copy in which every mapped claim that is absent has an empty value.
     fn completed(&self, method: &Method) -> Claims {
-        let mut all = self.clone();
+        let mut filled = self.clone();
         for name in method.config.claim_mappings.values() {
-            all.value.entry(name.clone()).or_default();
+            filled.value.entry(name.clone()).or_default();
         }
         for name in method.config.list_claim_mappings.values() {
-            all.list.entry(name.clone()).or_default();
+            filled.list.entry(name.clone()).or_default();
         }
-        all
+        filled
     }
 
     /// Returns true if these claims match a binding rule's selector. A selector never matches if it
@@ -112,7 +124,10 @@ impl Claims {
         }
         let completed = self.completed(method);
         filter.matches_by_depth(
-            |depth| if depth == 1 { self } else { &completed },
+            |path_length| {
+                let tests_whole_map = path_length == 1;
+                if tests_whole_map { self } else { &completed }
+            },
             &Budget::default(),
         )
     }
@@ -129,7 +144,7 @@ impl Claims {
     /// Returns true if the name template uses a claim that the user may have, but that the identity
     /// provider has not sent. Substituting an empty string would be unsafe, because the result
     /// could name a different role, policy or identity.
-    fn lacks_variable_of(&self, template: &str) -> bool {
+    fn template_uses_unknown_claim(&self, template: &str) -> bool {
         let variables = template
             .split("${")
             .skip(1)
@@ -146,7 +161,7 @@ impl Claims {
             .config
             .claim_mappings
             .values()
-            .map(|to| (to.clone(), NAME.to_owned()))
+            .map(|mapped_name| (mapped_name.clone(), NAME.to_owned()))
             .collect_map();
         Claims {
             value,
@@ -174,7 +189,7 @@ impl Claims {
         let mut rest = template;
         while let Some((before, after)) = rest.split_once("${") {
             let column = template.len() - after.len() + 1;
-            let (name, after) = after
+            let (name, after_variable) = after
                 .split_once('}')
                 .ok_or(TemplateError::Unclosed { column })?;
             let value = match name.trim() {
@@ -193,7 +208,7 @@ impl Claims {
             })?;
             text.push_str(before);
             text.push_str(&convert(value));
-            rest = after;
+            rest = after_variable;
         }
         Ok(text + rest)
     }
@@ -201,18 +216,19 @@ impl Claims {
 
 /// Looks up a claim by its name, or by a JSON pointer if `name` starts with a slash. A null claim
 /// counts as absent.
-fn find_claim<'a>(all: &'a Value, name: &str) -> Option<&'a Value> {
+fn find_claim<'a>(jwt_claims: &'a Value, name: &str) -> Option<&'a Value> {
     let claim = if name.starts_with('/') {
-        all.pointer(name)
+        jwt_claims.pointer(name)
     } else {
-        all.get(name)
+        jwt_claims.get(name)
     };
     claim.filter(|claim| !claim.is_null())
 }
 
 /// Returns true if the JWT lists the claim in `_claim_names`, as one to be fetched separately.
-fn is_distributed_claim(all: &Value, name: &str) -> bool {
-    all.get("_claim_names")
+fn is_distributed_claim(jwt_claims: &Value, name: &str) -> bool {
+    jwt_claims
+        .get("_claim_names")
         .and_then(|names| names.get(name.trim_start_matches('/')))
         .is_some()
 }
@@ -231,7 +247,9 @@ fn claim_to_string(name: &str, value: &Value) -> Result<String, LoginError> {
 /// # Errors
 /// If the selector, the bind type or the bind name is invalid. Source: recording acl/login.
 pub fn check_rule(method: &Method, rule: &BindingDetails) -> Result<(), RuleError> {
-    if let Some(claim) = selector(rule)?.and_then(|filter| unmapped_field(method, &filter)) {
+    if let Some(filter) = selector(rule)?
+        && let Some(claim) = unmapped_field(method, &filter)
+    {
         tracing::warn!(
             method = method.name,
             claim,
@@ -243,7 +261,8 @@ pub fn check_rule(method: &Method, rule: &BindingDetails) -> Result<(), RuleErro
             return Err(RuleError::MissingField(field));
         }
     }
-    grant(method, rule, &Claims::example(method), "").map_err(RuleError::Binding)?;
+    let no_datacenter = "";
+    grant(method, rule, &Claims::example(method), no_datacenter).map_err(RuleError::Binding)?;
     Ok(())
 }
 
@@ -257,11 +276,11 @@ pub(super) fn bind(
     if !rule.method.eq_ignore_ascii_case(&method.name) {
         return Ok(None);
     }
-    if claims.lacks_variable_of(&rule.bind_name) {
+    if claims.template_uses_unknown_claim(&rule.bind_name) {
         return Ok(None);
     }
     if let Some(template) = &rule.variable
-        && claims.lacks_variable_of(template)
+        && claims.template_uses_unknown_claim(template)
     {
         return Ok(None);
     }
@@ -302,7 +321,7 @@ fn is_mapped(method: &Method, path: &[String]) -> bool {
         _ => return method.details.kind == "kubernetes",
     };
     path.get(1)
-        .is_none_or(|name| mappings.values().any(|to| to == name))
+        .is_none_or(|name| mappings.values().any(|mapped_name| mapped_name == name))
 }
 
 /// Builds the grant of a binding rule, with the claims substituted into its names.

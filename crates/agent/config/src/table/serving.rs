@@ -1,4 +1,12 @@
 //! The configuration keys for HTTP, DNS, limits, the UI, services and checks.
+//!
+//! Each `settings!` block defines a struct. A row is `field "key" Type "default" marks : "help";`,
+//! and a row without a field adds only the key. The marks are:
+//! - `flag("name")`: a flag of the `agent` command sets the key too.
+//! - `reload`: a new value takes effect without a restart.
+//! - `dev("value")`: the default under `-dev`. `one_of("a, b")`: the allowed values.
+//! - `used`: the key has an effect despite having no field. Without this mark, it is ignored.
+//! - `guards`: a security setting that the agent obeys. `idle("why")`: one that it safely ignores.
 
 use super::row::{KeyType, Row, keys, settings};
 use super::values;

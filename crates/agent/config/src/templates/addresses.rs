@@ -1,6 +1,10 @@
-//! The functions that find, select, order and change addresses.
+//! The template functions that find, select, order and change addresses, such as `GetPrivateIP`.
+//! `machine` is always the list of all addresses of this machine's interfaces.
+//!
 //! Source: go-sockaddr 1.0 documentation, package template; the results match Consul 1.8.7's
 //! on the same interfaces.
+
+use std::ops::Range;
 
 use super::blocks::{is_forwardable, is_private};
 use super::error::{AddressError, EvaluationError};
@@ -14,6 +18,9 @@ use crate::environment::{InterfaceAddress, InterfaceFlags, to_bits};
 
 type Addresses = Vec<InterfaceAddress>;
 
+/// The offsets that `math` accepts for an IPv4 address.
+const IPV4_OFFSETS: Range<i64> = -(1 << 32)..1 << 32;
+
 /// Calls an address function by name. Returns `None` if there is no such address function, or if
 /// the arguments have the wrong types.
 pub fn call(
@@ -23,7 +30,7 @@ pub fn call(
 ) -> Option<Result<Value, EvaluationError>> {
     use Value::{Address, Addresses, Integer, Text};
     let result = match (name, arguments) {
-        (_, []) => source(name, machine)?,
+        (_, []) => call_without_arguments(name, machine)?,
         ("GetInterfaceIP", [Text(pattern)]) => interface_ip(pattern, machine).map(Text),
         ("GetInterfaceIPs", [Text(pattern)]) => interface_ips(pattern, machine).map(Text),
         ("include" | "exclude", [Text(property), Text(value), Addresses(addresses)]) => {
@@ -39,7 +46,7 @@ pub fn call(
             limit(*count, addresses).map(Addresses)
         }
         ("offset", [Integer(offset), Addresses(addresses)]) => {
-            after(*offset, addresses).map(Addresses)
+            skip_offset(*offset, addresses).map(Addresses)
         }
         ("math", [Text(property), Text(value), Addresses(addresses)]) => addresses
             .iter()
@@ -65,7 +72,7 @@ pub fn call(
 }
 
 /// Calls one of the functions without arguments, which list the machine's addresses.
-fn source(name: &str, machine: Machine<'_>) -> Option<Result<Value, AddressError>> {
+fn call_without_arguments(name: &str, machine: Machine<'_>) -> Option<Result<Value, AddressError>> {
     let is_public = |address: &InterfaceAddress| !is_private(address);
     Some(match name {
         "GetAllInterfaces" => Ok(Value::Addresses(machine.to_vec())),
@@ -73,16 +80,16 @@ fn source(name: &str, machine: Machine<'_>) -> Option<Result<Value, AddressError
         "GetPrivateInterfaces" => active_addresses(machine, is_private).map(Value::Addresses),
         "GetPublicInterfaces" => active_addresses(machine, is_public).map(Value::Addresses),
         "GetPrivateIP" => {
-            active_addresses(machine, is_private).map(|found| Value::Text(first(&found)))
+            active_addresses(machine, is_private).map(|found| Value::Text(first_ip(&found)))
         }
         "GetPublicIP" => {
-            active_addresses(machine, is_public).map(|found| Value::Text(first(&found)))
+            active_addresses(machine, is_public).map(|found| Value::Text(first_ip(&found)))
         }
         "GetPrivateIPs" => {
-            forwardable_addresses(machine, is_private).map(|found| Value::Text(all(&found)))
+            forwardable_addresses(machine, is_private).map(|found| Value::Text(joined_ips(&found)))
         }
         "GetPublicIPs" => {
-            forwardable_addresses(machine, is_public).map(|found| Value::Text(all(&found)))
+            forwardable_addresses(machine, is_public).map(|found| Value::Text(joined_ips(&found)))
         }
         _ => return None,
     })
@@ -118,15 +125,21 @@ fn forwardable_addresses(
 /// Returns one address of the interfaces whose names match `pattern`. It skips addresses that
 /// routers do not forward, such as loopback and link-local ones.
 fn interface_ip(pattern: &str, machine: Machine<'_>) -> Result<String, AddressError> {
-    let mut found = select("name", pattern, machine, true)?;
+    let mut found = with_interface_name(pattern, machine)?;
     found.retain(is_forwardable);
-    Ok(first(&sorted(found, "type,size")?))
+    Ok(first_ip(&sorted(found, "type,size")?))
 }
 
 /// Returns all addresses of the interfaces whose names match `pattern`, separated by spaces.
 fn interface_ips(pattern: &str, machine: Machine<'_>) -> Result<String, AddressError> {
-    let found = select("name", pattern, machine, true)?;
-    Ok(all(&sorted(found, "type,size")?))
+    let found = with_interface_name(pattern, machine)?;
+    Ok(joined_ips(&sorted(found, "type,size")?))
+}
+
+/// Returns the addresses of the interfaces whose names match `pattern`.
+fn with_interface_name(pattern: &str, machine: Machine<'_>) -> Result<Addresses, AddressError> {
+    let keep_matches = true;
+    select("name", pattern, machine, keep_matches)
 }
 
 fn limit(count: i64, addresses: &[InterfaceAddress]) -> Result<Addresses, AddressError> {
@@ -153,24 +166,26 @@ fn default_interfaces(machine: Machine<'_>) -> Addresses {
     let has_gateway = machine
         .iter()
         .any(|address| address.interface.has_default_route);
-    let is_default = |InterfaceAddress { interface, .. }: &&InterfaceAddress| {
+    let is_default = |address: &&InterfaceAddress| {
         if has_gateway {
-            interface.has_default_route
+            address.interface.has_default_route
         } else {
-            interface.has_other_default_route
+            address.interface.has_other_default_route
         }
     };
     machine.iter().filter(is_default).cloned().collect()
 }
 
-fn first(found: &[InterfaceAddress]) -> String {
+/// Returns the first IP address as text, or an empty string if there is none.
+fn first_ip(found: &[InterfaceAddress]) -> String {
     found
         .first()
         .map(|entry| entry.address.to_string())
         .unwrap_or_default()
 }
 
-fn all(found: &[InterfaceAddress]) -> String {
+/// Returns all IP addresses, separated by spaces.
+fn joined_ips(found: &[InterfaceAddress]) -> String {
     let texts: Vec<String> = found
         .iter()
         .map(|entry| entry.address.to_string())
@@ -190,7 +205,7 @@ fn unique(property: &str, addresses: &[InterfaceAddress]) -> Result<Addresses, A
 }
 
 /// Skips the first `offset` addresses. A negative offset keeps that many addresses from the end.
-fn after(offset: i64, addresses: &[InterfaceAddress]) -> Result<Addresses, AddressError> {
+fn skip_offset(offset: i64, addresses: &[InterfaceAddress]) -> Result<Addresses, AddressError> {
     let count = usize::try_from(offset.unsigned_abs())
         .ok()
         .filter(|count| *count <= addresses.len());
@@ -213,43 +228,57 @@ fn math(
     value: &str,
     entry: &InterfaceAddress,
 ) -> Result<InterfaceAddress, AddressError> {
-    let lower = property.to_lowercase();
-    let mut result = entry.clone();
-    if lower == "mask" {
-        let bits = value
-            .parse::<u8>()
-            .ok()
-            .filter(|bits| *bits <= entry.prefix_bits_max());
-        let bits = bits.ok_or_else(|| AddressError::InvalidPrefixLength(value.to_owned()))?;
-        result.address = entry.with_bits(to_bits(entry.address) & !entry.host_mask(bits));
-        result.prefix_bits = entry.prefix_bits.min(bits);
-        return Ok(result);
+    match property.to_lowercase().as_str() {
+        "mask" => apply_mask(value, entry),
+        "address" => {
+            let offset = parse_offset(value, entry)?;
+            Ok(with_address_bits(
+                entry,
+                to_bits(entry.address).wrapping_add(offset),
+            ))
+        }
+        "network" => {
+            let offset = parse_offset(value, entry)?;
+            let host_mask = entry.host_mask(entry.prefix_bits);
+            let network_part = to_bits(entry.address) & !host_mask;
+            let host_part = offset & host_mask;
+            Ok(with_address_bits(entry, network_part | host_part))
+        }
+        _ => Err(AddressError::UnknownMathProperty(property.to_owned())),
     }
-    if !matches!(lower.as_str(), "address" | "network") {
-        return Err(AddressError::UnknownMathProperty(property.to_owned()));
-    }
+}
 
+/// Keeps only the leading bits of the address. `value` says how many.
+fn apply_mask(value: &str, entry: &InterfaceAddress) -> Result<InterfaceAddress, AddressError> {
+    let prefix_bits = value
+        .parse::<u8>()
+        .ok()
+        .filter(|bits| *bits <= entry.prefix_bits_max())
+        .ok_or_else(|| AddressError::InvalidPrefixLength(value.to_owned()))?;
+    let network_part = to_bits(entry.address) & !entry.host_mask(prefix_bits);
+    let mut masked = with_address_bits(entry, network_part);
+    masked.prefix_bits = entry.prefix_bits.min(prefix_bits);
+    Ok(masked)
+}
+
+/// Parses an offset such as `+2` or `-1`. A negative one is returned in two's complement, so that a
+/// wrapping addition subtracts it.
+fn parse_offset(value: &str, entry: &InterfaceAddress) -> Result<u128, AddressError> {
     let invalid_operand = || AddressError::InvalidMathOperand(value.to_owned());
     if !value.starts_with(['+', '-']) {
         return Err(invalid_operand());
     }
-    let number: i64 = value.parse().map_err(|_| invalid_operand())?;
-    if entry.address.is_ipv4() && !(-(1 << 32)..1 << 32).contains(&number) {
+    let offset: i64 = value.parse().map_err(|_| invalid_operand())?;
+    if entry.address.is_ipv4() && !IPV4_OFFSETS.contains(&offset) {
         return Err(invalid_operand());
     }
+    Ok(i128::from(offset).cast_unsigned())
+}
 
-    // The result wraps around on overflow.
-    let added = i128::from(number).cast_unsigned();
-    let bits = to_bits(entry.address);
-    let hosts = entry.host_mask(entry.prefix_bits);
-    let within = (bits & !hosts) | (added & hosts);
-    let sum = if lower == "network" {
-        within
-    } else {
-        bits.wrapping_add(added)
-    };
-    Ok(InterfaceAddress {
-        address: entry.with_bits(sum),
-        ..result
-    })
+/// Returns a copy of `entry` whose IP address has these bits.
+fn with_address_bits(entry: &InterfaceAddress, bits: u128) -> InterfaceAddress {
+    InterfaceAddress {
+        address: entry.with_bits(bits),
+        ..entry.clone()
+    }
 }

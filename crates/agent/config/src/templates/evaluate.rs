@@ -1,5 +1,8 @@
 //! Evaluates a parsed template. The number of steps and the size of the output are limited, because
 //! named templates can call themselves recursively.
+//!
+//! The language is that of Go's templates. `dot` is the value of `.`, which `with` and `range`
+//! change for their blocks. A *pipeline* is a list of commands joined by `|`.
 
 use super::NOTHING;
 use super::error::EvaluationError;
@@ -13,18 +16,18 @@ use super::value::Value;
 /// If a function refuses its arguments, or a limit is reached.
 pub fn evaluate(template: &Template, machine: Machine<'_>) -> Result<String, EvaluationError> {
     // Both `.` and `$` start out as the list of all addresses.
-    let all = Value::Addresses(machine.to_vec());
-    let mut run = Run {
+    let all_addresses = Value::Addresses(machine.to_vec());
+    let mut evaluator = Evaluator {
         template,
         machine,
-        variables: vec![("$".to_owned(), all.clone())],
+        variables: vec![("$".to_owned(), all_addresses.clone())],
         output: String::new(),
         value_bytes: 0,
         steps: 0,
         depth: 0,
     };
-    run.nodes(&template.nodes, &all)?;
-    Ok(run.output)
+    evaluator.evaluate_nodes(&template.nodes, &all_addresses)?;
+    Ok(evaluator.output)
 }
 
 /// The limit on evaluation steps. Each command and each iteration of `range` is one step.
@@ -36,7 +39,8 @@ pub(super) const VALUE_BYTES_MAX: usize = 64 << 20;
 /// The nesting limit for blocks and for calls of named templates.
 const DEPTH_MAX: usize = 100;
 
-struct Run<'a> {
+/// The state of one evaluation of a template.
+struct Evaluator<'a> {
     template: &'a Template,
     machine: Machine<'a>,
     /// The variables in scope, with the newest last. A block removes its variables when it ends.
@@ -56,31 +60,21 @@ enum Flow {
     Continue,
 }
 
-impl Run<'_> {
-    fn nodes(&mut self, nodes: &[Node], dot: &Value) -> Result<Flow, EvaluationError> {
+impl Evaluator<'_> {
+    fn evaluate_nodes(&mut self, nodes: &[Node], dot: &Value) -> Result<Flow, EvaluationError> {
         if self.depth == DEPTH_MAX {
             return Err(EvaluationError::BlocksTooDeep {
                 depth_max: DEPTH_MAX,
             });
         }
         self.depth += 1;
-        let outer = self.variables.len();
+        let outer_variable_count = self.variables.len();
         let mut flow = Flow::Next;
         for node in nodes {
             flow = match node {
                 Node::Text(text) => self.print(text)?,
-                Node::Print(pipeline) => {
-                    let value = self.pipeline(pipeline, dot)?;
-                    if pipeline.variables.is_empty() {
-                        let mut text = value.to_string();
-                        if text.is_empty() {
-                            text.push(NOTHING);
-                        }
-                        self.print(&text)?;
-                    }
-                    Flow::Next
-                }
-                Node::Branch(branch) => self.branch(branch, dot)?,
+                Node::Print(pipeline) => self.print_pipeline(pipeline, dot)?,
+                Node::Branch(branch) => self.evaluate_branch(branch, dot)?,
                 Node::Template(name, value) => self.call_template(name, value.as_ref(), dot)?,
                 Node::Break => Flow::Break,
                 Node::Continue => Flow::Continue,
@@ -89,9 +83,26 @@ impl Run<'_> {
                 break;
             }
         }
-        self.variables.truncate(outer);
+        self.variables.truncate(outer_variable_count);
         self.depth -= 1;
         Ok(flow)
+    }
+
+    /// Evaluates a pipeline and prints its value, unless the pipeline stores it in a variable.
+    fn print_pipeline(
+        &mut self,
+        pipeline: &Pipeline,
+        dot: &Value,
+    ) -> Result<Flow, EvaluationError> {
+        let value = self.evaluate_pipeline(pipeline, dot)?;
+        if !pipeline.variables.is_empty() {
+            return Ok(Flow::Next);
+        }
+        let mut text = value.to_string();
+        if text.is_empty() {
+            text.push(NOTHING);
+        }
+        self.print(&text)
     }
 
     fn print(&mut self, text: &str) -> Result<Flow, EvaluationError> {
@@ -104,20 +115,21 @@ impl Run<'_> {
         Ok(Flow::Next)
     }
 
-    fn branch(&mut self, branch: &Branch, dot: &Value) -> Result<Flow, EvaluationError> {
-        let outer = self.variables.len();
-        let value = self.pipeline(&branch.condition, dot)?;
+    /// Evaluates an `if`, `with` or `range` block, or its `else` part.
+    fn evaluate_branch(&mut self, branch: &Branch, dot: &Value) -> Result<Flow, EvaluationError> {
+        let outer_variable_count = self.variables.len();
+        let value = self.evaluate_pipeline(&branch.condition, dot)?;
         let flow = match branch.kind {
-            BranchKind::Range => self.range(branch, value, dot)?,
-            _ if !value.is_true() => self.nodes(&branch.otherwise, dot)?,
-            BranchKind::If => self.nodes(&branch.nodes, dot)?,
-            BranchKind::With => self.nodes(&branch.nodes, &value)?,
+            BranchKind::Range => self.evaluate_range(branch, value, dot)?,
+            _ if !value.is_true() => self.evaluate_nodes(&branch.otherwise, dot)?,
+            BranchKind::If => self.evaluate_nodes(&branch.nodes, dot)?,
+            BranchKind::With => self.evaluate_nodes(&branch.nodes, &value)?,
         };
-        self.variables.truncate(outer);
+        self.variables.truncate(outer_variable_count);
         Ok(flow)
     }
 
-    fn range(
+    fn evaluate_range(
         &mut self,
         branch: &Branch,
         value: Value,
@@ -127,10 +139,10 @@ impl Run<'_> {
             return Err(EvaluationError::RangeWithoutAddresses(value.to_string()));
         };
         if addresses.is_empty() {
-            return self.nodes(&branch.otherwise, dot);
+            return self.evaluate_nodes(&branch.otherwise, dot);
         }
         for (index, address) in addresses.into_iter().enumerate() {
-            self.step()?;
+            self.count_step()?;
             let index = Value::Integer(i64::try_from(index).unwrap_or(i64::MAX));
             let address = Value::Address(Box::new(address));
             match branch.condition.variables.as_slice() {
@@ -141,7 +153,7 @@ impl Run<'_> {
                     self.assign(element, address.clone())?;
                 }
             }
-            if self.nodes(&branch.nodes, &address)? == Flow::Break {
+            if self.evaluate_nodes(&branch.nodes, &address)? == Flow::Break {
                 break;
             }
         }
@@ -157,23 +169,28 @@ impl Run<'_> {
         dot: &Value,
     ) -> Result<Flow, EvaluationError> {
         let value = match argument {
-            Some(pipeline) => self.pipeline(pipeline, dot)?,
+            Some(pipeline) => self.evaluate_pipeline(pipeline, dot)?,
             None => Value::Nil,
         };
         let template = self.template;
         let nodes = template.named.get(name);
         let nodes = nodes.ok_or_else(|| EvaluationError::UndefinedPart(name.to_owned()))?;
-        let outer = std::mem::replace(&mut self.variables, vec![("$".to_owned(), value.clone())]);
-        self.nodes(nodes, &value)?;
-        self.variables = outer;
+        let caller_variables =
+            std::mem::replace(&mut self.variables, vec![("$".to_owned(), value.clone())]);
+        self.evaluate_nodes(nodes, &value)?;
+        self.variables = caller_variables;
         Ok(Flow::Next)
     }
 
-    fn pipeline(&mut self, pipeline: &Pipeline, dot: &Value) -> Result<Value, EvaluationError> {
+    fn evaluate_pipeline(
+        &mut self,
+        pipeline: &Pipeline,
+        dot: &Value,
+    ) -> Result<Value, EvaluationError> {
         let mut result = None;
         for command in &pipeline.commands {
-            self.step()?;
-            result = Some(self.command(command, dot, result)?);
+            self.count_step()?;
+            result = Some(self.evaluate_command(command, dot, result)?);
         }
         let result = result.unwrap_or(Value::Nil);
         for name in &pipeline.variables {
@@ -186,7 +203,7 @@ impl Run<'_> {
         Ok(result)
     }
 
-    fn step(&mut self) -> Result<(), EvaluationError> {
+    fn count_step(&mut self) -> Result<(), EvaluationError> {
         self.steps += 1;
         if self.steps > STEPS_MAX {
             return Err(EvaluationError::TooManySteps {
@@ -207,6 +224,19 @@ impl Run<'_> {
         Ok(value)
     }
 
+    /// Returns the value of the innermost variable with this name.
+    fn variable(&self, name: &str) -> Result<&Value, EvaluationError> {
+        let found = self
+            .variables
+            .iter()
+            .rev()
+            .find(|(variable, _)| variable == name);
+        let Some((_, value)) = found else {
+            return Err(EvaluationError::UndefinedVariable(name.to_owned()));
+        };
+        Ok(value)
+    }
+
     fn assign(&mut self, name: &str, value: Value) -> Result<(), EvaluationError> {
         let found = self
             .variables
@@ -222,7 +252,7 @@ impl Run<'_> {
 
     /// Evaluates one command of a pipeline. `piped` is the result of the previous command, and
     /// becomes the last argument.
-    fn command(
+    fn evaluate_command(
         &mut self,
         command: &Command,
         dot: &Value,
@@ -235,12 +265,14 @@ impl Run<'_> {
         };
         let mut values = Vec::new();
         for argument in arguments {
-            let value = self.operand(argument, dot, Vec::new())?;
+            let value = self.evaluate_operand(argument, dot, Vec::new())?;
             // `and` and `or` short-circuit: they return the first argument that decides the result.
-            if matches!(
-                (function, value.is_true()),
-                (Some("and"), false) | (Some("or"), true)
-            ) {
+            let decides_result = match function {
+                Some("and") => !value.is_true(),
+                Some("or") => value.is_true(),
+                _ => false,
+            };
+            if decides_result {
                 return Ok(value);
             }
             values.push(value);
@@ -249,13 +281,13 @@ impl Run<'_> {
             values.push(piped);
         }
         let Some(name) = function else {
-            return self.operand(first, dot, values);
+            return self.evaluate_operand(first, dot, values);
         };
         self.counted(functions::call(name, values, self.machine)?)
     }
 
     /// The value of an operand, whose last field may be a method with arguments.
-    fn operand(
+    fn evaluate_operand(
         &mut self,
         operand: &Operand,
         dot: &Value,
@@ -264,22 +296,12 @@ impl Run<'_> {
         let mut value = match &operand.base {
             Base::Literal(value) => value.clone(),
             Base::Dot => dot.clone(),
-            Base::Variable(name) => {
-                let found = self
-                    .variables
-                    .iter()
-                    .rev()
-                    .find(|(variable, _)| variable == name);
-                let Some((_, value)) = found else {
-                    return Err(EvaluationError::UndefinedVariable(name.clone()));
-                };
-                value.clone()
-            }
+            Base::Variable(name) => self.variable(name)?.clone(),
             Base::Function(name) => functions::call(name, Vec::new(), self.machine)?,
             Base::Pipeline(pipeline) => {
-                let outer = self.variables.len();
-                let value = self.pipeline(pipeline, dot)?;
-                self.variables.truncate(outer);
+                let outer_variable_count = self.variables.len();
+                let value = self.evaluate_pipeline(pipeline, dot)?;
+                self.variables.truncate(outer_variable_count);
                 value
             }
         };

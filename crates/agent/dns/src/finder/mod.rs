@@ -1,6 +1,10 @@
 //! Finds the records of a name in the agent's domain, and follows its aliases into any datacenter.
 //! Answers leave out instances that have a critical check or are on a node with one. A name
 //! without a record of the type gets an empty answer with the SOA record.
+//!
+//! A lookup never waits. If it lacks data, it records that in `Findings::needs`, and the caller
+//! fetches the data from the servers and repeats the lookup.
+//!
 //! Invariant: a record's name means the same as in a question to this agent. So a name that comes
 //! from another datacenter gets the label of that datacenter.
 //! Source: recordings dns/basic, dns/service.
@@ -44,6 +48,9 @@ const ALIAS_DEPTH_MAX: u8 = 3;
 /// Limits the total number of aliases that are followed for one answer, because each alias may lead
 /// to several more.
 const ALIASES_MAX: u8 = 16;
+/// The alias depth of the name in the question. Each alias that is followed adds one.
+const QUESTION_DEPTH: u8 = 0;
+const PTR_TTL_S: u32 = 0;
 
 /// The state of one lookup, while it collects records and follows aliases.
 pub struct Finder<'a> {
@@ -54,16 +61,18 @@ pub struct Finder<'a> {
     /// The datacenter of the rows that are being read.
     scope: Scope,
     aliases_left: u8,
+    /// True if the reply may depend on the caller's address.
     is_for_subnet: bool,
     /// The most recent query for a service in this datacenter, and the index of its result. If the
     /// reply is cached, the cache uses them to detect that the service has changed.
     service_read: Option<(Query, Index)>,
     /// For each instance, the position of its record among the answers.
-    instances: Vec<usize>,
+    record_positions: Vec<usize>,
     findings: Findings,
 }
 
 impl Finder<'_> {
+    /// Answers a question about a name in the agent's domain.
     pub fn find(
         request: &Request,
         local: &LocalName,
@@ -78,7 +87,7 @@ impl Finder<'_> {
             aliases_left: ALIASES_MAX,
             is_for_subnet: false,
             service_read: None,
-            instances: Vec::new(),
+            record_positions: Vec::new(),
             findings: Findings::default(),
         };
         let reply = match request.qtype {
@@ -91,11 +100,11 @@ impl Finder<'_> {
             },
             _ => finder.reply(request, &local.lookup),
         };
-        finder.check_found(!reply.answers.is_empty());
+        finder.fail_if_inconclusive(!reply.answers.is_empty());
 
         // The reply can be cached only if it has nothing but the records of the instances, and no
         // alias was followed.
-        let last_position = finder.instances.iter().max();
+        let last_position = finder.record_positions.iter().max();
         let has_only_instances = last_position.is_some_and(|last| last + 1 == reply.answers.len());
         let has_followed_alias = finder.aliases_left != ALIASES_MAX;
         let mut findings = finder.findings;
@@ -106,7 +115,7 @@ impl Finder<'_> {
             findings.basis = Some(AnswerSource {
                 query,
                 index,
-                instances: finder.instances,
+                instances: finder.record_positions,
             });
         }
         let reply = Reply {
@@ -152,13 +161,15 @@ impl Finder<'_> {
                     }
                 }
             }
-            Lookup::Virtual(_) => Reply::of(self.addresses_of(owner, lookup, qtype, 0)),
-            Lookup::Reverse(address) => match self.pointer(*address) {
-                Some(target) => Reply::of([Record::new(owner, 0, Data::Ptr(target))]),
+            Lookup::Virtual(_) => {
+                Reply::of(self.addresses_of(owner, lookup, qtype, QUESTION_DEPTH))
+            }
+            Lookup::Reverse(address) => match self.ptr_target(*address) {
+                Some(target) => Reply::of([Record::new(owner, PTR_TTL_S, Data::Ptr(target))]),
                 None => self.negative_reply(Code::NxDomain),
             },
             Lookup::Elsewhere(label, lookup) => {
-                let exists = self.enter(label);
+                let exists = self.enter_datacenter(label);
                 if exists {
                     self.reply(request, lookup)
                 } else {
@@ -171,13 +182,15 @@ impl Finder<'_> {
 
     /// Switches later reads to the datacenter `label`. Returns false if that datacenter does not
     /// exist, or if the servers must first be asked whether it does.
-    fn enter(&mut self, label: &str) -> bool {
+    fn enter_datacenter(&mut self, label: &str) -> bool {
         match self.source.fetched.datacenters.get(label) {
             Some(Some(scope)) => {
                 self.scope = scope.clone();
                 true
             }
+            // The servers know no such datacenter.
             Some(None) => false,
+            // The servers have not been asked yet.
             None => {
                 self.findings
                     .needs
@@ -189,7 +202,7 @@ impl Finder<'_> {
 
     /// Marks the lookup as failed if it searched all datacenters, found nothing, and got no
     /// response from some of them. The datacenters that did not respond may have the records.
-    fn check_found(&mut self, is_found: bool) {
+    fn fail_if_inconclusive(&mut self, is_found: bool) {
         let is_partial = self.scope == Scope::All && !self.source.fetched.unanswered.is_empty();
         self.findings.has_failed |= is_partial && !is_found;
     }
@@ -202,7 +215,7 @@ impl Finder<'_> {
         let hosts = live.iter().map(Host::of_instance);
         let reply = match request.qtype {
             TYPE_SRV => self.srv_reply(owner, live, ttl_s),
-            qtype => Reply::of(self.addresses(owner, hosts, qtype, ttl_s, 0)),
+            qtype => Reply::of(self.address_records(owner, hosts, qtype, ttl_s, QUESTION_DEPTH)),
         };
         if reply.answers.is_empty() {
             self.negative_reply(Code::NoError)
@@ -226,6 +239,7 @@ impl Finder<'_> {
         let source = self.source;
         let body = match source.fetched.rows(&self.scope, &query) {
             Some(body) => body.clone(),
+            // This datacenter's data is too old to use, so the query fails.
             None if self.scope == Scope::Home && source.outdated.is_some() => None,
             None => {
                 let from_memory = if self.scope == Scope::Home {
@@ -266,7 +280,9 @@ impl Finder<'_> {
     /// Returns NS records for a few of the healthy servers, each with its address as glue.
     fn name_servers(&mut self) -> Vec<(Record, Vec<Record>)> {
         let ttl_s = self.source.node_ttl_s();
-        let live = self.live(&ServiceName::from(SERVER_SERVICE), None, false);
+        let any_tag = None;
+        let connect = false;
+        let live = self.live_instances(&ServiceName::from(SERVER_SERVICE), any_tag, connect);
         let zone = self.zone();
         let mut records = Vec::new();
         for server in &live {
@@ -295,7 +311,10 @@ impl Finder<'_> {
                 service,
                 tag,
                 connect,
-            } => (self.live(service, tag.as_deref(), *connect), service),
+            } => (
+                self.live_instances(service, tag.as_deref(), *connect),
+                service,
+            ),
             Lookup::Ingress(service) => {
                 let consumer = Consumer::Dns {
                     only_passing: self.source.config.dns.only_passing,
@@ -312,7 +331,7 @@ impl Finder<'_> {
                     .collect();
                 (live, service)
             }
-            Lookup::Prepared(name) => return self.execute(name).unwrap_or_default(),
+            Lookup::Prepared(name) => return self.prepared_instances(name).unwrap_or_default(),
             _ => return (Vec::new(), 0),
         };
         (live, self.source.service_ttl_s(service.as_str()))
@@ -321,11 +340,14 @@ impl Finder<'_> {
     /// Returns the instances that a prepared query selects, and their TTL. The instances may be in
     /// another datacenter, so this also sets `self.scope` to make further reads use their
     /// datacenter.
-    fn execute(&mut self, name: &str) -> Option<(Vec<InstanceStatus>, u32)> {
+    fn prepared_instances(&mut self, name: &str) -> Option<(Vec<InstanceStatus>, u32)> {
         let key = (self.scope.clone(), name.to_owned());
         let source = self.source;
         let Some(result) = source.fetched.executions.get(&key) else {
-            self.findings.needs.insert(Need::Execution(key.0, key.1));
+            let (scope, query_name) = key;
+            self.findings
+                .needs
+                .insert(Need::Execution(scope, query_name));
             return None;
         };
         self.findings.has_failed |= result.is_none();
@@ -338,14 +360,15 @@ impl Finder<'_> {
         } else {
             Scope::Remote(found.datacenter.to_lowercase())
         };
-        let of_service = || source.service_ttl_s(&found.service.to_lowercase());
+        let service_ttl_s = || source.service_ttl_s(&found.service.to_lowercase());
         let live = found.instances.iter().map(Instance::status).collect();
-        Some((live, found.ttl().map_or_else(of_service, seconds)))
+        Some((live, found.ttl().map_or_else(service_ttl_s, seconds)))
     }
 
-    /// Returns the healthy instances of a service in random order. If its panic threshold is
-    /// reached, this returns all instances that are not in maintenance.
-    fn live(
+    /// Returns the healthy instances of a service in random order. If so many fail that its panic
+    /// threshold is reached, this returns all instances that are not in maintenance. `connect`
+    /// selects the instances through which the service is reached in the mesh.
+    fn live_instances(
         &mut self,
         service: &ServiceName,
         tag: Option<&str>,
@@ -373,19 +396,18 @@ impl Finder<'_> {
             only_passing: self.source.config.dns.only_passing,
         };
         let is_failing = |instance: &InstanceStatus| consumer.excludes(&instance.status);
-        let may_panic = live.iter().any(is_failing)
-            && live
-                .iter()
-                .any(|instance| panic_threshold(&instance.service).is_some());
+        let has_threshold =
+            |instance: &InstanceStatus| panic_threshold(&instance.service).is_some();
+        let may_reach_threshold = live.iter().any(is_failing) && live.iter().any(has_threshold);
         // The panic threshold needs the full instances, because only their checks distinguish
         // maintenance from a failure.
-        let all = if may_panic {
+        let full_instances = if may_reach_threshold {
             self.ask(query::instances(read))
         } else {
             Vec::new()
         };
-        if consumer.mass_failure(all.iter()).is_some() {
-            live = all
+        if consumer.mass_failure(full_instances.iter()).is_some() {
+            live = full_instances
                 .iter()
                 .filter(|instance| !is_in_maintenance(instance))
                 .map(Instance::status)
@@ -399,7 +421,7 @@ impl Finder<'_> {
 
     /// Returns the address records of `hosts`. If none has a suitable IP address, returns the CNAME
     /// record of one host, followed by the records of its target.
-    fn addresses<'h>(
+    fn address_records<'h>(
         &mut self,
         owner: &Name,
         hosts: impl IntoIterator<Item = Host<'h>>,
@@ -407,44 +429,46 @@ impl Finder<'_> {
         ttl_s: u32,
         depth: u8,
     ) -> Vec<Record> {
-        let mut found: Vec<Record> = Vec::new();
-        let mut seen = BTreeMap::new();
+        let mut records: Vec<Record> = Vec::new();
+        let mut position_by_ip = BTreeMap::new();
         let mut aliases = Vec::new();
         for host in hosts {
             match host.data(qtype, || self.uses_wan_addresses(host.node)) {
                 Some(data @ Data::Ip(ip)) if has_address(qtype, ip) => {
-                    let position = *seen.entry(ip).or_insert_with(|| {
-                        found.push(Record::new(owner, ttl_s, data));
-                        found.len() - 1
+                    let position = *position_by_ip.entry(ip).or_insert_with(|| {
+                        records.push(Record::new(owner, ttl_s, data));
+                        records.len() - 1
                     });
-                    self.instances.push(position);
+                    self.record_positions.push(position);
                 }
                 Some(Data::Cname(name)) => aliases.push((name, host.node)),
                 _ => {}
             }
         }
-        let limit = limit(self.source.config.dns.a_records_max);
-        if limit > 0 && [TYPE_A, TYPE_AAAA, TYPE_ANY].contains(&qtype) {
-            found.truncate(limit);
+        let records_max = limit(self.source.config.dns.a_records_max);
+        let is_limited = records_max > 0;
+        if is_limited && [TYPE_A, TYPE_AAAA, TYPE_ANY].contains(&qtype) {
+            records.truncate(records_max);
         }
-        if !found.is_empty() || self.findings.has_failed {
-            return found;
+        if !records.is_empty() || self.findings.has_failed {
+            return records;
         }
         for (name, node) in aliases {
-            let Some(target) = self.name_from(node, name) else {
+            let Some(target) = self.qualify_with_datacenter(node, name) else {
                 continue;
             };
             self.findings.has_failed = false;
-            found = self.alias(owner, target, qtype, ttl_s, depth);
+            records = self.alias_records(owner, target, qtype, ttl_s, depth);
             // If this alias failed, try the next one, which may lead to a datacenter that answers.
             if !self.findings.has_failed || self.aliases_left == 0 {
                 break;
             }
         }
-        found
+        records
     }
 
-    fn alias(
+    /// Returns the CNAME record from `owner` to `target`, followed by the records of `target`.
+    fn alias_records(
         &mut self,
         owner: &Name,
         target: Name,
@@ -461,7 +485,7 @@ impl Finder<'_> {
                 self.findings.outside = Some(target.clone());
                 Vec::new()
             }
-            _ => self.follow(&target, qtype, depth + 1),
+            _ => self.follow_alias(&target, qtype, depth + 1),
         };
         let mut records = vec![Record::new(owner, ttl_s, Data::Cname(target))];
         // A loop of aliases leads back to `owner`, whose record must not appear twice.
@@ -470,7 +494,7 @@ impl Finder<'_> {
     }
 
     /// Resolves the target of an alias. Returns no records for a name outside the agent's domain.
-    fn follow(&mut self, name: &Name, qtype: u16, depth: u8) -> Vec<Record> {
+    fn follow_alias(&mut self, name: &Name, qtype: u16, depth: u8) -> Vec<Record> {
         if depth > ALIAS_DEPTH_MAX || self.aliases_left == 0 {
             return Vec::new();
         }
@@ -478,19 +502,21 @@ impl Finder<'_> {
         let Some(local) = local_name(name, &self.source.config) else {
             return Vec::new();
         };
-        let before = replace(&mut self.scope, Scope::Home);
+        let outer_scope = replace(&mut self.scope, Scope::Home);
         let records = self.addresses_of(name, &local.lookup, qtype, depth);
-        self.check_found(!records.is_empty());
-        self.scope = before;
+        self.fail_if_inconclusive(!records.is_empty());
+        self.scope = outer_scope;
         records
     }
 
+    /// Returns the address records for a name in the agent's domain, which `lookup` describes.
+    /// `depth` is the number of aliases that have led to the name.
     fn addresses_of(&mut self, name: &Name, lookup: &Lookup, qtype: u16, depth: u8) -> Vec<Record> {
         let ttl_s = self.source.node_ttl_s();
         let ip = match lookup {
             Lookup::Service { .. } | Lookup::Prepared(_) | Lookup::Ingress(_) => {
                 let (live, ttl_s) = self.instances_of(lookup);
-                return self.addresses(
+                return self.address_records(
                     name,
                     live.iter().map(Host::of_instance),
                     qtype,
@@ -501,10 +527,10 @@ impl Finder<'_> {
             Lookup::Node(node) => {
                 let node = self.node(node);
                 let host = node.as_deref().map(Host::of_node);
-                return self.addresses(name, host, qtype, ttl_s, depth);
+                return self.address_records(name, host, qtype, ttl_s, depth);
             }
             Lookup::Elsewhere(label, lookup) => {
-                let exists = self.enter(label);
+                let exists = self.enter_datacenter(label);
                 if exists {
                     return self.addresses_of(name, lookup, qtype, depth);
                 }
@@ -523,7 +549,7 @@ impl Finder<'_> {
     /// Adds the datacenter to a DNS name that was registered as an address on `node`, if the node
     /// is in another datacenter. For example, `db.service.consul` on a node in `west` becomes
     /// `db.service.west.consul`. Without the label, this agent would resolve the name locally.
-    fn name_from(&self, node: &NodeRow, name: Name) -> Option<Name> {
+    fn qualify_with_datacenter(&self, node: &NodeRow, name: Name) -> Option<Name> {
         let datacenter = self.datacenter(node);
         if self.is_home(datacenter) {
             return Some(name);
@@ -532,10 +558,10 @@ impl Finder<'_> {
     }
 
     fn srv_reply(&mut self, owner: &Name, live: &[InstanceStatus], ttl_s: u32) -> Reply {
-        let mut seen = BTreeMap::new();
+        let mut position_by_record = BTreeMap::new();
         let mut answers = Vec::new();
         for instance in live {
-            let Some((target, additional)) = self.target(instance, ttl_s) else {
+            let Some((target, additional)) = self.srv_target(instance, ttl_s) else {
                 continue;
             };
             let weights = instance.service.weights;
@@ -551,11 +577,11 @@ impl Finder<'_> {
                 target,
             };
             let record = Record::new(owner, ttl_s, data);
-            let position = *seen.entry(record.clone()).or_insert_with(|| {
+            let position = *position_by_record.entry(record.clone()).or_insert_with(|| {
                 answers.push((record, additional));
                 answers.len() - 1
             });
-            self.instances.push(position);
+            self.record_positions.push(position);
         }
         Reply {
             answers,
@@ -564,25 +590,17 @@ impl Finder<'_> {
     }
 
     /// Returns the target name for an instance's SRV record, and the records that resolve it.
-    fn target(&mut self, instance: &InstanceStatus, ttl_s: u32) -> Option<(Name, Vec<Record>)> {
+    fn srv_target(&mut self, instance: &InstanceStatus, ttl_s: u32) -> Option<(Name, Vec<Record>)> {
         let data = address_data(address_of(instance))?;
         // If the node's address was translated to its WAN address, the SRV target must be a name of
         // the form `<ip>.addr.<datacenter>`. The node's own name would resolve to its LAN address
         // in the node's datacenter.
         let is_translated =
             self.uses_wan_addresses(&instance.node) && wan_address(&instance.node).is_some();
-        let (name, texts) = match data {
+        let (name, txt_records) = match data {
             Data::Cname(name) => {
-                let name = self.name_from(&instance.node, name)?;
-                // The SRV record is useful without the target's addresses, which the client can
-                // look up itself. So any data that must be fetched to resolve the target is marked
-                // as optional, and a failure to resolve it is ignored.
-                let required_needs = take(&mut self.findings.needs);
-                let has_failed = self.findings.has_failed;
-                let followed = self.follow(&name, TYPE_ANY, 1);
-                let target_needs = replace(&mut self.findings.needs, required_needs);
-                self.findings.optional_needs.extend(target_needs);
-                self.findings.has_failed = has_failed;
+                let name = self.qualify_with_datacenter(&instance.node, name)?;
+                let followed = self.follow_optional_alias(&name);
                 return Some((name, followed));
             }
             Data::Ip(ip) if !instance.service.address.is_empty() || is_translated => {
@@ -593,13 +611,28 @@ impl Finder<'_> {
             }
             _ => {
                 let name = self.node_name(&instance.node, self.domain)?;
-                let texts = metadata::records(&self.source.config, &name, &instance.node, ttl_s);
-                (name, texts)
+                let txt_records =
+                    metadata::records(&self.source.config, &name, &instance.node, ttl_s);
+                (name, txt_records)
             }
         };
         let mut records = vec![Record::new(&name, ttl_s, data)];
-        records.extend(texts);
+        records.extend(txt_records);
         Some((name, records))
+    }
+
+    /// Resolves the target of an SRV record, as far as that is possible.
+    ///
+    /// The SRV record is useful without the target's addresses, which the client can look up
+    /// itself. So any data that must be fetched is marked as optional, and a failure is ignored.
+    fn follow_optional_alias(&mut self, name: &Name) -> Vec<Record> {
+        let required_needs = take(&mut self.findings.needs);
+        let had_failed = self.findings.has_failed;
+        let records = self.follow_alias(name, TYPE_ANY, QUESTION_DEPTH + 1);
+        let target_needs = replace(&mut self.findings.needs, required_needs);
+        self.findings.optional_needs.extend(target_needs);
+        self.findings.has_failed = had_failed;
+        records
     }
 
     fn node_name(&self, node: &NodeRow, domain: &str) -> Option<Name> {
@@ -609,16 +642,20 @@ impl Finder<'_> {
 
     fn node_reply(&mut self, owner: &Name, node: &NodeRow, qtype: u16) -> Reply {
         let ttl_s = self.source.node_ttl_s();
-        let mut texts = metadata::records(&self.source.config, owner, node, ttl_s);
+        let mut txt_records = metadata::records(&self.source.config, owner, node, ttl_s);
         let mut records = match qtype {
             TYPE_TXT => Vec::new(),
-            _ => self.addresses(owner, [Host::of_node(node)], qtype, ttl_s, 0),
+            _ => self.address_records(owner, [Host::of_node(node)], qtype, ttl_s, QUESTION_DEPTH),
         };
         if [TYPE_ANY, TYPE_TXT].contains(&qtype) {
-            records.append(&mut texts);
+            records.append(&mut txt_records);
         }
-        let has_texts = [TYPE_A, TYPE_AAAA, TYPE_CNAME].contains(&qtype);
-        let additional = if has_texts { texts } else { Vec::new() };
+        let txt_is_additional = [TYPE_A, TYPE_AAAA, TYPE_CNAME].contains(&qtype);
+        let additional = if txt_is_additional {
+            txt_records
+        } else {
+            Vec::new()
+        };
         Reply {
             additional,
             ..Reply::of(records)
@@ -627,7 +664,7 @@ impl Finder<'_> {
 
     /// Returns the target of the PTR record for `address`: the name of the node that has this
     /// address, or else the name of a service that has it.
-    fn pointer(&mut self, address: IpAddr) -> Option<Name> {
+    fn ptr_target(&mut self, address: IpAddr) -> Option<Name> {
         let (node, services) = self.ask(query::node_at(address))?;
         let Some(service) = services.first() else {
             return self.node_name(&node, &self.zone());

@@ -17,7 +17,7 @@ use tribune_api::schema::{Schema, Type};
 pub fn content_hash(service: &AgentService) -> String {
     static SCHEMA: LazyLock<Schema> = LazyLock::new(Schema::of::<AgentService>);
     let service = serde_json::to_value(service).unwrap_or_default();
-    format!("{:016x}", hash(&SCHEMA, &SCHEMA.root, &service))
+    format!("{:016x}", hash_typed(&SCHEMA, &SCHEMA.root, &service))
 }
 
 /// The Rust types whose Go counterparts have another name. The hash includes the Go name.
@@ -50,27 +50,27 @@ const IGNORED: [(&str, &str); 3] = [
 ];
 
 /// Hashes a JSON value as the Go value of the given type would be hashed.
-fn hash(schema: &Schema, value_type: &Type, value: &Value) -> u64 {
+fn hash_typed(schema: &Schema, value_type: &Type, value: &Value) -> u64 {
     match value_type {
         // An absent object is a nil pointer in Go.
-        Type::Object(_) if value.is_null() => nil(),
-        Type::Object(name) => object(schema, name, value),
-        Type::Bool => flag(value.as_bool().unwrap_or_default()),
+        Type::Object(_) if value.is_null() => hash_nil(),
+        Type::Object(name) => hash_struct(schema, name, value),
+        Type::Bool => hash_bool(value.as_bool().unwrap_or_default()),
         Type::Whole(..) => fnv(&value.as_i64().unwrap_or_default().to_le_bytes()),
-        Type::Text => text(value.as_str().unwrap_or_default()),
-        Type::List(item) => list(value.as_array(), |value| hash(schema, item, value)),
-        Type::Map(entry) => table(value, |value| hash(schema, entry, value)),
-        Type::Float | Type::Custom => any(value),
+        Type::Text => hash_text(value.as_str().unwrap_or_default()),
+        Type::List(item) => hash_list(value.as_array(), |value| hash_typed(schema, item, value)),
+        Type::Map(entry) => hash_map(value, |value| hash_typed(schema, entry, value)),
+        Type::Float | Type::Custom => hash_untyped(value),
     }
 }
 
 /// Hashes a struct: its Go type name, and its fields. The order of the fields does not matter.
-fn object(schema: &Schema, name: &str, value: &Value) -> u64 {
+fn hash_struct(schema: &Schema, name: &str, value: &Value) -> u64 {
     let go_name = GO_NAMES
         .iter()
         .find(|(rust_name, _)| *rust_name == name)
         .map_or(name, |(_, go)| *go);
-    let mut object_hash = text(go_name);
+    let mut object_hash = hash_text(go_name);
     for field in schema.fields(name) {
         let Some(field_name) = field.names.first() else {
             continue;
@@ -84,55 +84,68 @@ fn object(schema: &Schema, name: &str, value: &Value) -> u64 {
         } else {
             value.get(field_name).unwrap_or(&Value::Null)
         };
-        object_hash ^= ordered(text(field_name), hash(schema, &field.holds, field_value));
+        object_hash ^= combine_ordered(
+            hash_text(field_name),
+            hash_typed(schema, &field.holds, field_value),
+        );
     }
     object_hash
 }
 
 /// Hashes untyped JSON. All of its numbers are hashed as floats, because Go decodes them that way.
-fn any(value: &Value) -> u64 {
+fn hash_untyped(value: &Value) -> u64 {
     match value {
-        Value::Null => nil(),
-        Value::Bool(boolean) => flag(*boolean),
+        Value::Null => hash_nil(),
+        Value::Bool(boolean) => hash_bool(*boolean),
         Value::Number(number) => fnv(&number.as_f64().unwrap_or_default().to_le_bytes()),
-        Value::String(string) => text(string),
-        Value::Array(items) => list(Some(items), any),
-        Value::Object(_) => table(value, any),
+        Value::String(string) => hash_text(string),
+        Value::Array(items) => hash_list(Some(items), hash_untyped),
+        Value::Object(_) => hash_map(value, hash_untyped),
     }
 }
 
-fn table(value: &Value, hash: impl Fn(&Value) -> u64) -> u64 {
-    let entries = value.as_object().into_iter().flatten();
-    entries.fold(0, |all, (key, value)| all ^ ordered(text(key), hash(value)))
+/// Hashes a map. The order of the entries does not matter.
+fn hash_map(map: &Value, hash_value: impl Fn(&Value) -> u64) -> u64 {
+    let mut hash = 0;
+    for (key, value) in map.as_object().into_iter().flatten() {
+        hash ^= combine_ordered(hash_text(key), hash_value(value));
+    }
+    hash
 }
 
-fn list(items: Option<&Vec<Value>>, hash: impl Fn(&Value) -> u64) -> u64 {
-    items.into_iter().flatten().map(hash).fold(0, ordered)
+/// Hashes a list. The order of the items matters.
+fn hash_list(items: Option<&Vec<Value>>, hash_item: impl Fn(&Value) -> u64) -> u64 {
+    let mut hash = 0;
+    for item in items.into_iter().flatten() {
+        hash = combine_ordered(hash, hash_item(item));
+    }
+    hash
 }
 
 /// Combines two hashes so that their order matters.
-fn ordered(one: u64, other: u64) -> u64 {
+fn combine_ordered(one: u64, other: u64) -> u64 {
     fnv(&[one.to_le_bytes(), other.to_le_bytes()].concat())
 }
 
-fn text(text: &str) -> u64 {
+fn hash_text(text: &str) -> u64 {
     fnv(text.as_bytes())
 }
 
-fn flag(value: bool) -> u64 {
+fn hash_bool(value: bool) -> u64 {
     fnv(&[u8::from(value)])
 }
 
 /// Hashes Go's nil, which has the same hash as the number zero.
-fn nil() -> u64 {
+fn hash_nil() -> u64 {
     fnv(&[0; 8])
 }
 
 /// Computes the 64-bit FNV-1 hash.
 fn fnv(bytes: &[u8]) -> u64 {
-    let start = 0xcbf2_9ce4_8422_2325_u64;
-    bytes.iter().fold(start, |hash, byte| {
-        hash.wrapping_mul(0x0100_0000_01b3) ^ u64::from(*byte)
+    const OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+    const PRIME: u64 = 0x0100_0000_01b3;
+    bytes.iter().fold(OFFSET_BASIS, |hash, byte| {
+        hash.wrapping_mul(PRIME) ^ u64::from(*byte)
     })
 }
 

@@ -63,6 +63,7 @@ pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
     let is_read = call.method == Method::GET;
     let params = &mut call.params;
     let is_tribune_route = match pattern {
+        // A KV read counts as Tribune's own if it has a parameter that Consul lacks (`OWN_READS`).
         "/v1/kv/" => is_read && OWN_READS.iter().any(|name| params.has(name)),
         _ => OWN_ROUTES.iter().any(|start| pattern.starts_with(start)),
     };
@@ -82,24 +83,9 @@ pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
         refuse_unclear_switch(params)?;
     }
 
-    let known: &[&str] = match (route, call.method == Method::DELETE) {
-        ("/kv/", true) => &["recurse", "cas", "reason"],
-        ("/kv-undo/", _) => &["index", "cas", "recurse", "reason"],
-        ("/kv-purge/", _) => &["recurse"],
-        ("/kv-limits/", false) => &["history", "age", "bytes", "all"],
-        ("/kv-limits/", true) => &["all"],
-        ("/kv-push/", false) => &["cas", "reason", "to", "percent", "hold", "timeout"],
-        ("/kv-push/", true) => &["id"],
-        ("/snapshot", _) if is_tribune_route => &["prefix", "only", "report"],
-        ("/snapshot", _) => &["report", "save", "standby", "above"],
-        ("/snapshot/acl", _) => &["report", "save"],
-        ("/snapshot/keys", _) => &["prefix", "report", "reason"],
-        ("/node/deregister/" | "/node/drain/" | "/node/maintenance/", _) => {
-            &["name", "service-id", "enable", "reason"]
-        }
-        ("/operator/certificates/rotate" | "/operator/datacenter/" | "/operator/copies", _) => &[],
-        ("/operator/promote/", _) => &["force"],
-        _ => return Ok(()),
+    let is_delete = call.method == Method::DELETE;
+    let Some(known) = known_params(route, is_delete, is_tribune_route) else {
+        return Ok(());
     };
     let ignored: &[&str] = if route == "/kv/" {
         &IGNORED_BY_DELETE
@@ -109,6 +95,36 @@ pub fn check(pattern: &str, call: &mut Call) -> Result<(), HttpError> {
     refuse_unknown(call, known, ignored)
 }
 
+/// Returns the parameters that a write to `route` understands, or `None` if the route ignores
+/// unknown ones. `route` is the route's pattern without `/v1` or `/v1/dry-run`.
+fn known_params(
+    route: &str,
+    is_delete: bool,
+    is_tribune_route: bool,
+) -> Option<&'static [&'static str]> {
+    let known: &'static [&'static str] = match route {
+        "/kv/" if is_delete => &["recurse", "cas", "reason"],
+        "/kv-undo/" => &["index", "cas", "recurse", "reason"],
+        "/kv-purge/" => &["recurse"],
+        "/kv-limits/" if is_delete => &["all"],
+        "/kv-limits/" => &["history", "age", "bytes", "all"],
+        "/kv-push/" if is_delete => &["id"],
+        "/kv-push/" => &["cas", "reason", "to", "percent", "hold", "timeout"],
+        "/snapshot" if is_tribune_route => &["prefix", "only", "report"],
+        "/snapshot" => &["report", "save", "standby", "above"],
+        "/snapshot/acl" => &["report", "save"],
+        "/snapshot/keys" => &["prefix", "report", "reason"],
+        "/node/deregister/" | "/node/drain/" | "/node/maintenance/" => {
+            &["name", "service-id", "enable", "reason"]
+        }
+        "/operator/certificates/rotate" | "/operator/datacenter/" | "/operator/copies" => &[],
+        "/operator/promote/" => &["force"],
+        _ => return None,
+    };
+    Some(known)
+}
+
+/// Removes the boolean parameters that are set to false, so that they count as absent.
 fn remove_false_switches(params: &mut Params, is_read: bool) {
     if is_read {
         for name in OWN_READS {
@@ -174,13 +190,13 @@ fn refuse_unknown(call: &Call, known: &[&'static str], ignored: &[&str]) -> Resu
         if known.contains(&name) || ignored.contains(&name) || COMMON.contains(&name) {
             continue;
         }
-        let known = if known.is_empty() {
+        let accepted = if known.is_empty() {
             "none".to_owned()
         } else {
             known.join(", ")
         };
         return Err(HttpError::bad(format!(
-            "unknown parameter {name:?}: this route accepts {known}"
+            "unknown parameter {name:?}: this route accepts {accepted}"
         )));
     }
 

@@ -1,4 +1,5 @@
-//! Code shared by the KV routes that only Tribune has: history, undo, pushes and dry runs.
+//! Code shared by the KV routes that only Tribune has: history, undo, pushes (writes of many
+//! keys at once) and dry runs.
 
 use std::time::Duration;
 
@@ -21,8 +22,8 @@ use tribune_state::{Command, Outcome, Refusal, query};
 const EARLIER_VERSION: &str = "a server runs an older version: upgrade all servers";
 /// How long a write is retried while the cluster's level (the newest format that it may write) is
 /// too low. The level rises shortly after the last server is upgraded.
-const LEVEL_TIME_MAX: Duration = Duration::from_secs(5);
-const LEVEL_PAUSE: Duration = Duration::from_millis(100);
+const UPGRADE_WAIT_MAX: Duration = Duration::from_secs(5);
+const UPGRADE_RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns the key or prefix that a write targets. Fails if the setting `block_endpoints` blocks
 /// the same key under `/v1/kv/`.
@@ -32,6 +33,7 @@ pub(super) fn allowed_target(api: &Api, call: &Call) -> Result<KeyOrPrefix, Http
     Ok(target)
 }
 
+/// Fails if the setting `block_endpoints` blocks this key under `/v1/kv/`.
 pub(super) fn refuse_blocked(api: &Api, key: &str) -> Result<(), HttpError> {
     access::refuse_blocked(api, &format!("/v1/kv/{key}"))
 }
@@ -40,11 +42,11 @@ pub(super) fn refuse_blocked(api: &Api, key: &str) -> Result<(), HttpError> {
 /// a slash or comes with `recurse`, unless `recurse` is explicitly turned off.
 pub(super) fn target(call: &Call) -> KeyOrPrefix {
     let key = clean(&call.rest);
-    let has_slash = key.last().is_none_or(|last| *last == b'/');
+    let is_folder = key.last().is_none_or(|last| *last == b'/');
     let is_prefix = if call.params.is_off("recurse") {
         false
     } else {
-        has_slash || call.params.has("recurse")
+        is_folder || call.params.has("recurse")
     };
     KeyOrPrefix {
         key: key.as_ref().into(),
@@ -52,6 +54,7 @@ pub(super) fn target(call: &Call) -> KeyOrPrefix {
     }
 }
 
+/// Parses an optional parameter as a number.
 pub(super) fn number(call: &Call, name: &str) -> Result<Option<u64>, HttpError> {
     let Some(text) = call.params.find(name) else {
         return Ok(None);
@@ -75,20 +78,21 @@ pub(super) fn duration(call: &Call, name: &str) -> Result<Option<u64>, HttpError
     }
 }
 
-/// Responds with `shown` as JSON, which may be large. The memory to reserve for it is estimated
-/// from `rows`, the stored rows that `shown` was built from.
+/// Responds with `body` as JSON, which may be large. The memory to reserve for it is estimated
+/// from `rows`, the stored rows that `body` was built from.
 pub(super) fn answer<'a, T: Serialize + Send + 'static>(
     api: &'a Api,
     call: &'a Call,
-    shown: T,
+    body: T,
     rows: &impl Serialize,
 ) -> impl Future<Output = Result<Reply, HttpError>> + 'a {
     let layout = api.layout(&call.params);
+    // JSON has the values in Base64, which takes four bytes for every three.
     let bytes = encoded_bytes(rows) / 3 * 4;
     api.make_answer(
         &call.transfer,
         bytes,
-        boxed(async move { Ok(Reply::json(&shown, layout)) }),
+        boxed(async move { Ok(Reply::json(&body, layout)) }),
     )
 }
 
@@ -101,24 +105,25 @@ pub(super) async fn propose(
     command: Command,
     write: &Write,
 ) -> Result<Written, HttpError> {
-    let until = Instant::now() + LEVEL_TIME_MAX;
+    let deadline = Instant::now() + UPGRADE_WAIT_MAX;
     loop {
-        return match api.cluster.propose(command.clone(), write.clone()).await {
-            Ok(Outcome::Written { index, keys }) => Ok(Written {
-                index: index.0,
-                keys,
-            }),
-            Ok(Outcome::Refused(Refusal::Level { .. })) if Instant::now() < until => {
-                sleep(LEVEL_PAUSE).await;
-                continue;
+        match api.cluster.propose(command.clone(), write.clone()).await {
+            Ok(Outcome::Written { index, keys }) => {
+                return Ok(Written {
+                    index: index.0,
+                    keys,
+                });
+            }
+            Ok(Outcome::Refused(Refusal::Level { .. })) if Instant::now() < deadline => {
+                sleep(UPGRADE_RETRY_PAUSE).await;
             }
             Ok(Outcome::Refused(Refusal::Level { .. })) | Err(ClusterError::UnknownRequest) => {
-                Err(HttpError::internal(EARLIER_VERSION))
+                return Err(HttpError::internal(EARLIER_VERSION));
             }
-            Ok(Outcome::Refused(refusal)) => Err(refused(refusal)),
-            Ok(_) => Err(ClusterError::UnknownRequest.into()),
-            Err(error) => Err(error.into()),
-        };
+            Ok(Outcome::Refused(refusal)) => return Err(refused(refusal)),
+            Ok(_) => return Err(ClusterError::UnknownRequest.into()),
+            Err(error) => return Err(error.into()),
+        }
     }
 }
 
@@ -134,6 +139,7 @@ pub(super) async fn try_out(
         .cluster
         .read(query::kv_trial(trial), read_before(write))
         .await;
+    // The outer result is that of the read, and the inner one that of the write that it tried out.
     match found.as_deref() {
         Err(ClusterError::UnknownRequest) | Ok(Err(Refusal::Level { .. })) => {
             Err(HttpError::new(StatusCode::NOT_IMPLEMENTED, EARLIER_VERSION))
@@ -151,6 +157,7 @@ pub(super) fn read_before(write: &Write) -> Read {
     }
 }
 
+/// Converts the servers' refusal of a write into an HTTP error.
 pub(super) fn refused(refusal: Refusal) -> HttpError {
     match refusal {
         Refusal::Invalid(message) => HttpError::bad(name_root(&message)),

@@ -1,5 +1,9 @@
 //! `/v1/connect/traffic`: which services call which others, how those calls fare, and which
 //! intention applies to them. Consul has no such route.
+//!
+//! A *pair* is a calling service (the source) and a called one (the destination). Pairs are
+//! *declared* by upstreams and routes in the configuration, or *reported* to the leader by the
+//! proxies that have seen their calls. The response merges both kinds.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -58,30 +62,30 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         permissions.require(Resource::Service.read(name))?;
     }
 
-    let mut all = Entries::read(&api, &call, EntryQuery::List(String::new())).await?;
-    let entries = &EntryTables::of(&all.rows);
+    let mut all_entries = Entries::read(&api, &call, EntryQuery::List(String::new())).await?;
+    let entries = &EntryTables::of(&all_entries.rows);
     let datacenter = &api.config.node.datacenter;
-    let stale = Options {
-        read: Read::stale(&call.caller),
+    let stale_read = Options {
+        read: Read::stale_read(&call.caller),
         ..Options::default()
     };
-    let needed = service.and_then(|service| needed_for(entries, service));
-    let callers = CatalogPart::read(&api, needed, &stale).await?;
+    let needed_catalog_part = service.and_then(|service| needed_for(entries, service));
+    let callers = CatalogPart::read(&api, needed_catalog_part, &stale_read).await?;
     let declarations = Declarations {
         entries,
         catalog: &callers.instances,
         datacenter,
     };
     let mut pairs = SortedMap::<Pair, Evidence>::new();
-    let declared = declarations.pairs(service, &mut all.memory)?;
+    let declared = declarations.pairs(service, &mut all_entries.memory)?;
     for pair in declared.pairs {
         pairs.entry(pair).or_default().is_declared = true;
     }
 
-    let Reported { list, span } = reported(&api, &call.caller, service).await?;
+    let Reported { list, span } = read_reported(&api, &call.caller, service).await?;
     for calls in list.pairs {
         let points = calls.hour.as_ref().map_or(0, |hour| hour.points.len());
-        all.memory.add(PAIR_BYTES + points * POINT_BYTES)?;
+        all_entries.memory.add(PAIR_BYTES + points * POINT_BYTES)?;
         let pair = Pair {
             destination: calls.destination.clone(),
             source: calls.source.clone(),
@@ -95,11 +99,13 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         destination == WILDCARD || filter.shows(Resource::Intention, destination)
     });
     let via = routed_callers(declared.via, &filter);
-    let ends = pairs
+    let paired_services = pairs
         .keys()
         .flat_map(|pair| [&*pair.source, &*pair.destination])
         .collect();
-    let neighbours = callers.with_services(&api, ends, &stale).await?;
+    let neighbours = callers
+        .with_services(&api, paired_services, &stale_read)
+        .await?;
     let hides_instances = callers.is_filtered() || neighbours.is_filtered();
     let catalog = neighbours.instances;
     let is_filtered = filter.is_filtered() || list.is_filtered || hides_instances;
@@ -111,19 +117,20 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
 
     let mut destinations: Vec<_> = pairs.keys().map(|pair| pair.destination.clone()).collect();
     destinations.dedup();
-    let intentions = EntryQuery::Intentions {
+    let intentions_query = EntryQuery::Intentions {
         services: destinations,
         by_source: false,
     };
-    let found = Entries::read(&api, &call, intentions).await?;
+    let intention_entries = Entries::read(&api, &call, intentions_query).await?;
     let default_action = Verdict::of(api.mesh().allows_by_default().await?);
-    let services = services(
+    let services = describe_services(
         &pairs,
         &catalog,
         &Announcements::read(&api),
         hides_instances,
     );
-    if service.is_some() && span.is_some() {
+    let shows_histories = service.is_some() && span.is_some();
+    if shows_histories {
         // If one service is configured to call another but has made no calls, show an empty history
         // for those calls.
         for evidence in pairs.values_mut() {
@@ -131,8 +138,12 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         }
     }
     mark_tcp(&mut pairs, entries, &catalog);
-    let pairs = with_verdicts(pairs, &EntryTables::of(&found.rows), default_action);
-    let reply = all.memory.json(&Traffic {
+    let pairs = with_verdicts(
+        pairs,
+        &EntryTables::of(&intention_entries.rows),
+        default_action,
+    );
+    let reply = all_entries.memory.json(&Traffic {
         default_action,
         pairs,
         incomplete,
@@ -143,6 +154,8 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     Ok(mark_filtered(reply, is_filtered))
 }
 
+/// Lists the callers whose calls to the requested service the mesh routes to other services, each
+/// with those services. `via` is keyed by caller. Omits the services that `filter` hides.
 fn routed_callers(
     via: SortedMap<String, SortedSet<Pair>>,
     filter: &RowFilter<'_>,
@@ -183,7 +196,8 @@ struct Reported {
     span: Option<HistorySpan>,
 }
 
-async fn reported(
+/// Asks the leader for the calls from and to `service`, or for all calls if it is `None`.
+async fn read_reported(
     api: &Api,
     caller: &Caller,
     service: Option<&str>,
@@ -216,19 +230,20 @@ async fn reported(
         Err(error) => return Err(error),
     }
     let mut list = PairList::default();
-    if let SignalOutcome::Traffic(seen) =
+    if let SignalOutcome::Traffic(counts) =
         api.cluster.signal(Signal::Traffic, caller.clone()).await?
     {
         let is_wanted =
             |name: &str| service.is_none_or(|selected| selected.eq_ignore_ascii_case(name));
-        let wanted = seen
+        let wanted = counts
             .into_iter()
-            .filter(|(to, from, _)| is_wanted(to) || is_wanted(from));
+            .filter(|(destination, source, _)| is_wanted(destination) || is_wanted(source));
         list.pairs.extend(wanted.map(of_counts));
     }
     Ok(Reported { list, span: None })
 }
 
+/// Converts the bare numbers of calls, which are all that an older server provides for a pair.
 fn of_counts((destination, source, calls): (String, String, Calls)) -> PairCalls {
     let Calls {
         requests,
@@ -252,6 +267,7 @@ fn of_counts((destination, source, calls): (String, String, Calls)) -> PairCalls
     }
 }
 
+/// What the catalog has for one service.
 #[derive(Default)]
 struct Registered<'a> {
     instances: Vec<&'a Instance>,
@@ -261,7 +277,7 @@ struct Registered<'a> {
 
 /// Describes each registered service that is a caller or a destination in `pairs`. The map's keys
 /// are the service names as `pairs` spells them, which may differ in case from the catalog.
-fn services(
+fn describe_services(
     pairs: &SortedMap<Pair, Evidence>,
     catalog: &[Instance],
     announcements: &Announcements,
@@ -274,32 +290,13 @@ fn services(
             names.insert(&pair.destination);
         }
     }
-    let mut registered: HashMap<String, Registered<'_>> = names
-        .iter()
-        .map(|name| (name.to_lowercase(), Registered::default()))
-        .collect();
-    for instance in catalog {
-        let row = &instance.service;
-        if let Some(service) = registered.get_mut(row.service.folded().as_str()) {
-            service.instances.push(instance);
-        }
-        let served = if is_sidecar(row) {
-            &row.proxy_destination
-        } else {
-            &row.service
-        };
-        if !row.kind.is_empty()
-            && let Some(service) = registered.get_mut(served.folded().as_str())
-        {
-            service.proxies.push(instance);
-        }
-    }
+    let registered = group_by_service(&names, catalog);
 
     let health = FoldedHealth::new(catalog);
     let received = pairs
         .iter()
         .filter(|(_, evidence)| evidence.calls.is_received);
-    let counted: HashSet<&str> = received
+    let reporting_destinations: HashSet<&str> = received
         .map(|(pair, _)| pair.destination.as_str())
         .collect();
 
@@ -319,7 +316,7 @@ fn services(
         let is_counted = match reporting {
             Some(Reporting::Complete) => true,
             Some(Reporting::Silent) => false,
-            Some(Reporting::Partial) | None => counted.contains(name),
+            Some(Reporting::Partial) | None => reporting_destinations.contains(name),
         };
         let service = TrafficService {
             status: counts.overall(),
@@ -332,6 +329,34 @@ fn services(
     services.into_iter().collect_map()
 }
 
+/// Finds the instances and proxies of each service in `names`. The map's keys are in lower case.
+fn group_by_service<'a>(
+    names: &HashSet<&str>,
+    catalog: &'a [Instance],
+) -> HashMap<String, Registered<'a>> {
+    let mut registered: HashMap<String, Registered<'a>> = names
+        .iter()
+        .map(|name| (name.to_lowercase(), Registered::default()))
+        .collect();
+    for instance in catalog {
+        let row = &instance.service;
+        if let Some(service) = registered.get_mut(row.service.folded().as_str()) {
+            service.instances.push(instance);
+        }
+        let proxied_service = if is_sidecar(row) {
+            &row.proxy_destination
+        } else {
+            &row.service
+        };
+        let is_proxy = !row.kind.is_empty();
+        if is_proxy && let Some(service) = registered.get_mut(proxied_service.folded().as_str()) {
+            service.proxies.push(instance);
+        }
+    }
+    registered
+}
+
+/// Sets `is_tcp` for each pair whose calls are failing, and whose destination speaks plain TCP.
 fn mark_tcp(pairs: &mut SortedMap<Pair, Evidence>, entries: &EntryTables, catalog: &[Instance]) {
     let mut by_destination = HashMap::<ServiceName, Vec<&mut Evidence>>::new();
     for (pair, evidence) in pairs {
@@ -371,7 +396,7 @@ fn mark_tcp(pairs: &mut SortedMap<Pair, Evidence>, entries: &EntryTables, catalo
 fn with_verdicts(
     pairs: SortedMap<Pair, Evidence>,
     entries: &EntryTables,
-    default: Verdict,
+    default_action: Verdict,
 ) -> Vec<TrafficPair> {
     let mut intentions = IntentionIndex::new(entries);
     let mut rows = Vec::new();
@@ -391,7 +416,7 @@ fn with_verdicts(
             destination: &destination,
         };
         let intention = intentions.find(call);
-        let action = intention.map_or(default, Intention::verdict);
+        let action = intention.map_or(default_action, Intention::verdict);
         let failure = calls.failing.and_then(|failing| {
             let cause = if is_tcp {
                 cause_over_tcp(failing.cause, action)?

@@ -20,6 +20,7 @@ use tribune_http_server::Reply;
 /// datacenter. It is enough for a request that names thousands of differences.
 const BODY_BYTES_MAX: usize = 512 << 10;
 
+/// Lists the differences between the data that this datacenter has replicated and its source.
 pub async fn differences(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     options::own_datacenter(&call.params, &api.config)?;
     let outcome = api
@@ -50,7 +51,9 @@ fn server_call(call: CopyCall) -> ServerCall {
 
 fn reply(outcome: Result<CallOutcome, ClusterError>, layout: Layout) -> Result<Reply, HttpError> {
     match outcome? {
-        CallOutcome::Copies(CopyOutcome::Differences(all)) => Ok(Reply::json(&all, layout)),
+        CallOutcome::Copies(CopyOutcome::Differences(differences)) => {
+            Ok(Reply::json(&differences, layout))
+        }
         CallOutcome::Failed(message) => Err(HttpError::bad(message)),
         _ => Err(ClusterError::UnknownRequest.into()),
     }
@@ -59,11 +62,14 @@ fn reply(outcome: Result<CallOutcome, ClusterError>, layout: Layout) -> Result<R
 /// Makes a datacenter the primary. Responds with 409 if the promotion is refused, or does not
 /// finish in time.
 pub async fn promote(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    run_promotion(&api, call, false).await
+    let is_dry_run = false;
+    run_promotion(&api, call, is_dry_run).await
 }
 
+/// Reports what a promotion would do, without changing anything.
 pub async fn try_promotion(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
-    run_promotion(&api, call, true).await
+    let is_dry_run = true;
+    run_promotion(&api, call, is_dry_run).await
 }
 
 async fn run_promotion(api: &Api, call: Call, is_dry_run: bool) -> Result<Reply, HttpError> {
@@ -78,22 +84,9 @@ async fn run_promotion(api: &Api, call: Call, is_dry_run: bool) -> Result<Reply,
         is_forced: call.params.is_on("force"),
         is_dry_run,
     };
-    let report = match promotion::promote(federation, &name, options, call.caller).await {
-        Err(PromotionError::Cluster(ClusterError::NoPathToDatacenter)) => {
-            return Err(HttpError::bad(format!("there is no datacenter {name:?}")));
-        }
-        Err(PromotionError::Cluster(
-            error @ (ClusterError::NoLeader | ClusterError::LeadershipLost),
-        )) => {
-            return Err(HttpError::internal(format!(
-                "{name} has not answered ({error}): see `tribune operator datacenters`"
-            )));
-        }
-        Err(PromotionError::Cluster(error)) => return Err(error.into()),
-        report => {
-            report.map_err(|error| HttpError::new(StatusCode::CONFLICT, error.to_string()))?
-        }
-    };
+    let report = promotion::promote(federation, &name, options, call.caller)
+        .await
+        .map_err(|error| promotion_error(&name, error))?;
     if is_dry_run || report.is_done {
         return Ok(Reply::json(&report, api.layout(&call.params)));
     }
@@ -103,4 +96,20 @@ async fn run_promotion(api: &Api, call: Call, is_dry_run: bool) -> Result<Reply,
         format!("{}. Nothing was changed", report.obstacles.join("; "))
     };
     Err(HttpError::new(StatusCode::CONFLICT, message))
+}
+
+/// Converts the failure to promote the datacenter `name` into an HTTP error.
+fn promotion_error(name: &str, error: PromotionError) -> HttpError {
+    let PromotionError::Cluster(cause) = error else {
+        return HttpError::new(StatusCode::CONFLICT, error.to_string());
+    };
+    match cause {
+        ClusterError::NoPathToDatacenter => {
+            HttpError::bad(format!("there is no datacenter {name:?}"))
+        }
+        ClusterError::NoLeader | ClusterError::LeadershipLost => HttpError::internal(format!(
+            "{name} has not answered ({cause}): see `tribune operator datacenters`"
+        )),
+        _ => cause.into(),
+    }
 }

@@ -1,9 +1,10 @@
-//! A lock for several holders, by the convention of Consul's clients. Each one holds a key named
-//! after its session. The key `.lock` lists the sessions that have a slot, and changes only by
-//! check-and-set.
+//! A lock for several holders, by the convention of Consul's clients. Each *contender* (a process
+//! that has or wants a slot) holds a key named after its session. The key `.lock` lists the
+//! sessions that have a slot, and changes only by check-and-set. A contender counts as a holder
+//! only once it has read that list with itself in it, and seen that its own key still exists.
+//!
 //! Invariant: a slot becomes free only when its holder takes itself off the list, or when the
 //! lock-delay of its session has passed. A holder that is cut off stops within that time.
-//! A contender counts as a holder only once it has read the list with itself and its own key.
 //!
 //! Source: Consul 2.1 documentation, "Distributed semaphore".
 
@@ -23,6 +24,7 @@ use tribune_client::{Error, KeepAlive};
 
 use super::{Cleanup, LockRequest};
 
+/// How long one blocking query waits for a change.
 pub(super) const CHANGE_WAIT: Duration = Duration::from_secs(5);
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The timeout of a read request, so that a request that hangs cannot block the command. It is long
@@ -32,12 +34,15 @@ pub(super) const REQUEST_TIME_MAX: Duration = Duration::from_secs(5);
 /// concurrent writes make its check-and-set fail. If it gives up, its slot becomes free once its
 /// session's lock-delay has passed.
 const LEAVE_ATTEMPTS_MAX: usize = 100;
+/// The index for a read that does not wait for a change.
+const READ_AT_ONCE: u64 = 0;
 
 /// The value of the key `.lock`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Semaphore {
     limit: usize,
+    /// The sessions that have a slot. Only the keys matter; the map is Consul's format for a set.
     holders: BTreeMap<String, bool>,
     /// The sessions that hold a key below the prefix. A session that has ended holds none.
     #[serde(skip)]
@@ -72,33 +77,33 @@ impl Semaphore {
             .consistent()
             .timeout(REQUEST_TIME_MAX);
         let answer = list.after(after).wait(wait).answer().await?;
-        let mut found = Semaphore {
+        let mut semaphore = Semaphore {
             limit: request.holders_max,
             ..Semaphore::default()
         };
         if let Some(pair) = answer.value.iter().find(|pair| pair.key == request.key) {
             let stored = Semaphore::decode(pair);
-            found = stored.ok_or_else(|| Error::LockConflict(request.key.clone()))?;
-            found.modify_index = pair.modify_index;
+            semaphore = stored.ok_or_else(|| Error::LockConflict(request.key.clone()))?;
+            semaphore.modify_index = pair.modify_index;
         }
-        if found.limit != request.holders_max {
-            let limits = format!("lock: {}, local: {}", found.limit, request.holders_max);
+        if semaphore.limit != request.holders_max {
+            let limits = format!("lock: {}, local: {}", semaphore.limit, request.holders_max);
             return Err(Error::Invalid(format!(
                 "semaphore limit conflict ({limits})"
             )));
         }
-        found.contenders = answer
+        semaphore.contenders = answer
             .value
             .iter()
             .map(|pair| pair.session.clone())
             .collect();
-        let without_key = found
+        let without_key = semaphore
             .holders
             .keys()
-            .filter(|holder| !found.contenders.contains(*holder));
-        found.vanished = without_key.cloned().collect();
-        found.index = answer.meta.index;
-        Ok(found)
+            .filter(|holder| !semaphore.contenders.contains(*holder));
+        semaphore.vanished = without_key.cloned().collect();
+        semaphore.index = answer.meta.index;
+        Ok(semaphore)
     }
 
     fn is_held_by(&self, session: &str) -> bool {
@@ -121,7 +126,7 @@ impl Semaphore {
             if is_session_alive(request, &holder).await {
                 continue;
             }
-            if probe_lock_delay(request, &contender_key(request, &holder), session).await? {
+            if has_lock_delay_passed(request, &contender_key(request, &holder), session).await? {
                 self.remove(&holder);
             }
         }
@@ -145,7 +150,9 @@ impl Semaphore {
 }
 
 /// One slot of a semaphore, held by the session that this value keeps alive.
-pub(super) struct Slot(KeepAlive);
+pub(super) struct Slot {
+    session: KeepAlive,
+}
 
 impl Slot {
     /// Creates a session and waits for a slot. Returns `None` after a signal or the timeout.
@@ -162,42 +169,47 @@ impl Slot {
         };
         let sessions = request.client.session();
         let id = sessions.create(&session).await?;
-        let slot = Slot(sessions.keep_alive(&id, LOCK_SESSION_TTL));
-        let is_held = tokio::select! {
+        let slot = Slot {
+            session: sessions.keep_alive(&id, LOCK_SESSION_TTL),
+        };
+        let outcome = tokio::select! {
             biased;
             _ = signals.next() => Ok(false),
-            () = slot.0.lost() => Err(Error::SessionLost(id.clone())),
-            is_held = compete(request, &id) => is_held,
+            () = slot.session.lost() => Err(Error::SessionLost(id.clone())),
+            outcome = compete(request, &id) => outcome,
         };
-        if matches!(is_held, Ok(true)) {
+        if matches!(outcome, Ok(true)) {
             return Ok(Some(slot));
         }
         // An interrupted write may have taken a slot. If this fails, the session's TTL frees it.
         let _ = slot.release(request).await;
-        is_held.map(|_| None)
+        outcome.map(|_| None)
     }
 
     /// Waits until this session loses its slot in the semaphore. Another process may then soon get
     /// the slot.
     pub async fn lost(&self, request: &LockRequest) {
-        let is_removed = async {
-            let mut index = 0;
+        let removal = async {
+            let mut index = READ_AT_ONCE;
             loop {
                 match Semaphore::read(request, index, CHANGE_WAIT).await {
-                    Ok(found) if found.is_held_by(self.0.id()) => index = found.index,
+                    Ok(semaphore) if semaphore.is_held_by(self.session.id()) => {
+                        index = semaphore.index
+                    }
                     Err(error) if error.is_transient() => sleep(RETRY_PAUSE).await,
                     _ => return,
                 }
             }
         };
         tokio::select! {
-            () = is_removed => {}
-            () = self.0.lost() => {}
+            () = removal => {}
+            () = self.session.lost() => {}
         }
     }
 
+    /// The time since the machine's boot at which the slot counts as lost, unless it is renewed.
     pub fn lease_end(&self) -> Duration {
-        self.0.lease_end()
+        self.session.lease_end()
     }
 
     /// Gives up this session's slot in the semaphore. The semaphore's key is deleted if no other
@@ -205,11 +217,11 @@ impl Slot {
     pub async fn release(self, request: &LockRequest) -> Result<Cleanup, Error> {
         // Remove the session from the semaphore's holders before destroying it. Otherwise the next
         // holder would have to wait for the session's lock-delay.
-        let left = leave(request, self.0.id()).await;
-        let destroyed = self.0.destroy().await;
+        let leave_result = leave(request, self.session.id()).await;
+        let destroy_result = self.session.destroy().await;
         // Leaving the semaphore and destroying the session each free our slot, so it is enough that
         // one of them has succeeded.
-        match (left, destroyed) {
+        match (leave_result, destroy_result) {
             (Ok(cleanup), _) => Ok(cleanup),
             (Err(error), Ok(())) if error.is_transient() => Ok(Cleanup::Failed(error)),
             (Err(error), _) => Err(error),
@@ -227,41 +239,47 @@ async fn compete(request: &LockRequest, session: &str) -> Result<bool, Error> {
         .acquire(contender_key(request, session), value, session)
         .await?;
     let began = Instant::now();
-    let mut index = 0;
+    let mut index = READ_AT_ONCE;
     let mut wait = CHANGE_WAIT;
     loop {
-        let left = request.wait_max.saturating_sub(began.elapsed());
+        let time_left = request.wait_max.saturating_sub(began.elapsed());
+        // One attempt to take a slot. It yields true if the session then has one.
         let attempt = async {
-            let mut found = Semaphore::read(request, index, left.min(wait)).await?;
-            index = found.index;
-            if !found.contenders.contains(session) {
+            let mut semaphore = Semaphore::read(request, index, time_left.min(wait)).await?;
+            index = semaphore.index;
+            if !semaphore.contenders.contains(session) {
                 return Err(Error::SessionLost(session.to_owned()));
             }
-            if found.is_held_by(session) {
+            if semaphore.is_held_by(session) {
                 // An earlier write was applied, although its response was lost.
                 return Ok(true);
             }
             // The end of a lock-delay wakes no blocking query, so the contender polls.
-            wait = if found.vanished.is_empty() {
+            wait = if semaphore.vanished.is_empty() {
                 CHANGE_WAIT
             } else {
                 RETRY_PAUSE
             };
-            found.remove_stopped(request, session).await?;
-            found.holders.insert(session.to_owned(), true);
-            if found.holders.len() > found.limit || !found.store(request).await? {
+            semaphore.remove_stopped(request, session).await?;
+            semaphore.holders.insert(session.to_owned(), true);
+            if semaphore.holders.len() > semaphore.limit {
+                return Ok(false);
+            }
+            let is_stored = semaphore.store(request).await?;
+            if !is_stored {
                 return Ok(false);
             }
             // Read the semaphore again to confirm that we hold a slot, because the write above
             // succeeds even if our session has just ended. A transaction could check the session
             // during the write, but this command would then need access to `/v1/txn` as well.
-            let confirmed = Semaphore::read(request, 0, CHANGE_WAIT).await?;
+            let confirmed = Semaphore::read(request, READ_AT_ONCE, CHANGE_WAIT).await?;
             Ok::<_, Error>(confirmed.is_held_by(session))
         };
+        let may_retry = !time_left.is_zero();
         match attempt.await {
-            Ok(false) if !left.is_zero() => {}
+            Ok(false) if may_retry => {}
             Err(error @ Error::SessionLost(_)) => return Err(error),
-            Err(error) if error.is_transient() && !left.is_zero() => sleep(RETRY_PAUSE).await,
+            Err(error) if error.is_transient() && may_retry => sleep(RETRY_PAUSE).await,
             result => return result,
         }
     }
@@ -271,9 +289,9 @@ async fn compete(request: &LockRequest, session: &str) -> Result<bool, Error> {
 /// remains.
 async fn leave(request: &LockRequest, session: &str) -> Result<Cleanup, Error> {
     for _ in 0..LEAVE_ATTEMPTS_MAX {
-        let mut found = Semaphore::read(request, 0, CHANGE_WAIT).await?;
-        if !found.remove(session) {
-            let is_absent = found.modify_index == 0;
+        let mut semaphore = Semaphore::read(request, READ_AT_ONCE, CHANGE_WAIT).await?;
+        if !semaphore.remove(session) {
+            let is_absent = semaphore.modify_index == 0;
             return Ok(if is_absent {
                 Cleanup::KeyDeleted
             } else {
@@ -282,9 +300,9 @@ async fn leave(request: &LockRequest, session: &str) -> Result<Cleanup, Error> {
         }
         // Also remove holders that have died. This fails if our own session has ended, which is
         // harmless: the next process that wants a slot removes them.
-        let _ = found.remove_stopped(request, session).await;
-        if found.store(request).await? {
-            let is_empty = found.holders.is_empty();
+        let _ = semaphore.remove_stopped(request, session).await;
+        if semaphore.store(request).await? {
+            let is_empty = semaphore.holders.is_empty();
             return Ok(if is_empty {
                 Cleanup::KeyDeleted
             } else {
@@ -298,7 +316,11 @@ async fn leave(request: &LockRequest, session: &str) -> Result<Cleanup, Error> {
 /// Returns true if the lock-delay on `key`, the per-session key of a former holder, has passed. It
 /// finds out by locking the key and deleting it again. A local timer would start from zero in each
 /// run of `lock`, so short runs would never see the delay end.
-async fn probe_lock_delay(request: &LockRequest, key: &str, session: &str) -> Result<bool, Error> {
+async fn has_lock_delay_passed(
+    request: &LockRequest,
+    key: &str,
+    session: &str,
+) -> Result<bool, Error> {
     let kv = request.client.kv();
     let value = Value::default().flags(SEMAPHORE_FLAGS);
     let is_acquired = kv.acquire(key, value, session).await?;

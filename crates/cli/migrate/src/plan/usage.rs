@@ -1,4 +1,5 @@
-//! Finds the data in Consul's snapshot that can be restored, but that a move may still break.
+//! Finds the data in Consul's snapshot that can be restored, but that may still break when the
+//! cluster migrates to Tribune.
 
 use std::time::Duration;
 
@@ -12,10 +13,12 @@ use tribune_state::prepared_query::{self, PreparedRow};
 
 use super::unsupported::{MeshUsage, Unsupported};
 
+/// What a Consul cluster uses, as far as it matters for planning the migration.
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
     /// The TTL of each session that has one, with a description of the session for messages.
     pub session_ttls: Vec<(Duration, String)>,
+    /// The objects that use something that Tribune does not support, grouped by the reason.
     pub unsupported: Unsupported,
     /// The services and sessions of each node.
     pub by_node: SortedMap<String, SortedSet<String>>,
@@ -27,11 +30,11 @@ impl Usage {
     pub fn read(mut archive: &[u8]) -> Result<Usage, Failure> {
         let mut usage = Usage::default();
         let mut mesh = MeshUsage::default();
-        let read = tribune_archive::read(&mut archive, &mut |row| {
+        let result = tribune_archive::read(&mut archive, &mut |row| {
             usage.add(&row, &mut mesh);
             Ok(())
         });
-        read.map_err(failed("Tribune cannot read Consul's snapshot"))?;
+        result.map_err(failed("Tribune cannot read Consul's snapshot"))?;
         usage.unsupported.extend(mesh.finish());
         Ok(usage)
     }
@@ -50,7 +53,8 @@ impl Usage {
             Row::Service(row) if row.service.as_str() != SERVER_SERVICE => {
                 let of_node = self.by_node.entry(row.node.to_string()).or_default();
                 of_node.insert(format!("service {}", row.service));
-                if !row.kind.as_str().is_empty() {
+                let is_proxy = !row.kind.as_str().is_empty();
+                if is_proxy {
                     mesh.add_proxy(NodeService::from(&**row));
                 }
             }
@@ -64,20 +68,20 @@ impl Usage {
         }
     }
 
+    /// Records a prepared query as unsupported if Tribune would refuse to create it.
     fn add_query(&mut self, row: &PreparedRow) {
-        if let Some(reason) = prepared_query::complaint(row) {
-            let name = if row.name.is_empty() {
-                &row.id
-            } else {
-                &row.name
-            };
-            let names = self
-                .unsupported
-                .entry(format!("Tribune refuses such a query: {reason}"));
-            names
-                .or_default()
-                .insert(format!("prepared query {name:?}"));
-        }
+        let Some(reason) = prepared_query::complaint(row) else {
+            return;
+        };
+        let name = if row.name.is_empty() {
+            &row.id
+        } else {
+            &row.name
+        };
+        self.unsupported
+            .entry(format!("Tribune refuses such a query: {reason}"))
+            .or_default()
+            .insert(format!("prepared query {name:?}"));
     }
 }
 

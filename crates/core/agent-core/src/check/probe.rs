@@ -1,4 +1,4 @@
-//! The description of a probe. The crate `checks` runs it.
+//! The description of a probe, which is one run of a health check. The crate `checks` runs it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,27 +58,35 @@ impl ProbeSpec {
 
     /// The port that the probe connects to, if it connects to one.
     pub(crate) fn port(&self) -> Option<u16> {
-        let (authority, default) = match self {
-            ProbeSpec::Http(probe) => {
-                let (scheme, rest) = probe.url.split_once("://")?;
-                let default = if scheme.eq_ignore_ascii_case("https") {
-                    443
-                } else {
-                    80
-                };
-                (rest.split(['/', '?', '#']).next()?, Some(default))
+        match self {
+            ProbeSpec::Http(probe) => port_of_url(&probe.url),
+            ProbeSpec::Tcp(probe) | ProbeSpec::H2ping(probe) => {
+                port_text(&probe.address)?.parse().ok()
             }
-            ProbeSpec::Tcp(probe) | ProbeSpec::H2ping(probe) => (probe.address.as_str(), None),
-            ProbeSpec::Grpc(probe) => (probe.address.as_str(), None),
-            ProbeSpec::Udp(address) => (address.as_str(), None),
-            ProbeSpec::Script(_) | ProbeSpec::Docker(_) => return None,
-        };
-        // Skip an IPv6 address, whose colons are inside brackets.
-        let after_brackets = authority.rsplit(']').next()?;
-        after_brackets
-            .rsplit_once(':')
-            .map_or(default, |(_, port)| port.parse().ok())
+            ProbeSpec::Grpc(probe) => port_text(&probe.address)?.parse().ok(),
+            ProbeSpec::Udp(address) => port_text(address)?.parse().ok(),
+            ProbeSpec::Script(_) | ProbeSpec::Docker(_) => None,
+        }
     }
+}
+
+/// The port that a URL names, or else the default port of its scheme.
+fn port_of_url(url: &str) -> Option<u16> {
+    let (scheme, rest) = url.split_once("://")?;
+    let authority = rest.split(['/', '?', '#']).next()?;
+    match port_text(authority) {
+        Some(port) => port.parse().ok(),
+        None if scheme.eq_ignore_ascii_case("https") => Some(443),
+        None => Some(80),
+    }
+}
+
+/// The part after the colon in `host:port`, or `None` if the address has no port.
+fn port_text(address: &str) -> Option<&str> {
+    // Skip an IPv6 address, whose colons are inside brackets.
+    let after_brackets = address.rsplit(']').next()?;
+    let (_host, port) = after_brackets.rsplit_once(':')?;
+    Some(port)
 }
 
 /// An HTTP request.

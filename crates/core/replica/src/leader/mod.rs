@@ -2,8 +2,12 @@
 //! the servers differ. So the leader alone watches the time, and writes its decisions to the log.
 //! The deadlines of sessions and the latest network coordinates are only in its memory.
 //!
-//! Deadlines use the replica's clock, which stops during a suspension. So a suspension extends
-//! every deadline by its length.
+//! Deadlines use the replica's clock, which stops while the process is suspended. So a suspension
+//! extends every deadline by its length.
+//!
+//! Most tasks have their own module, with a `tick` method that returns the commands that are due.
+//! `Leader::tick` collects those commands and proposes them. In *standby*, the cluster refuses
+//! writes, and some of the tasks pause.
 
 mod acl;
 pub(crate) mod admission;
@@ -53,10 +57,15 @@ use crate::request_types::SignalOutcome;
 #[derive(Debug)]
 pub(crate) struct Leader {
     pub state: LeaderState,
+    /// The writes that this leader has accepted and not yet answered.
     pub writes: Writes,
+    /// Keeps the catalog's nodes in step with the members of the gossip pool.
     pub pool: PoolNodes,
+    /// Decides when the markers of deleted keys are old enough to be removed.
     tombstones: Tombstones,
+    /// Tracks how long the log has gone without a new entry.
     idle_log: IdleLog,
+    /// Keeps this server registered in the catalog.
     registration: OwnRegistration,
     /// True if the cluster accepted no writes at the last tick.
     was_in_standby: bool,
@@ -97,9 +106,9 @@ impl Leader {
             commands.push(command);
         }
         if view.connect().roots().is_empty()
-            && let Some((id, root)) = config.first.clone()
+            && let Some((cluster_id, root)) = config.first.clone()
         {
-            commands.push(Command::System(SystemCommand::ClusterId(id)));
+            commands.push(Command::System(SystemCommand::ClusterId(cluster_id)));
             commands.push(Command::Connect(ConnectCommand::InitialRoot(Box::new(
                 root,
             ))));
@@ -142,18 +151,19 @@ impl Leader {
         }
         self.was_in_standby = !accepts_writes;
 
+        let has_ample_space = disk_space == DiskSpace::Ample;
         let mut commands = Vec::new();
         if accepts_writes {
             for id in self.state.sessions.expired(now, EXPIRED_SESSIONS_MAX) {
                 commands.push(Command::Session(SessionCommand::Destroy(id)));
             }
         }
-        if accepts_writes && disk_space == DiskSpace::Ample {
+        if accepts_writes && has_ample_space {
             for rows in self.state.coordinates.tick(now) {
                 commands.push(Command::Coordinate(rows));
             }
         }
-        if disk_space == DiskSpace::Ample {
+        if has_ample_space {
             commands.extend(self.registration.tick(now, view));
             let wall_ms = self.writes.admission.wall_ms;
             let last_index = context.consensus.last_index();
@@ -162,13 +172,8 @@ impl Leader {
             }
         }
 
-        let index = view.index();
-        let oldest = view.kv().oldest_tombstone().map(|(index, _)| index);
-        if let Some(through) = self.tombstones.tick(now, index, oldest) {
-            commands.push(Command::System(SystemCommand::ReapOldest {
-                through,
-                most: TOMBSTONES_PER_ENTRY_MAX,
-            }));
+        if let Some(command) = self.reap_tombstones(now, view) {
+            commands.push(command);
         }
         if let Some(command) = self.state.deleted_keys.tick(disk_space, view) {
             commands.push(command);
@@ -186,6 +191,16 @@ impl Leader {
             }
         }
         self.propose_own(context, commands);
+    }
+
+    /// Returns the command that removes the expired markers of deleted keys, if one is due.
+    fn reap_tombstones(&mut self, now: Duration, view: &View) -> Option<Command> {
+        let oldest_index = view.kv().oldest_tombstone().map(|(index, _)| index);
+        let through = self.tombstones.tick(now, view.index(), oldest_index)?;
+        Some(Command::System(SystemCommand::ReapOldest {
+            through,
+            most: TOMBSTONES_PER_ENTRY_MAX,
+        }))
     }
 
     /// Resumes the leader's tasks when the cluster accepts writes again after refusing them. Every
@@ -235,6 +250,7 @@ impl Leader {
         self.pool.written(last_index);
     }
 
+    /// Borrows `self.writes` separately from the other data that proposing a write needs.
     fn write_context<'a>(
         &'a mut self,
         context: LeaderContext<'a>,
@@ -280,12 +296,19 @@ pub(crate) struct LeaderState {
     pub registered_through: u64,
     /// The index of the last entry with which this leader finished a restore.
     pub restored_through: u64,
+    /// Writes the built-in ACL rows, removes expired tokens, and counts the use of rules.
     pub acl: acl::AclTasks,
+    /// The fingerprints of the tokens that each agent has reported.
     pub tokens: agent_tokens::ReportedTokens,
+    /// The requests that this leader is passing on from clients to the agents of other nodes.
     pub relays: relay::Relays,
+    /// The call statistics of the mesh.
     pub traffic: traffic::Traffic,
+    /// Which version of the keys each node has applied, and the timers of staged rollouts.
     pub pushes: pushes::Pushes,
+    /// Cancels a restore that stops making progress.
     restore: RestoreWatch,
+    /// Purges the history of keys that are deleted while disk space is low.
     deleted_keys: disk_space::DeletedKeys,
 }
 
@@ -322,6 +345,7 @@ impl LeaderState {
         }
     }
 
+    /// Gives a session its full time to live again.
     pub fn renew_session(&mut self, now: Duration, view: &View, id: SessionId) -> SignalOutcome {
         // The state still contains a session whose end is already in the log. It must not be
         // renewed, because it will end.

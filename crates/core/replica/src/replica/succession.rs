@@ -9,14 +9,25 @@ use crate::consensus::message::{MessageKind, RaftMessage};
 use crate::message::{MessageBody, ServerMessage};
 use crate::request_types::{Election, ElectionCause, HandOver};
 
+/// The Raft id that stands for no leader.
+const NO_LEADER: u64 = 0;
+
+/// A leader's request that this server take over from it.
+#[derive(Debug)]
+struct TakeoverRequest {
+    /// The term of the leader that asked.
+    term: u64,
+    reason: Option<HandOver>,
+}
+
+/// What this server knows about its last election, and about a hand-over that is under way.
 #[derive(Debug, Default)]
 pub(super) struct ElectionRecord {
-    /// The Raft id of the last leader that this server knew, or 0 if it has known none.
+    /// The Raft id of the last leader that this server knew, or `NO_LEADER` if it has known none.
     last_leader: u64,
     /// The reason why this server is handing over its leadership, if it is doing so.
     pub own_reason: Option<HandOver>,
-    /// The term of the leader that asked this server to take over, and that leader's reason.
-    takeover_request: Option<(u64, Option<HandOver>)>,
+    takeover_request: Option<TakeoverRequest>,
     /// The Raft id of the previous leader, why this server was elected, and when it started to
     /// lead.
     elected: (u64, ElectionCause, Duration),
@@ -37,17 +48,21 @@ impl ElectionRecord {
         }
     }
 
+    /// If `message` asks this server to take over, remembers the sender's term and reason.
     pub fn receive(&mut self, message: &RaftMessage) {
         if message.kind == MessageKind::TimeoutNow {
             let reason = postcard::from_bytes(&message.context).ok();
-            self.takeover_request = Some((message.term, reason));
+            self.takeover_request = Some(TakeoverRequest {
+                term: message.term,
+                reason,
+            });
         }
     }
 
     /// Remembers the current leader, if there is one. Call this whenever this server's `Role` is
     /// recomputed.
     pub fn follow(&mut self, leader: u64) {
-        if leader != 0 {
+        if leader != NO_LEADER {
             self.last_leader = leader;
         }
     }
@@ -55,16 +70,17 @@ impl ElectionRecord {
     /// Records the cause of the election when this server starts to lead.
     pub fn begin(&mut self, now: Duration, term: u64) {
         let cause = match self.takeover_request.take() {
-            Some((request_term, reason)) if request_term.saturating_add(1) == term => {
-                ElectionCause::HandOver(reason)
+            Some(request) if request.term.saturating_add(1) == term => {
+                ElectionCause::HandOver(request.reason)
             }
-            _ if self.last_leader == 0 => ElectionCause::Start,
+            _ if self.last_leader == NO_LEADER => ElectionCause::Start,
             _ => ElectionCause::Silence,
         };
         self.elected = (self.last_leader, cause, now);
         self.own_reason = None;
     }
 
+    /// Describes the election that made this server the leader.
     pub fn election(&self, now: Duration, own_id: u64, view: &View) -> Election {
         let (previous, cause, since) = self.elected;
         let age_ms = u64::try_from(now.saturating_sub(since).as_millis()).unwrap_or(u64::MAX);

@@ -5,6 +5,8 @@
 use crate::ids::{CheckId, NodeName, ServiceId};
 use crate::outcome::Refusal;
 
+/// The end of the message of `RestoreError::PartMissing`, by which `RestoreRefusal::decode`
+/// recognizes that error.
 const PART_MISSING_SUFFIX: &str = "bytes have arrived";
 
 /// An error in a single row of a backup, which can be detected without looking at other rows.

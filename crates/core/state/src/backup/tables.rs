@@ -12,6 +12,7 @@ use crate::ids::Index;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BackupTables {
     pub history: BackupHistory,
+    /// The restore that is in progress, with the data that has arrived for it so far.
     pub staged: Option<Arc<StagedRestore>>,
 }
 
@@ -29,6 +30,7 @@ impl BackupTables {
         }
     }
 
+    /// Recreates an unfinished restore from a Raft snapshot. Its rows follow through `load_row`.
     pub fn load_progress(&mut self, progress: RestoreProgress) {
         self.staged = Some(Arc::new(StagedRestore {
             progress,
@@ -44,6 +46,7 @@ impl BackupTables {
         }
     }
 
+    /// Removes and returns the restore that is in progress, if it has this id.
     pub(super) fn take(&mut self, id: u64) -> Option<StagedRestore> {
         self.staged
             .take_if(|staged| staged.progress.id == id)
@@ -77,11 +80,14 @@ pub struct Schedule {
 impl Schedule {
     /// True if the next backup is due. A clock that was set far back does not delay the backup.
     pub fn is_due(&self, now_ms: u64, interval_ms: u64) -> bool {
-        self.last.is_none() || now_ms.abs_diff(self.since_ms) >= interval_ms
+        let has_never_succeeded = self.last.is_none();
+        has_never_succeeded || now_ms.abs_diff(self.since_ms) >= interval_ms
     }
 
     /// True if the next backup is overdue by more than a whole interval.
     pub fn is_late(&self, now_ms: u64) -> bool {
-        now_ms.saturating_sub(self.since_ms) / 2 > self.interval_ms
+        let elapsed_ms = now_ms.saturating_sub(self.since_ms);
+        // Halving the time, unlike doubling the interval, cannot overflow.
+        elapsed_ms / 2 > self.interval_ms
     }
 }

@@ -1,4 +1,5 @@
-//! The sort orders of the tables of instances and checks.
+//! The sort orders of the catalog's tables of service instances and checks. The names of nodes and
+//! services are compared without regard to case, and ids exactly.
 
 use std::cmp::Ordering;
 
@@ -22,17 +23,19 @@ impl Ord for Folded<'_> {
             let Some(right) = other_bytes.next() else {
                 break;
             };
-            if !(left | right).is_ascii() {
+            if !left.is_ascii() || !right.is_ascii() {
                 return compare_unicode(self.0, other.0);
             }
             if left != right && !left.eq_ignore_ascii_case(&right) {
                 return left.to_ascii_lowercase().cmp(&right.to_ascii_lowercase());
             }
         }
+        // One name is a prefix of the other, apart from case.
         self.0.len().cmp(&other.0.len())
     }
 }
 
+/// Compares lowercase copies of two names, which is needed if one of them is not ASCII.
 #[cold]
 fn compare_unicode(one: &str, other: &str) -> Ordering {
     NodeName::from(one)
@@ -54,55 +57,85 @@ impl PartialEq for Folded<'_> {
 
 impl Eq for Folded<'_> {}
 
-/// Defines a unit struct that implements `Order`, from a closure that returns a row's sort key.
-macro_rules! order {
-    ($name:ident, |$argument:ident: $row:ty| -> $key:ty $fields:block) => {
-        #[derive(Clone, Debug, Default)]
-        pub(crate) struct $name;
+/// Orders service instances by node, and then by id.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ByNode;
 
-        impl Order for $name {
-            type Row = $row;
-            type Key<'a> = $key;
+impl Order for ByNode {
+    type Row = ServiceRow;
+    type Key<'a> = (Folded<'a>, &'a str);
 
-            fn key($argument: &$row) -> Self::Key<'_> $fields
+    fn key(row: &ServiceRow) -> Self::Key<'_> {
+        (Folded(row.node.as_str()), row.id.as_str())
+    }
 
-            #[inline]
-            fn compare(key: Self::Key<'_>, row: &$row) -> Ordering {
-                key.cmp(&Self::key(row))
-            }
-        }
-    };
+    #[inline]
+    fn compare(key: Self::Key<'_>, row: &ServiceRow) -> Ordering {
+        key.cmp(&Self::key(row))
+    }
 }
 
-order!(ByNode, |row: ServiceRow| -> (Folded<'a>, &'a str) {
-    (Folded(row.node.as_str()), row.id.as_str())
-});
+/// Orders service instances by service name, then by node, and then by id.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ByService;
 
-order!(
-    ByService,
-    |row: ServiceRow| -> (Folded<'a>, Folded<'a>, &'a str) {
+impl Order for ByService {
+    type Row = ServiceRow;
+    type Key<'a> = (Folded<'a>, Folded<'a>, &'a str);
+
+    fn key(row: &ServiceRow) -> Self::Key<'_> {
         (
             Folded(row.service.as_str()),
             Folded(row.node.as_str()),
             row.id.as_str(),
         )
     }
-);
 
-order!(ChecksByNode, |row: CheckRow| -> (Folded<'a>, &'a str) {
-    (Folded(row.node.as_str()), row.id.as_str())
-});
+    #[inline]
+    fn compare(key: Self::Key<'_>, row: &ServiceRow) -> Ordering {
+        key.cmp(&Self::key(row))
+    }
+}
 
-order!(
-    ByInstance,
-    |row: CheckRow| -> (Folded<'a>, &'a str, &'a str) {
+/// Orders checks by node, and then by id.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ChecksByNode;
+
+impl Order for ChecksByNode {
+    type Row = CheckRow;
+    type Key<'a> = (Folded<'a>, &'a str);
+
+    fn key(row: &CheckRow) -> Self::Key<'_> {
+        (Folded(row.node.as_str()), row.id.as_str())
+    }
+
+    #[inline]
+    fn compare(key: Self::Key<'_>, row: &CheckRow) -> Ordering {
+        key.cmp(&Self::key(row))
+    }
+}
+
+/// Orders checks by node, then by the id of their service instance, and then by their own id.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ByInstance;
+
+impl Order for ByInstance {
+    type Row = CheckRow;
+    type Key<'a> = (Folded<'a>, &'a str, &'a str);
+
+    fn key(row: &CheckRow) -> Self::Key<'_> {
         (
             Folded(row.node.as_str()),
             row.service_id.as_str(),
             row.id.as_str(),
         )
     }
-);
+
+    #[inline]
+    fn compare(key: Self::Key<'_>, row: &CheckRow) -> Ordering {
+        key.cmp(&Self::key(row))
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -1,5 +1,12 @@
 //! The commands that copy rows between datacenters. Each one identifies the state that it was
 //! planned for, so any server may send it, and a command that arrives late changes nothing.
+//!
+//! - A *stream* replicates one set of rows (a `CopyScope`) from another datacenter, its source. Its
+//!   *cursor* is the point in the source's log that it has reached.
+//! - A *plan* is a list of changes that brings the local rows up to date with the source. It is
+//!   stored in *parts*, one per log entry.
+//! - An *epoch* is a stretch of one cluster's log. A *lineage* holds the last index that a
+//!   datacenter has seen in each epoch, and so says which writes it knows.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -75,6 +82,7 @@ pub struct PlanPart {
     pub revision: Index,
     /// A random id that all parts of one list of changes share.
     pub plan: u64,
+    /// The position of this part in its list of changes, from 0.
     pub number: u64,
     pub changes: Vec<RowChange>,
     pub end: PartEnd,
@@ -98,10 +106,12 @@ pub enum PartEnd {
 /// of the datacenter that it replicates from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, DeserializePositional)]
 pub struct CopyProgress {
+    /// The point in the other datacenter's log up to which its changes are now stored here.
     pub cursor: Option<EpochIndex>,
     /// Summarizes the writes that the answering datacenter has seen, which then count as seen here
     /// too. It is `None` if the two datacenters have no past writes in common.
     pub learned: Option<Lineage>,
+    /// The datacenters from which the answering one itself replicates these rows.
     pub upstream: Vec<String>,
 }
 
@@ -134,10 +144,7 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &CopyCommand) -> Outcome {
     let is_applied = match command {
         CopyCommand::SetOwnership(update) => set_ownership(writer, update),
         CopyCommand::Configured { raft_id, primary } => {
-            let servers = writer.tables.members.servers.clone();
-            let configured = &mut tables(writer).configured;
-            configured.retain(|raft_id, _| servers.contains_key(raft_id));
-            configured.insert(*raft_id, primary.clone());
+            record_configured_primary(writer, *raft_id, primary);
             true
         }
         CopyCommand::Store(part) => store_part(writer, part),
@@ -161,13 +168,22 @@ pub(crate) fn apply(writer: &mut Writer<'_>, command: &CopyCommand) -> Outcome {
     Outcome::Flag(is_applied)
 }
 
-fn tables<'a>(writer: &'a mut Writer<'_>) -> &'a mut CopyTables {
+/// Returns the replication tables for writing.
+fn copy_tables<'a>(writer: &'a mut Writer<'_>) -> &'a mut CopyTables {
     Arc::make_mut(&mut writer.tables.copies)
+}
+
+/// Records one server's `primary_datacenter` setting, and forgets those of former servers.
+fn record_configured_primary(writer: &mut Writer<'_>, raft_id: u64, primary: &str) {
+    let servers = writer.tables.members.servers.clone();
+    let configured = &mut copy_tables(writer).configured;
+    configured.retain(|id, _| servers.contains_key(id));
+    configured.insert(raft_id, primary.to_owned());
 }
 
 fn begin_epochs(writer: &mut Writer<'_>, random: u64, first_index: Index) {
     for family in RowFamily::ALL {
-        tables(writer)
+        copy_tables(writer)
             .lines
             .of_mut(family)
             .epochs
@@ -176,21 +192,34 @@ fn begin_epochs(writer: &mut Writer<'_>, random: u64, first_index: Index) {
     writer.events.push(Event::Copies);
 }
 
+/// Sets the primary datacenter and what is replicated. Returns false if `update` is outdated.
 fn set_ownership(writer: &mut Writer<'_>, update: &OwnershipUpdate) -> bool {
     if writer.tables.copies.reconciled_at != update.checked_at {
         return false;
     }
     let index = writer.index;
-    let tables = tables(writer);
-    let configured = |ownership: &Option<Ownership>| Some(ownership.as_ref()?.configured.clone());
-    if configured(&tables.ownership) != configured(&update.ownership) {
+    let tables = copy_tables(writer);
+    let old_setting = tables.ownership.as_ref().map(|old| &old.configured);
+    let new_setting = update.ownership.as_ref().map(|new| &new.configured);
+    if old_setting != new_setting {
         tables.configured.clear();
     }
     tables.ownership.clone_from(&update.ownership);
     tables.reconciled_at = index;
+    remove_outdated_streams(tables, &update.streams, index);
+    add_missing_streams(tables, &update.streams, index);
+    writer.events.push(Event::Copies);
+    true
+}
 
+/// Stops replicating each set of rows that `wanted` omits, or lists with different settings.
+fn remove_outdated_streams(
+    tables: &mut CopyTables,
+    wanted: &BTreeMap<CopyScope, StreamSettings>,
+    index: Index,
+) {
     for (scope, stream) in std::mem::take(&mut tables.streams) {
-        match update.streams.get(&scope) {
+        match wanted.get(&scope) {
             Some(settings) if *settings == stream.settings => {
                 tables.streams.insert(scope, stream);
                 continue;
@@ -206,8 +235,15 @@ fn set_ownership(writer: &mut Writer<'_>, update: &OwnershipUpdate) -> bool {
         }
         tables.staged.remove(&scope);
     }
+}
 
-    for (scope, settings) in &update.streams {
+/// Starts to replicate each set of rows in `wanted` that is not being replicated yet.
+fn add_missing_streams(
+    tables: &mut CopyTables,
+    wanted: &BTreeMap<CopyScope, StreamSettings>,
+    index: Index,
+) {
+    for (scope, settings) in wanted {
         tables
             .streams
             .entry(scope.clone())
@@ -220,10 +256,9 @@ fn set_ownership(writer: &mut Writer<'_>, update: &OwnershipUpdate) -> bool {
                 upstream: Vec::new(),
             });
     }
-    writer.events.push(Event::Copies);
-    true
 }
 
+/// Stores one part of a list of replicated changes. Returns false if another part is expected.
 fn store_part(writer: &mut Writer<'_>, part: &PlanPart) -> bool {
     let PlanPart {
         scope,
@@ -233,17 +268,22 @@ fn store_part(writer: &mut Writer<'_>, part: &PlanPart) -> bool {
         changes,
         end,
     } = part;
-    let is_next = |stream: &Stream| match number {
-        0 => stream.revision == *revision,
-        _ => stream.next_part == Some((*plan, *number)),
+    let Some(stream) = writer.tables.copies.streams.get(scope) else {
+        return false;
     };
-    if !writer.tables.copies.streams.get(scope).is_some_and(is_next) {
+    let is_first_part = *number == 0;
+    let is_expected = if is_first_part {
+        stream.revision == *revision
+    } else {
+        stream.next_part == Some((*plan, *number))
+    };
+    if !is_expected {
         return false;
     }
 
     // The first part of a new list of changes discards any parts of an unfinished earlier list.
-    let mut staged = match tables(writer).staged.remove(scope) {
-        Some(staged) if *number > 0 => staged,
+    let mut staged = match copy_tables(writer).staged.remove(scope) {
+        Some(staged) if !is_first_part => staged,
         _ => Queue::default(),
     };
     match end {
@@ -251,23 +291,25 @@ fn store_part(writer: &mut Writer<'_>, part: &PlanPart) -> bool {
             for change in changes {
                 staged.push_back(change.clone());
             }
-            tables(writer).staged.insert(scope.clone(), staged);
+            copy_tables(writer).staged.insert(scope.clone(), staged);
         }
-        PartEnd::Apply => store(writer, scope, staged.iter().chain(changes), None),
+        PartEnd::Apply => apply_changes(writer, scope, staged.iter().chain(changes), None),
         PartEnd::Finish(progress) => {
-            store(writer, scope, staged.iter().chain(changes), Some(progress))
+            apply_changes(writer, scope, staged.iter().chain(changes), Some(progress))
         }
     }
 
     let index = writer.index;
-    if let Some(stream) = tables(writer).streams.get_mut(scope) {
+    if let Some(stream) = copy_tables(writer).streams.get_mut(scope) {
         stream.revision = index;
         stream.next_part = Some((*plan, number + 1));
     }
     true
 }
 
-fn store<'a>(
+/// Applies replicated changes to the local rows. `progress` is given only with the last changes of
+/// a list, and is then recorded.
+fn apply_changes<'a>(
     writer: &mut Writer<'_>,
     scope: &CopyScope,
     changes: impl Iterator<Item = &'a RowChange>,
@@ -275,7 +317,7 @@ fn store<'a>(
 ) {
     let index = writer.index;
     let learned = progress.and_then(|progress| progress.learned.as_ref());
-    if let Some(stream) = tables(writer).streams.get_mut(scope) {
+    if let Some(stream) = copy_tables(writer).streams.get_mut(scope) {
         stream.lose_cursor(index);
         if let Some(progress) = progress {
             stream.cursor = progress.cursor;
@@ -299,13 +341,13 @@ fn store<'a>(
         acl::mark_as_copy(writer);
     }
 
-    let folds_epochs = writer.tables.system.level >= LEVEL_EXPIRY;
-    let tables = tables(writer);
-    let before = tables.learned.clone();
+    let may_forget_epochs = writer.tables.system.level >= LEVEL_EXPIRY;
+    let tables = copy_tables(writer);
+    let learned_before = tables.learned.clone();
     if let Some(learned) = learned {
         tables.learned.merge(learned);
     }
-    if folds_epochs {
+    if may_forget_epochs {
         tables.learned.forget_folded_epochs();
     }
 
@@ -314,15 +356,16 @@ fn store<'a>(
     }
     // The list of recent changes omits replicated ones, so mark it as incomplete. Any datacenter
     // that replicates from this one then fetches all rows.
-    if has_changed || before != tables.learned {
+    if has_changed || learned_before != tables.learned {
         tables.lines.of_mut(scope.family()).log.floor = index;
         writer.events.push(Event::Copies);
     }
 }
 
+/// Stores a token that was fetched from the primary. Returns false if that would be unsafe.
 fn store_token(writer: &mut Writer<'_>, token: &VersionedRow, position: EpochIndex) -> bool {
     let index = writer.index;
-    let Some(stream) = tables(writer).streams.get_mut(&CopyScope::Access) else {
+    let Some(stream) = copy_tables(writer).streams.get_mut(&CopyScope::Access) else {
         return false;
     };
     // Replication must be under way, so that the token's policies are here already. It must not
@@ -338,16 +381,21 @@ fn store_token(writer: &mut Writer<'_>, token: &VersionedRow, position: EpochInd
     stream.revision = index;
     stream.next_part = None;
     change_row(writer, &RowChange::Put(token.row.clone(), token.version));
-    tables(writer).lines.of_mut(RowFamily::Access).log.floor = index;
+    copy_tables(writer)
+        .lines
+        .of_mut(RowFamily::Access)
+        .log
+        .floor = index;
     writer.events.push(Event::Copies);
     true
 }
 
+/// Applies one replicated change, and records the version that the row then has.
 fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
     let index = writer.index;
     let (id, version) = match change {
         RowChange::Conflict(id, conflict) => {
-            let conflicts = &mut tables(writer).conflicts;
+            let conflicts = &mut copy_tables(writer).conflicts;
             match conflict {
                 Some(conflict) => conflicts.insert(id.clone(), conflict.clone()),
                 None => conflicts.remove(id),
@@ -374,7 +422,8 @@ fn change_row(writer: &mut Writer<'_>, change: &RowChange) {
         }
     };
 
-    let tables = tables(writer);
+    let tables = copy_tables(writer);
+    // The list of recently changed rows omits replicated changes.
     tables.lines.of_mut(id.family()).log.rows.remove(&id);
     match version {
         Some(version) => tables.versions.insert(id, (version, index)),
@@ -396,13 +445,13 @@ fn adopt(writer: &mut Writer<'_>, rows: &[CopiedRow], ids: &[RowId]) -> Result<(
 
     // An ACL object may take a name that is in use if the object with that name comes later in
     // `rows`, and so is about to be overwritten. This lets two objects swap their names.
-    let mut later: SortedSet<RowId> = rows.iter().map(CopiedRow::id).collect();
+    let mut later_ids: SortedSet<RowId> = rows.iter().map(CopiedRow::id).collect();
     for row in rows {
-        later.remove(&row.id());
+        later_ids.remove(&row.id());
         if let CopiedRow::Acl(row) = row
             && row.kind() != AclKind::Token
             && let Some(holder) = writer.tables.acl.conflicting_row(row)
-            && !later.contains(&RowId::acl(holder.kind(), &holder.id))
+            && !later_ids.contains(&RowId::acl(holder.kind(), &holder.id))
         {
             let noun = row.kind().noun();
             let name = &row.name;

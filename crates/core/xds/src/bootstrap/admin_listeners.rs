@@ -1,7 +1,7 @@
 //! Static listeners that each expose one path of Envoy's admin port. They are part of the bootstrap
 //! file, so they work without the agent.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use tribune_mesh_model::settings::ProxyConfig;
 
@@ -9,12 +9,15 @@ use super::envoy_file::*;
 use super::{BootstrapError, ProxyOptions, link, listen_address};
 use crate::messages;
 
+/// The Envoy cluster that leads to Envoy's own admin port.
 const ADMIN_CLUSTER: &str = "self_admin";
+/// The Envoy cluster that leads to a local program that serves metrics in Envoy's place.
 const BACKEND_CLUSTER: &str = "prometheus_backend";
 
 /// One path of the admin port that a setting can expose on a listener.
 struct AdminPath<'a> {
     name: &'static str,
+    /// The setting or flag that gives `address`, for error messages.
     setting: &'static str,
     /// The address to listen on, or empty if the path is not exposed.
     address: &'a str,
@@ -22,6 +25,8 @@ struct AdminPath<'a> {
     action: RouteAction,
 }
 
+/// Adds a listener for each path that a setting exposes, and the clusters that they forward to.
+/// `admin` is the address of Envoy's admin port.
 pub(super) fn add(
     resources: &mut StaticResources,
     config: &ProxyConfig,
@@ -39,12 +44,12 @@ pub(super) fn add(
             format!("127.0.0.1:{}", options.metrics_backend_port),
         );
     }
-    let wanted = admin_paths(config, options)
+    let exposed_paths = admin_paths(config, options)
         .into_iter()
         .filter(|admin_path| !admin_path.address.is_empty());
-    let listeners = wanted.map(listener).collect::<Result<Vec<_>, _>>()?;
+    let listeners = exposed_paths.map(listener).collect::<Result<Vec<_>, _>>()?;
     if admin.ip().is_unspecified() {
-        admin.set_ip([127, 0, 0, 1].into());
+        admin.set_ip(Ipv4Addr::LOCALHOST.into());
     }
     if !listeners.is_empty() {
         add_cluster(ADMIN_CLUSTER, admin.to_string());
@@ -55,7 +60,7 @@ pub(super) fn add(
 
 fn admin_paths<'a>(config: &'a ProxyConfig, options: &ProxyOptions<'a>) -> [AdminPath<'a>; 3] {
     let has_backend = !options.metrics_backend_port.is_empty();
-    let metrics = if has_backend {
+    let metrics_cluster = if has_backend {
         BACKEND_CLUSTER
     } else {
         ADMIN_CLUSTER
@@ -67,7 +72,7 @@ fn admin_paths<'a>(config: &'a ProxyConfig, options: &ProxyOptions<'a>) -> [Admi
             address: &config.prometheus_address,
             path: PathMatch::Path(options.metrics_path.to_owned()),
             action: RouteAction {
-                cluster: metrics,
+                cluster: metrics_cluster,
                 prefix_rewrite: "/stats/prometheus",
             },
         },
@@ -123,9 +128,9 @@ fn listener(admin_path: AdminPath<'_>) -> Result<Listener, BootstrapError> {
         },
         http_filters: [router],
     };
-    let filter = "envoy.filters.network.http_connection_manager";
+    let filter_name = "envoy.filters.network.http_connection_manager";
     let filters = [Extension::new(
-        filter,
+        filter_name,
         messages::HttpManager::TYPE_URL,
         manager,
     )];

@@ -1,5 +1,5 @@
 //! Where Envoy sends its metrics and traces, and the labels that it takes from the names of
-//! clusters and listeners.
+//! clusters and listeners. Envoy calls a label a *tag*, and a receiver of metrics a *sink*.
 //!
 //! Source: Consul 2.1 documentation, "Envoy proxy metrics", for the names of the labels.
 
@@ -14,12 +14,13 @@ use super::{BootstrapError, ProxyOptions, embedded, link, listen_address};
 
 /// A template for the regular expressions that extract labels from the name of a cluster's metric.
 /// `<LABEL:` opens the group with the value of a label, and `>` closes it.
-const CLUSTER: &str = concat!(
+const CLUSTER_TEMPLATE: &str = concat!(
     r"^cluster\.(<full_target:(?:<custom_hash:[^.]+>~)?<target:(?:<service_subset:[^.~]+>\.)?",
     r"<service:[^.~]+>\.<namespace:default>\.<datacenter:[^.]+>>",
     r"\.<routing_type:internal|query>\.<trust_domain:[^.]+>>\.consul\.)",
 );
-const UPSTREAM: &str = concat!(
+/// Like `CLUSTER_TEMPLATE`, but for the metrics of the listener for an upstream.
+const UPSTREAM_TEMPLATE: &str = concat!(
     r"^(?:tcp|http)\.upstream\.",
     r"(<service:[^.]+>\.<namespace:default>\.<partition:default>\.<datacenter:[^.]+>\.)",
 );
@@ -43,7 +44,7 @@ pub(super) fn telemetry(
         .into_iter()
         .map(GeneratedOrCustom::Users)
         .collect();
-    for (key, url, kind) in [
+    for (setting, url, sink_type) in [
         ("envoy_statsd_url", &config.statsd_url, "StatsdSink"),
         (
             "envoy_dogstatsd_url",
@@ -51,16 +52,19 @@ pub(super) fn telemetry(
             "DogStatsdSink",
         ),
     ] {
-        let address = match &*sink_url(url, options.variable) {
-            "" => continue,
-            url if url.starts_with("unix://") => link::address(url),
-            url => {
-                link::address(&listen_address(key, url.trim_start_matches("udp://"))?.to_string())
-            }
+        let expanded_url = sink_url(url, options.variable);
+        if expanded_url.is_empty() {
+            continue;
+        }
+        let address = if expanded_url.starts_with("unix://") {
+            link::address(&expanded_url)
+        } else {
+            let host_and_port = expanded_url.trim_start_matches("udp://");
+            link::address(&listen_address(setting, host_and_port)?.to_string())
         };
-        let type_url = format!("type.googleapis.com/envoy.config.metrics.v3.{kind}");
+        let type_url = format!("type.googleapis.com/envoy.config.metrics.v3.{sink_type}");
         stats_sinks.push(GeneratedOrCustom::Own(Extension::new(
-            key,
+            setting,
             &type_url,
             Addressed { address },
         )));
@@ -76,7 +80,9 @@ pub(super) fn telemetry(
     })
 }
 
+/// Builds the labels of all metrics: those with fixed values, and those taken from a metric's name.
 fn labels(service: &str, config: &ProxyConfig, options: &ProxyOptions<'_>) -> StatsConfig {
+    // A user's tag has the form `name=value`. Without a value, it gets the value 1.
     let user_tags = config
         .stats_tags
         .iter()
@@ -98,10 +104,10 @@ fn labels(service: &str, config: &ProxyConfig, options: &ProxyOptions<'_>) -> St
             regex: String::new(),
         })
         .collect();
-    stats_tags.extend(extracted("consul.destination", CLUSTER));
-    stats_tags.extend(extracted("consul.upstream", UPSTREAM));
+    stats_tags.extend(extracted_tags("consul.destination", CLUSTER_TEMPLATE));
+    stats_tags.extend(extracted_tags("consul.upstream", UPSTREAM_TEMPLATE));
     if options.has_deprecated_tags {
-        stats_tags.extend(extracted("consul", CLUSTER));
+        stats_tags.extend(extracted_tags("consul", CLUSTER_TEMPLATE));
     }
     let mut seen = BTreeSet::new();
     stats_tags.retain(|tag| seen.insert(tag.tag_name.clone()));
@@ -113,26 +119,31 @@ fn labels(service: &str, config: &ProxyConfig, options: &ProxyOptions<'_>) -> St
 
 /// Builds one tag for each label in a regex template. Envoy removes the regex's first group from
 /// the metric's name, and takes the second group as the label's value.
-fn extracted(prefix: &str, template: &str) -> impl Iterator<Item = StatsTag> {
-    let labels = || {
-        template
-            .split('<')
-            .skip(1)
-            .filter_map(|group| Some(group.split_once(':')?.0))
-    };
-    labels().map(move |wanted| {
-        let regex = labels().fold(template.replace('>', ")"), |regex, label| {
-            regex.replace(
-                &format!("<{label}:"),
-                if label == wanted { "(" } else { "(?:" },
-            )
-        });
-        StatsTag {
-            tag_name: format!("{prefix}.{wanted}"),
-            fixed_value: String::new(),
-            regex,
-        }
+fn extracted_tags(prefix: &str, template: &str) -> impl Iterator<Item = StatsTag> {
+    labels_in(template).map(move |label| StatsTag {
+        tag_name: format!("{prefix}.{label}"),
+        fixed_value: String::new(),
+        regex: regex_capturing(template, label),
     })
+}
+
+/// Returns each `LABEL` that a regex template marks with `<LABEL:`.
+fn labels_in(template: &str) -> impl Iterator<Item = &str> {
+    template
+        .split('<')
+        .skip(1)
+        .filter_map(|group| group.split_once(':'))
+        .map(|(label, _pattern)| label)
+}
+
+/// Turns a template into a regex that captures the value of the label `wanted`, and of no other.
+fn regex_capturing(template: &str, wanted: &str) -> String {
+    let mut regex = template.replace('>', ")");
+    for label in labels_in(template) {
+        let group_start = if label == wanted { "(" } else { "(?:" };
+        regex = regex.replace(&format!("<{label}:"), group_start);
+    }
+    regex
 }
 
 /// Expands environment variables in the URL of a metrics sink, which may be `$NAME` or contain

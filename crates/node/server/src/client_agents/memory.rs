@@ -38,6 +38,7 @@ pub(crate) struct AgentsMemory {
     pub requests: Arc<Semaphore>,
     /// The budget for long answers.
     pub answers: Arc<Semaphore>,
+    /// The budget for the streams that send changes of the state to agents.
     pub streams: Arc<Semaphore>,
 }
 
@@ -61,15 +62,16 @@ impl AgentsMemory {
             return frame::read_content(reader, length).await;
         }
         let mut content = Vec::new();
-        let mut reserved = Vec::new();
+        // The permits are held until the whole frame has arrived.
+        let mut permits = Vec::new();
         while content.len() < length {
-            let step = ARRIVAL_STEP_BYTES.min(length - content.len());
+            let step_bytes = ARRIVAL_STEP_BYTES.min(length - content.len());
             let permit = self
                 .arriving
-                .acquire_many(u32::try_from(step).unwrap_or(u32::MAX))
+                .acquire_many(u32::try_from(step_bytes).unwrap_or(u32::MAX))
                 .await;
-            reserved.push(permit.map_err(io::Error::other)?);
-            content.extend_from_slice(&frame::read_content(reader, step).await?);
+            permits.push(permit.map_err(io::Error::other)?);
+            content.extend_from_slice(&frame::read_content(reader, step_bytes).await?);
         }
         Ok(content)
     }

@@ -1,4 +1,6 @@
-//! The methods `Txn.*`. They check operations as `PUT /v1/txn` does.
+//! The RPC methods `Txn.Apply` and `Txn.Read`, with which Consul's client agents send transactions
+//! to a server. They check operations as `PUT /v1/txn` does.
+//!
 //! Invariant: if a transaction's reply would be too long, or there is no memory for it, the
 //! transaction is refused before it writes anything.
 
@@ -46,6 +48,7 @@ struct TxnRequest {
     ops: Vec<SentOp>,
 }
 
+/// One operation, as a Consul agent sends it.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct SentOp {
@@ -54,6 +57,7 @@ struct SentOp {
     node: Option<NodeOp>,
     service: Option<Box<ServiceOp>>,
     check: Option<Box<CheckOp>>,
+    /// Operations on sessions and intentions are decoded only in order to refuse them.
     session: Option<IgnoredAny>,
     intention: Option<IgnoredAny>,
 }
@@ -105,26 +109,26 @@ async fn apply(context: Context, request: TxnRequest) -> Result<Reply, RpcError>
     let audit = Audit::begin(&context).await?;
     let notes = audit.notes.clone();
     let write = async {
-        let plan = plan(&context, request, &notes)?;
-        run(&context, plan, &notes).await
+        let operations = checked_operations(&context, request, &notes)?;
+        run(&context, operations, &notes).await
     };
     audit.run(write).await
 }
 
 async fn read(context: Context, request: TxnRequest) -> Result<Reply, RpcError> {
     let notes = AuditNotes::default();
-    let plan = plan(&context, request, &notes)?;
-    if plan.writes {
+    let operations = checked_operations(&context, request, &notes)?;
+    if operations.writes {
         return Err(RpcError::failed(
             "a read-only transaction has an operation that writes",
         ));
     }
-    run(&context, plan, &notes).await
+    run(&context, operations, &notes).await
 }
 
 /// Converts the operations of a request, and checks their number and size. Also records the
 /// operations in `notes`, from which the request's entry in the audit log is written.
-fn plan(
+fn checked_operations(
     context: &Context,
     request: TxnRequest,
     notes: &AuditNotes,
@@ -156,9 +160,10 @@ fn plan(
     Ok(TxnOperations::of(ops, &context.api.config.node.datacenter))
 }
 
+/// Runs a transaction, through the log if it writes and as a query otherwise, and builds the reply.
 async fn run(
     context: &Context,
-    plan: TxnOperations,
+    operations: TxnOperations,
     notes: &AuditNotes,
 ) -> Result<Reply, RpcError> {
     let api = &context.api;
@@ -167,27 +172,33 @@ async fn run(
         wait: None,
         ..context.read_options().read
     };
-    let mut meta = Meta::new(1, api.cluster.contact(), read.consistency);
-    if !plan.refused.is_empty() {
+    let placeholder_index = 1;
+    let mut meta = Meta::new(placeholder_index, api.cluster.contact(), read.consistency);
+    if !operations.refused.is_empty() {
         notes.failed();
         let outcome = TxnOutcome {
-            errors: plan.refused,
+            errors: operations.refused,
             ..TxnOutcome::default()
         };
         return Reply::with_encoded(meta.into(), &encode(&outcome)?);
     }
 
-    let bytes = answer_bytes(api, &write, &plan.ops).await?;
-    if bytes > ANSWER_BYTES_MAX {
+    let reply_bytes = answer_bytes(api, &write, &operations.ops).await?;
+    if reply_bytes > ANSWER_BYTES_MAX {
         return Err(ClusterError::AnswerTooLong.into());
     }
     let transfer = Arc::new(Transfer::of(context.peer.address));
-    let _memory = api.budgets.reserve_answer(&transfer, bytes).await?;
+    let _reservation = api.budgets.reserve_answer(&transfer, reply_bytes).await?;
 
-    let outcome = if plan.writes {
+    let outcome = if operations.writes {
         match api
             .cluster
-            .propose(Command::Txn(TxnCommand { ops: plan.ops }), write)
+            .propose(
+                Command::Txn(TxnCommand {
+                    ops: operations.ops,
+                }),
+                write,
+            )
             .await?
         {
             Outcome::Txn(outcome) => *outcome,
@@ -197,7 +208,7 @@ async fn run(
     } else {
         let found = api
             .cluster
-            .read(query::txn(encode_ops(&plan.ops)), read)
+            .read(query::txn(encode_ops(&operations.ops)), read)
             .await?;
         meta.is_filtered = found.shared().answer().is_filtered;
         TxnOutcome::clone(&found)
@@ -209,12 +220,12 @@ async fn run(
         notes.failed();
     }
 
-    let fields = if bytes > QUICK_BYTES_MAX {
+    let encoded = if reply_bytes > QUICK_BYTES_MAX {
         api.long_work.run(async move { encode(&outcome) }).await??
     } else {
         encode(&outcome)?
     };
-    Reply::with_encoded(meta.into(), &fields)
+    Reply::with_encoded(meta.into(), &encoded)
 }
 
 #[derive(Serialize)]
@@ -238,7 +249,7 @@ struct OpResult<'a> {
 fn encode(outcome: &TxnOutcome) -> Result<Bytes, CodecError> {
     let reply = if outcome.errors.is_empty() {
         TxnReply {
-            results: Some(outcome.results.iter().map(result).collect()),
+            results: Some(outcome.results.iter().map(to_op_result).collect()),
             errors: None,
         }
     } else {
@@ -250,12 +261,13 @@ fn encode(outcome: &TxnOutcome) -> Result<Bytes, CodecError> {
     msgpack::encode(&reply)
 }
 
-fn result(result: &TxnResult) -> OpResult<'_> {
-    let mut shown = OpResult::default();
+/// Converts the result of one operation to Consul's format.
+fn to_op_result(result: &TxnResult) -> OpResult<'_> {
+    let mut op_result = OpResult::default();
     match result {
-        TxnResult::Kv(row) => shown.kv = Some(row.as_ref().into()),
+        TxnResult::Kv(row) => op_result.kv = Some(row.as_ref().into()),
         TxnResult::NoKv(missing) => {
-            shown.kv = Some(KvEntry {
+            op_result.kv = Some(KvEntry {
                 key: RawBytes(missing.key.as_bytes()),
                 value: RawBytes(&[]),
                 flags: missing.flags,
@@ -265,9 +277,9 @@ fn result(result: &TxnResult) -> OpResult<'_> {
                 modify_index: missing.index.0,
             });
         }
-        TxnResult::Node(row) => shown.node = Some(Box::new(row.as_ref().into())),
-        TxnResult::Service(row) => shown.service = Some(Box::new(rows::service(row))),
-        TxnResult::Check(row) => shown.check = Some(Box::new(row.as_ref().into())),
+        TxnResult::Node(row) => op_result.node = Some(Box::new(row.as_ref().into())),
+        TxnResult::Service(row) => op_result.service = Some(Box::new(rows::service(row))),
+        TxnResult::Check(row) => op_result.check = Some(Box::new(row.as_ref().into())),
     }
-    shown
+    op_result
 }

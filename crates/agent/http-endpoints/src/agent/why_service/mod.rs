@@ -1,12 +1,16 @@
 //! `/v1/agent/why/service/<name>`: explains, for each instance of a service, whether `?passing`
 //! queries and DNS return it, and why not. The `state` crate makes that decision, and the agent
 //! adds its own diagnostics. Consul has no such route.
+//!
+//! With `?fold`, each instance is shown together with its sidecar proxy. An *unsynced* instance is
+//! registered with this agent, but is not in the catalog yet.
 
 mod details;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use tribune_api::balancing::BalancedService;
 use tribune_api::service::panic_threshold::{PANIC_THRESHOLD, percentage};
 use tribune_api::why::{Reason, Why, WhyCheck, WhyEligibility, WhyInstance, WhyRemoval};
 use tribune_api::{messages, suggestions};
@@ -39,11 +43,13 @@ use crate::list::page_range;
 /// The maximum number of similar names that are suggested for an unknown service.
 const NEAREST_MAX: usize = 3;
 
+/// Responds with the explanation for one service.
 pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let options = Options::parse(&call, &api.config)?;
     let name = call.name_or(messages::MISSING_SERVICE_NAME)?;
     let own_node = &api.config.node.name;
     if call.rest.is_empty() {
+        // The name comes from `?name`, so the router has not checked the permission for it.
         access::permissions(&api, &call.caller)
             .await?
             .require(Resource::Service.read(&name))?;
@@ -52,32 +58,33 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         .into_iter()
         .filter(|tag| !tag.is_empty())
         .collect();
-    let folds = call.params.has("fold");
+    let with_sidecars = call.params.has("fold");
     let ServiceRows {
-        all,
+        in_catalog,
         endpoints,
         meta,
-    } = read(&api, &name, folds, &options).await?;
-    let sidecars_unknown = folds && endpoints.is_none();
+    } = read(&api, &name, with_sidecars, &options).await?;
+    let sidecars_unknown = with_sidecars && endpoints.is_none();
     let endpoints = endpoints.as_deref().map_or(&[][..], Vec::as_slice);
-    let (found, total) = select(&all, endpoints, &call.params)?;
+    let (selected, total) = select(&in_catalog, endpoints, &call.params)?;
 
     // Each instance repeats the checks of its node, so the response can be large. Reserve memory.
-    let checks = found.iter().flat_map(|entry| &entry.checks);
-    let bytes = checks.map(|row| check_bytes(&row.output, &row.notes));
-    let bytes = bytes
-        .chain(found.iter().map(|entry| details::bytes(entry)))
-        .sum();
+    let bytes = response_bytes(&selected);
     let reservation = api.budgets.reserve_answer(&call.transfer, bytes).await?;
 
     let dns_only_passing = api.config.dns.only_passing;
-    let mut instances: Vec<WhyInstance> = found
+    let mut instances: Vec<WhyInstance> = selected
         .iter()
-        .map(|entry| instance(entry, &tags, dns_only_passing))
+        .map(|entry| explain_instance(entry, &tags, dns_only_passing))
         .collect();
-    apply_panic_threshold(&all, &tags, dns_only_passing, &mut instances);
+    apply_panic_threshold(&in_catalog, &tags, dns_only_passing, &mut instances);
     if api.config.dns.prefers_zone && !api.membership.is_remote {
-        add_zones(&api, &all, &tags, found.iter().copied().zip(&mut instances));
+        add_zone_notes(
+            &api,
+            &in_catalog,
+            &tags,
+            selected.iter().copied().zip(&mut instances),
+        );
     }
 
     // Read the permissions only now, because they may have changed during a blocking query.
@@ -90,22 +97,22 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     if let Some(local) = local {
         let is_narrowed = ["offset", "node", "service-id"]
             .iter()
-            .any(|name| call.params.has(name));
+            .any(|param| call.params.has(param));
         if !is_narrowed {
-            unsynced_rows = unsynced(&api, local, &permissions, &name, &all);
+            unsynced_rows = unsynced(&api, local, &permissions, &name, &in_catalog);
             instances.extend(unsynced_rows.iter().map(unsynced_instance));
         }
-        add_runs(&api, local, &mut instances).await;
+        add_local_details(&api, local, &mut instances).await;
     }
     for instance in &mut instances {
         add_dns_name_problems(&name, instance);
     }
 
-    let known = !instances.is_empty() || !all.is_empty();
+    let known = !instances.is_empty() || !in_catalog.is_empty();
     let nearest = if known {
         Vec::new()
     } else {
-        nearest(&api, &name, &options).await?
+        similar_names(&api, &name, &options).await?
     };
     let removed = match local {
         Some(local) if !known => removal(local, &permissions, &name),
@@ -118,22 +125,14 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
             && !api.membership.is_remote
             && balanced.service.eq_ignore_ascii_case(&name)
     });
-    if total.is_some() {
-        let ids: HashSet<_> = instances
-            .iter()
-            .map(|instance| (&instance.node, &instance.id))
-            .collect();
-        for balancer in &mut balancers {
-            balancer
-                .instances
-                .retain(|instance| ids.contains(&(&instance.node, &instance.id)));
-        }
+    let is_paged = total.is_some();
+    if is_paged {
+        keep_listed_instances(&mut balancers, &instances);
     }
 
-    let service = name;
     let total = total.map(|total| total.max(instances.len()));
     let why = Why {
-        service,
+        service: name,
         known,
         nearest,
         removed,
@@ -142,7 +141,7 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
         total,
         balancers,
     };
-    let rows: Vec<_> = found.into_iter().chain(&unsynced_rows).collect();
+    let rows: Vec<_> = selected.into_iter().chain(&unsynced_rows).collect();
     let mut why = DetailedWhy::new(why, &rows, endpoints);
     why.sidecars_unknown = sidecars_unknown;
     let meta = Meta {
@@ -156,14 +155,36 @@ pub async fn service(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     }))
 }
 
+/// Estimates the size of the response for these instances.
+fn response_bytes(selected: &[&Instance]) -> usize {
+    let checks = selected.iter().flat_map(|entry| &entry.checks);
+    let of_checks = checks.map(|row| check_bytes(&row.output, &row.notes));
+    let of_details = selected.iter().map(|entry| details::bytes(entry));
+    of_checks.chain(of_details).sum()
+}
+
+/// Removes the instances that are not in `listed` from the status of each load balancer.
+fn keep_listed_instances(balancers: &mut [BalancedService], listed: &[WhyInstance]) {
+    let ids: HashSet<_> = listed
+        .iter()
+        .map(|instance| (&instance.node, &instance.id))
+        .collect();
+    for balancer in balancers {
+        balancer
+            .instances
+            .retain(|instance| ids.contains(&(&instance.node, &instance.id)));
+    }
+}
+
+/// What the catalog has about one service.
 struct ServiceRows {
-    all: Rows<Vec<Instance>>,
+    in_catalog: Rows<Vec<Instance>>,
     /// The instances through which the service is reached in the mesh, if they were read.
     endpoints: Option<Rows<Vec<Instance>>>,
     meta: Meta,
 }
 
-/// Reads the instances of a service. If `folds` is set, this also reads the service's mesh
+/// Reads the instances of a service. If `with_sidecars` is set, this also reads the service's mesh
 /// endpoints, so that each instance can be shown with its sidecar.
 ///
 /// The endpoints are skipped while there is no leader. The agent then answers from its cache, which
@@ -171,32 +192,34 @@ struct ServiceRows {
 async fn read(
     api: &Api,
     name: &str,
-    folds: bool,
+    with_sidecars: bool,
     options: &Options,
 ) -> Result<ServiceRows, HttpError> {
-    let of = |connect| {
+    let query_for = |connect| {
         query::instances(ServiceRead {
             service: name.into(),
             connect,
             ..ServiceRead::default()
         })
     };
-    if folds && (api.membership.is_remote || api.cluster.contact().known_leader) {
+    let instances_query = || query_for(false);
+    let mesh_endpoints_query = || query_for(true);
+    if with_sidecars && (api.membership.is_remote || api.cluster.contact().known_leader) {
         let BothAnswers {
             first,
             second,
             meta,
-        } = read_both(api, of(false), of(true), options).await?;
+        } = read_both(api, instances_query(), mesh_endpoints_query(), options).await?;
         return Ok(ServiceRows {
-            all: first,
+            in_catalog: first,
             endpoints: Some(second),
             meta,
         });
     }
-    let all = api.read(of(false), options).await?;
+    let in_catalog = api.read(instances_query(), options).await?;
     Ok(ServiceRows {
-        meta: api.meta(all.shared(), options),
-        all,
+        meta: api.meta(in_catalog.shared(), options),
+        in_catalog,
         endpoints: None,
     })
 }
@@ -204,13 +227,13 @@ async fn read(
 /// Returns the instances that the `node` and `service-id` parameters select. With `limit`, returns
 /// one page of them, least healthy first, together with their total number.
 fn select<'a>(
-    all: &'a [Instance],
+    in_catalog: &'a [Instance],
     endpoints: &[Instance],
     params: &Params,
 ) -> Result<(Vec<&'a Instance>, Option<usize>), HttpError> {
     let node = params.find("node");
     let service_id = params.find("service-id");
-    let mut found: Vec<&Instance> = all
+    let mut selected: Vec<&Instance> = in_catalog
         .iter()
         .filter(|instance| {
             node.is_none_or(|name| name.eq_ignore_ascii_case(instance.node.node.as_str()))
@@ -218,19 +241,20 @@ fn select<'a>(
         .filter(|instance| service_id.is_none_or(|id| id == instance.service.id.as_str()))
         .collect();
     let (offset, Some(limit)) = page_range(params)? else {
-        return Ok((found, None));
+        return Ok((selected, None));
     };
     let health = FoldedHealth::new(endpoints);
-    found.order_by_cached_key(|instance| health.of(instance));
-    let total = found.len();
+    selected.order_by_cached_key(|instance| health.of(instance));
+    let total = selected.len();
     Ok((
-        found.into_iter().skip(offset).take(limit).collect(),
+        selected.into_iter().skip(offset).take(limit).collect(),
         Some(total),
     ))
 }
 
-fn instance(instance: &Instance, tags: &[String], only_passing: bool) -> WhyInstance {
-    let outcome = |consumer: Consumer| {
+/// Explains whether `?passing` queries and DNS return an instance, given the requested tags.
+fn explain_instance(instance: &Instance, tags: &[String], only_passing: bool) -> WhyInstance {
+    let eligibility_for = |consumer: Consumer| {
         let reasons = consumer.exclusion_reasons(instance, tags);
         WhyEligibility {
             r#in: reasons.is_empty(),
@@ -240,7 +264,7 @@ fn instance(instance: &Instance, tags: &[String], only_passing: bool) -> WhyInst
     };
     let node = &instance.node;
     let service = &instance.service;
-    let mut dns = outcome(Consumer::Dns { only_passing });
+    let mut dns = eligibility_for(Consumer::Dns { only_passing });
     if let Some(text) = panic_threshold(service).filter(|text| percentage(text).is_none()) {
         dns.notes.push(format!(
             "its {PANIC_THRESHOLD} {text:?} is not a whole number from 0 to 100"
@@ -266,34 +290,38 @@ fn instance(instance: &Instance, tags: &[String], only_passing: bool) -> WhyInst
         } else {
             service.weights.warning
         },
-        passing: outcome(Consumer::Passing),
+        passing: eligibility_for(Consumer::Passing),
         dns,
-        checks: instance.checks.iter().map(|row| check(row)).collect(),
+        checks: instance
+            .checks
+            .iter()
+            .map(|row| describe_check(row))
+            .collect(),
     }
 }
 
 /// Applies the panic threshold: while too few instances are healthy, DNS also returns the instances
 /// that are excluded only because of failing checks.
 fn apply_panic_threshold(
-    all: &[Instance],
+    in_catalog: &[Instance],
     tags: &[String],
     only_passing: bool,
-    shown: &mut [WhyInstance],
+    explained: &mut [WhyInstance],
 ) {
-    let tagged = all
+    let tagged = in_catalog
         .iter()
         .filter(|instance| tags.iter().all(|tag| has_tag(&instance.service, tag)));
     let Some(failure) = Consumer::Dns { only_passing }.mass_failure(tagged) else {
         return;
     };
-    let is_check = |reason: &Reason| {
+    let is_failing_check = |reason: &Reason| {
         matches!(
             reason,
             Reason::NodeCheck { .. } | Reason::ServiceCheck { .. }
         )
     };
-    for WhyInstance { dns, .. } in shown {
-        if !dns.r#in && dns.reasons.iter().all(is_check) {
+    for WhyInstance { dns, .. } in explained {
+        if !dns.r#in && dns.reasons.iter().all(is_failing_check) {
             dns.r#in = true;
             dns.reasons = Vec::new();
             dns.notes
@@ -305,16 +333,16 @@ fn apply_panic_threshold(
 /// With `dns_config.prefer_zone`, DNS returns only the instances nearest to the caller's
 /// availability zone. For each instance that callers in this agent's zone would not get, this adds
 /// a sentence that says so to the instance's `dns.notes`.
-fn add_zones<'a>(
+fn add_zone_notes<'a>(
     api: &Api,
-    all: &[Instance],
+    in_catalog: &[Instance],
     tags: &[String],
-    shown: impl Iterator<Item = (&'a Instance, &'a mut WhyInstance)>,
+    explained: impl Iterator<Item = (&'a Instance, &'a mut WhyInstance)>,
 ) {
     let consumer = Consumer::Dns {
         only_passing: api.config.dns.only_passing,
     };
-    let tagged = all
+    let tagged = in_catalog
         .iter()
         .filter(|entry| tags.iter().all(|tag| has_tag(&entry.service, tag)));
     // If so many instances fail that DNS ignores their health checks, DNS also stops preferring the
@@ -322,23 +350,23 @@ fn add_zones<'a>(
     if consumer.mass_failure(tagged).is_some() {
         return;
     }
-    let here = Locality {
+    let own_locality = Locality {
         region: api.config.node.region.clone(),
         zone: api.config.node.zone.clone(),
     };
-    let distance = |entry: &Instance| zone_distance(&entry.node, &entry.service, &here);
-    let live = all
+    let distance = |entry: &Instance| zone_distance(&entry.node, &entry.service, &own_locality);
+    let live = in_catalog
         .iter()
         .filter(|entry| consumer.exclusion_reasons(entry, tags).is_empty());
     let Some(nearest) = live.map(distance).min() else {
         return;
     };
-    for (entry, WhyInstance { dns, .. }) in shown {
+    for (entry, WhyInstance { dns, .. }) in explained {
         if dns.r#in && distance(entry) > nearest {
             dns.notes.push(format!(
                 "not for callers in {}, like this agent: it is in {}, and dns_config.prefer_zone \
                  gives them nearer instances",
-                describe_locality(Some(&here)),
+                describe_locality(Some(&own_locality)),
                 describe_locality(locality(&entry.node, &entry.service).as_ref())
             ));
         }
@@ -389,23 +417,25 @@ fn unsynced(
     instances
 }
 
+/// Explains an instance that no query returns, because it is not in the catalog yet.
 fn unsynced_instance(row: &Instance) -> WhyInstance {
-    let out = WhyEligibility {
+    let excluded = WhyEligibility {
         reasons: vec![Reason::NotInCatalog],
         ..WhyEligibility::default()
     };
     let weight = row.service.weights.passing;
+    let only_passing = false;
     WhyInstance {
         weight,
-        passing: out.clone(),
-        dns: out,
-        ..instance(row, &[], false)
+        passing: excluded.clone(),
+        dns: excluded,
+        ..explain_instance(row, &[], only_passing)
     }
 }
 
 /// Adds what only this agent knows about its own instances: the recent runs of their checks, and
 /// whether the servers refuse the token of a registration.
-async fn add_runs(api: &Api, local: &Local, instances: &mut [WhyInstance]) {
+async fn add_local_details(api: &Api, local: &Local, instances: &mut [WhyInstance]) {
     let is_own = |found: &WhyInstance| found.node.eq_ignore_ascii_case(&api.config.node.name);
     let registrations = local.registrations().await;
     // Registrations that belong to the node, and not to a service, are grouped under an empty id.
@@ -454,6 +484,7 @@ async fn add_runs(api: &Api, local: &Local, instances: &mut [WhyInstance]) {
     }
 }
 
+/// Describes when this agent last deregistered the service because of a critical check, if it has.
 fn removal(local: &Local, permissions: &Permissions, name: &str) -> Option<WhyRemoval> {
     let removed = local
         .removed(name)
@@ -489,7 +520,7 @@ fn add_dns_name_problems(service: &str, instance: &mut WhyInstance) {
     }
 }
 
-fn check(row: &CheckRow) -> WhyCheck {
+fn describe_check(row: &CheckRow) -> WhyCheck {
     WhyCheck {
         check_id: row.id.to_string(),
         name: row.name.to_string(),
@@ -503,7 +534,7 @@ fn check(row: &CheckRow) -> WhyCheck {
 }
 
 /// The known names that are most similar to an unknown one.
-async fn nearest(api: &Api, name: &str, options: &Options) -> Result<Vec<String>, HttpError> {
+async fn similar_names(api: &Api, name: &str, options: &Options) -> Result<Vec<String>, HttpError> {
     let options = Options {
         read: Read {
             wait: None,

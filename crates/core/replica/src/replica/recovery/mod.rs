@@ -80,23 +80,22 @@ impl Survivor {
         id: u64,
     ) -> Result<Survivor, BootError> {
         let hard_state = recovered.hard_state;
-        let snapshot = recovered
-            .snapshot
-            .as_ref()
-            .map(|(meta, _)| (meta.index, meta.term));
-        let (snapshot_index, snapshot_term) = snapshot.unwrap_or_default();
-        let last = recovered
-            .entries
-            .last()
-            .map(|entry| (entry.index, entry.term));
-        let (last_index, last_term) = last.unwrap_or((snapshot_index, snapshot_term));
+        let (snapshot_index, snapshot_term) = match &recovered.snapshot {
+            Some((meta, _)) => (meta.index, meta.term),
+            None => (0, 0),
+        };
+        let (last_index, last_term) = match recovered.entries.last() {
+            Some(entry) => (entry.index, entry.term),
+            None => (snapshot_index, snapshot_term),
+        };
         // Recovery keeps every entry in the log, including any that may never have been committed.
         recovered.hard_state.commit = last_index;
         let config = ReplicaConfig {
             id,
             ..ReplicaConfig::default()
         };
-        let replica = boot::boot(disk, recovered, config, Duration::ZERO)?;
+        let now = Duration::ZERO;
+        let replica = boot::boot(disk, recovered, config, now)?;
         Ok(Survivor {
             replica,
             hard_state,
@@ -184,9 +183,10 @@ impl Survivor {
             term,
             members,
         };
-        match boot::write_snapshot(disk, &order)? {
-            (_, Some(error)) => Err(error.into()),
-            (_, None) => Ok(()),
+        let (_, retryable_error) = boot::write_snapshot(disk, &order)?;
+        match retryable_error {
+            Some(error) => Err(error.into()),
+            None => Ok(()),
         }
     }
 }

@@ -1,4 +1,7 @@
 //! Reads Traefik's routers for HTTP and TCP. Each router becomes one route.
+//!
+//! A router with an invalid option usually still becomes a route, but a *closed* one, which answers
+//! 503. That keeps its requests from falling through to another route.
 
 use tribune_ordering::Order as _;
 use tribune_sorted::SortedMap;
@@ -13,11 +16,12 @@ use crate::model::{
 };
 use crate::tags::reader::{Reader, invalid, shortened};
 
+/// A Traefik router that has been read, with the route that it declares.
 pub(super) struct Router {
     pub route: DeclaredRoute,
     /// Set if the router's rule has a matcher that Tribune cannot evaluate, and the rest of the
     /// rule matches every request. It is then unknown which requests the router is meant for.
-    untested: Option<Problem>,
+    unevaluable_rule: Option<Problem>,
 }
 
 /// Reads one Traefik router. `instance_services` are the Traefik services of the same instance and
@@ -58,34 +62,32 @@ pub(super) fn read(
 /// only the restricted router with the highest priority is therefore kept. The others are dropped
 /// with a warning.
 pub(super) fn routes(reader: &Reader<'_>, mut routers: Vec<Router>) -> Vec<DeclaredRoute> {
-    let mut untested: Vec<_> = routers
-        .extract_if(.., |router| router.untested.is_some())
+    let mut unevaluable: Vec<_> = routers
+        .extract_if(.., |router| router.unevaluable_rule.is_some())
         .collect();
-    untested.order_by_key(|router| router.route.priority);
+    unevaluable.order_by_key(|router| router.route.priority);
     let mut routes: Vec<_> = routers.into_iter().map(|router| router.route).collect();
-    let mut closing = SortedMap::<Transport, DeclaredRoute>::new();
-    for Router {
-        mut route,
-        untested,
-    } in untested
-    {
-        match closing.get_mut(&route.transport) {
-            // `route` is about to be dropped in favour of `first`, so `first` must also cover its
-            // listeners. Clearing the list makes `first` apply to all listeners.
-            Some(first) if first.listeners != route.listeners => first.listeners.clear(),
-            None if !routes.is_empty() => {
-                route.condition =
-                    Condition::any(routes.iter().map(|other| other.condition.clone()));
-                closing.insert(route.transport, route);
-                continue;
+    let mut restricted = SortedMap::<Transport, DeclaredRoute>::new();
+    for router in unevaluable {
+        let mut route = router.route;
+        if let Some(kept) = restricted.get_mut(&route.transport) {
+            // `route` is about to be dropped in favour of `kept`, so `kept` must also cover its
+            // listeners. Clearing the list makes `kept` apply to all listeners.
+            if kept.listeners != route.listeners {
+                kept.listeners.clear();
             }
-            _ => {}
+        } else if !routes.is_empty() {
+            route.condition = Condition::any(routes.iter().map(|other| other.condition.clone()));
+            restricted.insert(route.transport, route);
+            continue;
         }
-        if let (Origin::Traefik { router, .. }, Some(problem)) = (&route.origin, untested) {
-            reader.warn(router, problem, Effect::Dropped);
+        if let Origin::Traefik { router: name, .. } = &route.origin
+            && let Some(problem) = router.unevaluable_rule
+        {
+            reader.warn(name, problem, Effect::Dropped);
         }
     }
-    routes.extend(closing.into_values());
+    routes.extend(restricted.into_values());
     routes
 }
 
@@ -131,13 +133,7 @@ fn read_matching(
     // Invalid options are collected in `parts`, which makes the route answer 503. Returning an
     // error instead would omit the route from the routing table.
     let mut parts = Vec::new();
-    let syntax = match read_syntax(options) {
-        Ok(syntax) => syntax,
-        Err(problem) => {
-            parts.push(Part::Closed(problem));
-            None
-        }
-    };
+    let syntax = value_or_close(read_syntax(options), &mut parts);
 
     let option = options.name("rule");
     let mut translator = Translator {
@@ -149,13 +145,14 @@ fn read_matching(
         untested: None,
     };
     let condition = translator.translate(&rule)?;
-    let mut untested = None;
+    let mut unevaluable_rule = None;
+    // The translator leaves a matcher that Tribune cannot evaluate out of `condition`.
     if let Some(problem) = translator.untested {
         if condition == Condition::ALWAYS {
             if !options.has("middlewares") {
                 return Err(problem);
             }
-            untested = Some(problem.clone());
+            unevaluable_rule = Some(problem.clone());
         }
         parts.push(Part::Closed(problem));
     }
@@ -163,19 +160,12 @@ fn read_matching(
         reader.warn(name, problem, Effect::Served);
     }
 
-    let explicit_priority = match options.number("priority") {
-        Ok(priority) => priority,
-        Err(problem) => {
-            parts.push(Part::Closed(problem));
-            None
-        }
-    };
+    let explicit_priority = value_or_close(options.number("priority"), &mut parts);
     let is_tcp_catch_all =
-        protocol == Protocol::Tcp && condition == Condition::ALWAYS && untested.is_none();
+        protocol == Protocol::Tcp && condition == Condition::ALWAYS && unevaluable_rule.is_none();
     let priority = match explicit_priority {
-        Some(priority) if priority != 0 => priority,
-        _ if is_tcp_catch_all => -1,
-        _ => i64::try_from(rule.len()).unwrap_or(i64::MAX),
+        Some(0) | None => default_priority(&rule, is_tcp_catch_all),
+        Some(priority) => priority,
     };
 
     let listeners = options
@@ -204,7 +194,32 @@ fn read_matching(
         parts,
         target: Target::Service(String::new()),
     };
-    Ok(Router { route, untested })
+    Ok(Router {
+        route,
+        unevaluable_rule,
+    })
+}
+
+/// Returns the value of an option. If the option is invalid, returns `None` and records the problem
+/// in `parts`, which makes the route answer 503.
+fn value_or_close<T>(option: Result<Option<T>, Problem>, parts: &mut Vec<Part>) -> Option<T> {
+    match option {
+        Ok(value) => value,
+        Err(problem) => {
+            parts.push(Part::Closed(problem));
+            None
+        }
+    }
+}
+
+/// The priority of a router that sets none: the length of its rule. A TCP router that matches every
+/// connection comes after those.
+fn default_priority(rule: &str, is_tcp_catch_all: bool) -> i64 {
+    if is_tcp_catch_all {
+        -1
+    } else {
+        i64::try_from(rule.len()).unwrap_or(i64::MAX)
+    }
 }
 
 /// Reads the option `ruleSyntax`. Returns `None` if the router does not choose a version.
@@ -265,7 +280,9 @@ fn complete(
     // The name of the certificate resolver is ignored, because the balancer has only one ACME CA.
     options.text("tls.certresolver")?;
     let tls_options = options.text("tls.options")?;
-    if tls_options.is_some_and(|name| name_and_provider(name).0 != "default") {
+    if let Some((name, _provider)) = tls_options.map(name_and_provider)
+        && name != "default"
+    {
         return Err(Problem::Unsupported(options.name("tls.options")));
     }
     for (key, mut domain) in options.take_below("tls").into_named() {
@@ -297,6 +314,7 @@ fn complete(
     options.finish()
 }
 
+/// Returns true if any part of the condition depends on the host name.
 fn tests_host(condition: &Condition) -> bool {
     match condition {
         Condition::Host(_) | Condition::HostRegex(_) => true,

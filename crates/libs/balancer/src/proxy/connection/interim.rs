@@ -1,6 +1,7 @@
 //! Forwards interim (1xx) responses to a client, such as `103 Early Hints` and `100 Continue`.
 //!
-//! Invariant: the instance decides how to respond to `Expect`, unless it stays silent.
+//! Invariant: the service instance that gets the request decides how to respond to `Expect`. The
+//! proxy responds in its place only if the instance stays silent.
 //! Source: RFC 9110, sections 10.1.1 and 15.2.
 
 use std::cell::{Cell, RefCell};
@@ -15,12 +16,19 @@ use hyper::{Response, StatusCode, Version};
 use super::Http1Link;
 use crate::proxy::head::headers::remove_connection_headers;
 
+const EXPECT_CONTINUE: &str = "100-continue";
+/// Limits the interim responses per HTTP/2 request. Flow control does not apply to them, and an
+/// instance could send them endlessly.
+const INTERIM_RESPONSES_MAX: u32 = 100;
+
 /// Sends interim responses to the client of one request.
 pub struct Interim<'a> {
     channel: InterimChannel<'a>,
     /// False for HTTP/1.0 clients, which would mistake an interim response for the final one.
     is_understood: bool,
+    /// True while the client waits for `100 Continue` before it sends the request's body.
     awaits_continue: Cell<bool>,
+    /// The number of interim responses that have been sent. Only those over HTTP/2 are counted.
     sent_count: Cell<u32>,
 }
 
@@ -37,16 +45,20 @@ impl<'a> Interim<'a> {
     pub fn new(channel: InterimChannel<'a>, head: &mut Parts) -> Interim<'a> {
         let is_understood = head.version != Version::HTTP_10;
         let mut expectations = head.headers.get_all(EXPECT).iter();
-        let expects =
-            expectations.any(|value| value.as_bytes().eq_ignore_ascii_case(CONTINUE.as_bytes()));
-        if expects {
+        let expects_continue = expectations.any(|value| {
+            value
+                .as_bytes()
+                .eq_ignore_ascii_case(EXPECT_CONTINUE.as_bytes())
+        });
+        if expects_continue {
+            // Drop all values of the header, and restore this one if the client can get its answer.
             head.headers.remove(EXPECT);
             if is_understood {
                 head.headers
-                    .insert(EXPECT, HeaderValue::from_static(CONTINUE));
+                    .insert(EXPECT, HeaderValue::from_static(EXPECT_CONTINUE));
             }
         }
-        let awaits_continue = Cell::new(expects && is_understood);
+        let awaits_continue = Cell::new(expects_continue && is_understood);
         Interim {
             channel,
             is_understood,
@@ -87,6 +99,7 @@ impl<'a> Interim<'a> {
     /// task is woken: the caller sends the response before it waits again.
     pub fn pass_on(&self, status: StatusCode, mut headers: HeaderMap) {
         let is_wanted = match status {
+            // `take` clears the flag, so the client gets at most one `100 Continue`.
             StatusCode::CONTINUE => self.awaits_continue.take(),
             status => self.is_understood && status != StatusCode::SWITCHING_PROTOCOLS,
         };
@@ -98,18 +111,13 @@ impl<'a> Interim<'a> {
             InterimChannel::Http1(link) => link.add_interim(status, &headers),
             InterimChannel::Http2(_) if self.sent_count.get() >= INTERIM_RESPONSES_MAX => {}
             InterimChannel::Http2(stream) => {
-                let mut answer = Response::new(());
-                *answer.status_mut() = status;
-                *answer.headers_mut() = headers;
+                let mut response = Response::new(());
+                *response.status_mut() = status;
+                *response.headers_mut() = headers;
                 self.sent_count.set(self.sent_count.get() + 1);
                 // An error means that the client is gone, in which case this task is about to end.
-                let _ = stream.borrow_mut().send_informational(answer);
+                let _ = stream.borrow_mut().send_informational(response);
             }
         }
     }
 }
-
-const CONTINUE: &str = "100-continue";
-/// Limits the interim responses per HTTP/2 request. Flow control does not apply to them, and an
-/// instance could send them endlessly.
-const INTERIM_RESPONSES_MAX: u32 = 100;

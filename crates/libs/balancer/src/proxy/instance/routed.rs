@@ -1,5 +1,8 @@
-//! Finds the connection pools that may carry a request. There are separate pools for the balancer's
-//! own rules, for each family of a handler's backends, and for each client that needs a preamble.
+//! Finds the connection pools that may carry a request. There are separate pools:
+//! - for the services of the balancer's own settings (its `Rules`);
+//! - for each `Family`, a group of backends that share their settings and connections;
+//! - for each client whose backend needs a *preamble*: bytes at the start of a connection that
+//!   identify the client, such as a PROXY protocol header.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,9 +24,15 @@ pub struct RulesAndPools {
 /// The connection pools for each `Family`, which is a group of backends that share their settings
 /// and connections. The key is the memory address of the `Family`.
 #[derive(Default)]
-pub struct RoutedUpstreams(RefCell<BTreeMap<usize, Routed>>);
+pub struct RoutedUpstreams {
+    by_family: RefCell<BTreeMap<usize, FamilyPools>>,
+}
 
-type Routed = (Weak<Family>, Rc<RulesAndPools>);
+struct FamilyPools {
+    /// Shows whether the family still exists, and keeps its memory address from being reused.
+    family: Weak<Family>,
+    pools: Rc<RulesAndPools>,
+}
 
 /// One client's private connections to backends that send a preamble, such as a PROXY protocol
 /// header. These connections close with the client's own connection.
@@ -59,25 +68,25 @@ impl RoutedUpstreams {
         } else {
             self
         };
-        let mut by_family = routed.0.borrow_mut();
-        let (_, current) = by_family
+        let mut by_family = routed.by_family.borrow_mut();
+        let entry = by_family
             .entry(Arc::as_ptr(family).addr())
             .or_insert_with(|| {
                 let upstreams = Rc::new(Upstreams::new(backend.dialer(private.addresses)));
                 let rules = backend.rules.clone();
-                (
-                    Arc::downgrade(family),
-                    Rc::new(RulesAndPools { rules, upstreams }),
-                )
+                FamilyPools {
+                    family: Arc::downgrade(family),
+                    pools: Rc::new(RulesAndPools { rules, upstreams }),
+                }
             });
-        current.clone()
+        entry.pools.clone()
     }
 
     /// Closes the idle connections to instances that are gone, and forgets backends that are gone.
     pub fn close_unused(&self) {
-        self.0.borrow_mut().retain(|_, (family, current)| {
-            let family = family.upgrade();
-            current.close_unused(family.as_deref());
+        self.by_family.borrow_mut().retain(|_, entry| {
+            let family = entry.family.upgrade();
+            entry.pools.close_unused(family.as_deref());
             family.is_some()
         });
     }

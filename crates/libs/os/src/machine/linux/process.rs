@@ -11,7 +11,7 @@ pub fn process() -> Option<Process> {
     let stat = parse_stat(&read("/proc/self/stat"))?;
     let [cpu_ticks, start_ticks, virtual_bytes, resident_pages] = stat;
     let page_bytes = count_as_f64(rustix::param::page_size());
-    let booted = unix_time().as_secs().saturating_sub(uptime_s());
+    let boot_unix_s = unix_time().as_secs().saturating_sub(uptime_s());
     Some(Process {
         resident_bytes: Some(count_as_f64(resident_pages) * page_bytes),
         virtual_bytes: Some(count_as_f64(virtual_bytes)),
@@ -20,7 +20,7 @@ pub fn process() -> Option<Process> {
             .ok()
             .map(|open| count_as_f64(open.count())),
         fds_max: descriptors_max().map(count_as_f64),
-        start_unix_s: Some(count_as_f64(booted) + cpu::ticks_as_seconds(start_ticks)),
+        start_unix_s: Some(count_as_f64(boot_unix_s) + cpu::ticks_as_seconds(start_ticks)),
     })
 }
 
@@ -33,12 +33,13 @@ fn parse_stat(text: &str) -> Option<[u64; 4]> {
     let words: Vec<&str> = rest.split_whitespace().collect();
     // The field numbers are those of proc(5), in which the first field after the name is number 3.
     let field = |number: usize| words.get(number - 3)?.parse::<u64>().ok();
-    Some([
-        field(14)?.saturating_add(field(15)?),
-        field(22)?,
-        field(23)?,
-        field(24)?,
-    ])
+    let user_ticks = field(14)?;
+    let system_ticks = field(15)?;
+    let start_ticks = field(22)?;
+    let virtual_bytes = field(23)?;
+    let resident_pages = field(24)?;
+    let cpu_ticks = user_ticks.saturating_add(system_ticks);
+    Some([cpu_ticks, start_ticks, virtual_bytes, resident_pages])
 }
 
 #[cfg(test)]

@@ -20,18 +20,22 @@ pub type Stack = [usize; DEPTH_MAX];
 /// later calls are safe in a signal handler.
 pub fn current() -> Stack {
     let mut stack = [0; DEPTH_MAX];
-    let mut free = stack.iter_mut();
+    let mut free_slots = stack.iter_mut();
     // SAFETY: `record_frame` gets the iterator that it expects, and only during this call.
-    unsafe { _Unwind_Backtrace(record_frame, (&raw mut free).cast()) };
+    unsafe { _Unwind_Backtrace(record_frame, (&raw mut free_slots).cast()) };
     stack
 }
 
-extern "C" fn record_frame(frame: *mut c_void, free: *mut c_void) -> c_int {
+/// The callback that the unwinder calls for each frame, the innermost first. Writes the frame's
+/// address into the next free slot of the `Stack`, and ends the walk once there is none.
+extern "C" fn record_frame(frame: *mut c_void, free_slots: *mut c_void) -> c_int {
     // SAFETY: `current` passes a pointer to an `IterMut`, and does not use it during the walk.
-    let free = unsafe { &mut *free.cast::<IterMut<'_, usize>>() };
-    let Some(slot) = free.next() else {
+    let free_slots = unsafe { &mut *free_slots.cast::<IterMut<'_, usize>>() };
+    let Some(slot) = free_slots.next() else {
         return END_OF_STACK;
     };
+    // The unwinder sets this C boolean if a signal has interrupted the frame. The address is then
+    // that of the interrupted instruction, and otherwise a return address.
     let mut is_interrupted = 0;
     // SAFETY: `frame` is the pointer that the unwinder passed to this callback.
     let address = unsafe { _Unwind_GetIPInfo(frame, &raw mut is_interrupted) };
@@ -45,7 +49,9 @@ extern "C" fn record_frame(frame: *mut c_void, free: *mut c_void) -> c_int {
     CONTINUE
 }
 
+/// The callback's result that makes the unwinder go on (`_URC_NO_REASON`).
 const CONTINUE: c_int = 0;
+/// The callback's result that makes the unwinder stop (`_URC_END_OF_STACK`).
 const END_OF_STACK: c_int = 5;
 
 unsafe extern "C" {

@@ -1,4 +1,6 @@
 //! Collects the facts of a diagnosis from this server's state, its gossip pools and the leader.
+//! A *diagnosis* is the search for a cluster's problems. The crate `tribune_diagnosis` derives the
+//! problems from these facts.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -45,9 +47,11 @@ const ELECTION_WAIT_MAX: Duration = Duration::from_millis(1500);
 /// diagnosis found no leader either (`was_leaderless`).
 pub(super) async fn leader_facts(server: &Server, was_leaderless: bool) -> LeaderFacts {
     let facts = current_leader_facts(server).await;
-    if facts.absence.is_none() || was_leaderless {
+    let has_leader = facts.absence.is_none();
+    if has_leader || was_leaderless {
         return facts;
     }
+    // Whether or not a leader is elected in time, the next call reports the outcome.
     drop(timeout(ELECTION_WAIT_MAX, server.await_writable()).await);
     current_leader_facts(server).await
 }
@@ -55,6 +59,7 @@ pub(super) async fn leader_facts(server: &Server, was_leaderless: bool) -> Leade
 async fn current_leader_facts(server: &Server) -> LeaderFacts {
     if server.contact().known_leader {
         let facts = ask_leader(server).await;
+        // The leader may have been lost while it was being asked.
         if server.contact().known_leader {
             return facts;
         }
@@ -71,7 +76,8 @@ async fn ask_leader(server: &Server) -> LeaderFacts {
         ask(server, Signal::Calls(PairSelection::Failing)),
     );
     if let Ok(SignalOutcome::Calls(list)) = &calls {
-        compare_clocks(server, &(asked_at_s..=now_s()), list.now_s.cast_signed());
+        let request_span_s = asked_at_s..=now_s();
+        update_clock_offset(server, &request_span_s, list.now_s.cast_signed());
     }
     LeaderFacts {
         absence: None,
@@ -91,7 +97,9 @@ async fn ask_leader(server: &Server) -> LeaderFacts {
     }
 }
 
-fn compare_clocks(server: &Server, own_s: &RangeInclusive<i64>, leader_s: i64) {
+/// Updates the offset from the leader's clock that this server announces. The leader's clock showed
+/// `leader_s` at some point while this server's clock went through `own_s`.
+fn update_clock_offset(server: &Server, own_s: &RangeInclusive<i64>, leader_s: i64) {
     let offset_s = &server.profile.calls.diagnosis.clock_offset_s;
     let announced_s = *offset_s.borrow();
     let next_s = next_clock_offset_s(announced_s, own_s, leader_s);
@@ -100,6 +108,7 @@ fn compare_clocks(server: &Server, own_s: &RangeInclusive<i64>, leader_s: i64) {
     }
 }
 
+/// Asks the leader for data that only it holds. The error says why there is no answer.
 async fn ask(server: &Server, signal: Signal) -> Result<SignalOutcome, UncheckedReason> {
     // Unlike `Server::signal`, `signal_here` does not count the request in the metrics. Those
     // should count only the requests of clients.
@@ -112,7 +121,7 @@ async fn ask(server: &Server, signal: Signal) -> Result<SignalOutcome, Unchecked
 }
 
 fn health_of(members: &[MemberStatus]) -> Vec<ServerHealth> {
-    let last = members.iter().map(|member| member.last).max().unwrap_or(0);
+    let newest_index = members.iter().map(|member| member.last).max().unwrap_or(0);
     members
         .iter()
         .map(|member| ServerHealth {
@@ -120,7 +129,7 @@ fn health_of(members: &[MemberStatus]) -> Vec<ServerHealth> {
             is_voter: member.is_voter,
             is_alive: member.is_alive,
             is_healthy: member.stable_ms.is_some(),
-            missing_entries: last - member.last,
+            missing_entries: newest_index - member.last,
         })
         .collect()
 }
@@ -131,6 +140,7 @@ pub(super) fn facts(server: &Server, leader: LeaderFacts, checks: &mut NotableCh
     let view = server.view();
     let role = server.shared.role();
     let now_ms = wall_ms();
+    // `checks` is a cache, which is refreshed only if the catalog has changed.
     let index = Some(view.catalog_index());
     if checks.index != index {
         *checks = NotableChecks {
@@ -138,11 +148,11 @@ pub(super) fn facts(server: &Server, leader: LeaderFacts, checks: &mut NotableCh
             rows: notable_checks(&view, now_ms),
         };
     }
-    let default = Verdict::of(server.profile.calls.mesh.allows_by_default());
+    let default_verdict = Verdict::of(server.profile.calls.mesh.allows_by_default());
     let decisions = leader
         .calls
         .as_ref()
-        .map(|troubled| calls::decisions(&view, troubled, default));
+        .map(|troubled| calls::decisions(&view, troubled, default_verdict));
     Facts {
         now_ms,
         datacenter: server.profile.datacenter.clone(),
@@ -164,16 +174,7 @@ pub(super) fn facts(server: &Server, leader: LeaderFacts, checks: &mut NotableCh
 /// Describes Tribune's running agents in this datacenter. Without gossip, that is only this server.
 fn agents(server: &Server, view: &View) -> Vec<RunningAgent> {
     let Some(pool) = &server.profile.calls.lan else {
-        let name = view
-            .server(server.profile.raft_id)
-            .map(|row| row.name.to_string());
-        let certificate_expiry = server.profile.calls.diagnosis.certificate_expiry.as_ref();
-        return vec![RunningAgent {
-            name: name.unwrap_or_else(|| server.profile.rpc_address.clone()),
-            disk: disk_fault(server.shared.role().disk),
-            certificate_end: certificate_expiry.and_then(|expiry_date| expiry_date()),
-            ..RunningAgent::default()
-        }];
+        return vec![own_agent(server, view)];
     };
     let own_cluster = view.system().cluster_id;
     let members = pool.members_in(&server.profile.datacenter);
@@ -185,27 +186,43 @@ fn agents(server: &Server, view: &View) -> Vec<RunningAgent> {
         .collect()
 }
 
+/// Describes this server from its own data, for a cluster that runs without gossip.
+fn own_agent(server: &Server, view: &View) -> RunningAgent {
+    let name = view
+        .server(server.profile.raft_id)
+        .map(|row| row.name.to_string());
+    let certificate_expiry = server.profile.calls.diagnosis.certificate_expiry.as_ref();
+    RunningAgent {
+        name: name.unwrap_or_else(|| server.profile.rpc_address.clone()),
+        disk: disk_fault(server.shared.role().disk),
+        certificate_end: certificate_expiry.and_then(|expiry_date| expiry_date()),
+        ..RunningAgent::default()
+    }
+}
+
 /// Reads what an agent reports about itself in its gossip tags.
 fn running_agent(member: &Member, own_cluster: uuid::Uuid) -> RunningAgent {
+    let has_tag = |tag: &str| member.tags.get(tag).is_some();
+    let low_space_fault = has_tag(LOW_SPACE).then_some(DiskFault::Full);
+    let is_of_other_cluster = !own_cluster.is_nil()
+        && ClusterTag::of(member)
+            .cluster()
+            .is_some_and(|cluster| cluster.id != own_cluster);
     RunningAgent {
         name: member.name.to_string(),
         build: member.tags.get("build").unwrap_or_default().to_owned(),
-        disk: disk_fault(DiskHealth::of(member))
-            .or(member.tags.get(LOW_SPACE).map(|_| DiskFault::Full)),
+        disk: disk_fault(DiskHealth::of(member)).or(low_space_fault),
         certificate_end: member.tags.get(CERTIFICATE_END).map(str::to_owned),
-        has_envoy: member.tags.get(ENVOY).is_some(),
-        has_refused_token: member.tags.get(REFUSED_TOKEN).is_some(),
-        is_cut_off: member.tags.get(CUT_OFF).is_some(),
+        has_envoy: has_tag(ENVOY),
+        has_refused_token: has_tag(REFUSED_TOKEN),
+        is_cut_off: has_tag(CUT_OFF),
         clock_offset_s: member
             .tags
             .get(CLOCK_OFFSET)
             .and_then(|tag| tag.parse().ok())
             .unwrap_or(0),
         is_server: server_address(member).is_some(),
-        is_of_other_cluster: !own_cluster.is_nil()
-            && ClusterTag::of(member)
-                .cluster()
-                .is_some_and(|cluster| cluster.id != own_cluster),
+        is_of_other_cluster,
         expected_servers: member
             .tags
             .get("expect")
@@ -213,6 +230,7 @@ fn running_agent(member: &Member, own_cluster: uuid::Uuid) -> RunningAgent {
     }
 }
 
+/// Describes the Consul agents in this datacenter's gossip pool, and the servers that serve them.
 fn consul(server: &Server) -> ConsulFacts {
     let Some(pool) = &server.profile.calls.lan else {
         return ConsulFacts::default();
@@ -266,9 +284,10 @@ fn disk_fault(health: DiskHealth) -> Option<DiskFault> {
     }
 }
 
+/// Describes the other datacenters, and the replication between them and this one.
 fn federation(server: &Server) -> FederationFacts {
     let probes = lock(&server.profile.calls.diagnosis.probes).clone();
-    let other = |name: String| OtherDatacenter {
+    let describe_datacenter = |name: String| OtherDatacenter {
         probe: probes.get(&name).copied(),
         name,
     };
@@ -276,7 +295,7 @@ fn federation(server: &Server) -> FederationFacts {
     FederationFacts {
         others: probes::other_datacenters(server)
             .into_iter()
-            .map(other)
+            .map(describe_datacenter)
             .collect(),
         shared_names: conflicts
             .map(|conflict| (conflict.datacenter.clone(), conflict.to_string()))
