@@ -66,7 +66,7 @@ pub async fn list(api: Arc<Api>, call: Call) -> Result<Reply, HttpError> {
     let entries = &EntryTables::of(&all_entries.rows);
     let datacenter = &api.config.node.datacenter;
     let stale_read = Options {
-        read: Read::stale_read(&call.caller),
+        read: Read::stale(&call.caller),
         ..Options::default()
     };
     let needed_catalog_part = service.and_then(|service| needed_for(entries, service));
